@@ -45,7 +45,7 @@ write lost, none done twice, no stale read, no transaction seen halfway.
 ``lost_disks.py``    one of those things, and what is done about it; ``old_copies.py``: another
 ``operators.py``     what is asked of the cluster meanwhile: other members, another leader
 ``moments.py``       when any of it is worst
-``simulation.py``    one run
+``simulation.py``    one run; ``seeds.py``: many, on all processors
 ``cluster.py``       nodes, the network, and the checkers that look on
 ``checkers.py``      those that see more than one core
 ``node.py``          one node: the product's own parts
