@@ -5,9 +5,10 @@ from __future__ import annotations
 import logging
 import re
 from functools import lru_cache
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.api.answers import Answer, Problem, bad_request, method_not_allowed, not_found
+from anchor.api.asked import named
 from anchor.api.conditions import REPLAYED_LINE, command_on, refusal_on, write_conditions_of
 from anchor.api.documents import document_of
 from anchor.api.ending import NAMES, described, described_now, ends_of, why_not
@@ -48,13 +49,8 @@ _DONE = Status.DONE
 _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
 
-class Wanted(Protocol):
-    """How a read is to be answered."""
-
-    @property
-    def as_json(self) -> bool: ...
-    @property
-    def consistency(self) -> Consistency: ...
+Wanted: TypeAlias = "tuple[ReadConditions | None, bool, Consistency]"
+"""How a read is to be answered: on which conditions, whether as JSON, and how fresh it is."""
 
 
 class KeyValues:
@@ -100,16 +96,6 @@ class KeyValues:
                 return self.refuse_read(error, consistency)
             return self.refuse(error)
 
-    def answer_read(
-        self, key: bytes, found: KeyValue | None, wanted: Wanted, revision: int
-    ) -> Answer:
-        """Answer a read without conditions that was done, as of a revision; never raises."""
-        conditions = None, wanted.as_json, wanted.consistency
-        try:
-            return self.answer_with(key, found, conditions, revision)
-        except Exception as error:  # noqa: BLE001 - as above
-            return self.refuse_read(error, wanted.consistency)
-
     def answer_write(self, result: Result) -> Answer:
         """Answer a write of a value that was done, and had no conditions."""
         return self._written(result, None, tagged=True)
@@ -152,11 +138,7 @@ class KeyValues:
         return self._node.revision
 
     def answer_with(
-        self,
-        key: bytes,
-        found: KeyValue | None,
-        wanted: tuple[ReadConditions | None, bool, Consistency],
-        revision: int,
+        self, key: bytes, found: KeyValue | None, wanted: Wanted, revision: int
     ) -> Answer:
         """Answer with what a key is, or was at a revision; raises a Problem if it is nothing."""
         conditions, as_json, consistency = wanted
@@ -176,7 +158,8 @@ class KeyValues:
             self._state_lines(revision),
             _CONSISTENCY_LINES[consistency],
         )
-        return Answer(status, headers, body)
+        answer: Answer = named(Answer, (status, headers, body))
+        return answer
 
     def _put_ending(
         self,
@@ -246,7 +229,8 @@ class KeyValues:
             self._node.applied_index,
             self._state_lines(revision),
         )
-        return Answer(200, headers, b"OK")
+        answer: Answer = named(Answer, (200, headers, b"OK"))
+        return answer
 
     def _state_lines(self, revision: int) -> bytes:
         """Give the lines about revision, leader and term: mostly those of the answer before."""

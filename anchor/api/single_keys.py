@@ -8,7 +8,7 @@ does whoever may not do what he asks, or may not be known: that is for the judge
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from gevent import get_hub
 
@@ -19,14 +19,15 @@ from anchor.api.plain import IncompleteError, recognise
 from anchor.fsm import decode_value, encode_put
 from anchor.node.among_others import Asked
 from anchor.replica.errors import RightsChanged
-from anchor.security.gate import NOBODY, current
+from anchor.security.gate import current
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.answers import Answer
     from anchor.api.connections import Connection
-    from anchor.api.kv import KeyValues
+    from anchor.api.judge import Judge
+    from anchor.api.kv import KeyValues, Wanted
     from anchor.fsm import Result
     from anchor.node.consistency import Consistency
     from anchor.replica.errors import NodeError
@@ -53,15 +54,6 @@ class Server(Protocol):
         """Have a command applied that writes the key; False as well."""
 
 
-class _Wanted(NamedTuple):
-    """What a reader wants, and who asks: with which rights, as of which version."""
-
-    as_json: bool
-    consistency: Consistency
-    caller: Caller
-    access_version: int
-
-
 class SingleKeys:
     """Takes such requests. ``answer`` sends an answer.
 
@@ -76,10 +68,10 @@ class SingleKeys:
         *,
         only_raw: bool = False,
     ) -> None:
-        self._key_values = key_values
+        self.key_values = key_values
+        self.answer = answer
         self._server = server
         self._limits = limits = key_values.limits
-        self._answer = answer
         self._judge = key_values.judge
         self._only_raw = only_raw
         self._most_bytes = min(limits.max_value_bytes, _LARGE_BYTES)
@@ -92,87 +84,50 @@ class SingleKeys:
         said = self._understand(heard)
         if said is None:
             return False
-        method, key, value, as_json, consistency, token = said
+        method, key, value, wanted, token = said
         writes = method in _WRITES
         if not (writes or (method == b"GET" and key not in self._large)):
             return False
-        caller, access_version = NOBODY, 0
-        if self._judge is not None:
-            known = self._judge.caller_who_may(token, connection.user, key, writes=writes)
-            if known is None:
-                return False
-            caller, access_version = known, known.version
-        wanted = _Wanted(as_json, consistency, caller, access_version)
-        request = _Request(self, connection, key, heard, wanted)
+        if self._judge is None:
+            request = _Request(self, connection, key, heard, wanted)
+        elif caller := self._judge.caller_who_may(token, connection.user, key, writes=writes):
+            request = _JudgedRequest(self, connection, key, heard, wanted)
+            request.judged_by(self._judge, caller)
+        else:
+            return False
         timeout = self._limits.request_timeout
         if writes:
             self._large.discard(key)
             return self._server.write(request, encode_put(key, value), timeout)
-        return self._server.read(request, timeout, consistency)
+        return self._server.read(request, timeout, wanted[-1])
 
-    def _understand(
-        self, heard: bytes
-    ) -> tuple[bytes, bytes, bytes, bool, Consistency, bytes | None] | None:
-        """Give method, key, value, whether as JSON, how fresh, and the token; None: it is more."""
+    def _understand(self, heard: bytes) -> tuple[bytes, bytes, bytes, Wanted, bytes | None] | None:
+        """Give method, key, value, how a read is wanted, and the token; None: it is more."""
         try:
             plain = recognise(heard, self._most_bytes)
             if plain is None or not plain[1].startswith(KEY_PREFIX):
                 return None
-            method, target, asked, body_bytes, head_bytes, close, token = plain
-            asked_consistency, as_json, fields = asked
+            method, target, (fresh, as_json, fields), body_bytes, head_bytes, close, token = plain
             is_unusual = close or fields or (as_json and self._only_raw)
             if is_unusual or len(heard) != head_bytes + body_bytes:
                 return None
             key = key_of(target, self._limits.max_key_bytes)
-            consistency = consistency_of(asked_consistency)
+            consistency = consistency_of(fresh)
         except (IncompleteError, Problem):
             return None
-        return method, key, heard[head_bytes:], as_json, consistency, token
+        return method, key, heard[head_bytes:], (None, as_json, consistency), token
 
-    def found(self, request: _Request, record: bytes | None, revision: int) -> None:
-        """Answer a read, if its caller may still know."""
-        wanted, judge = request.wanted, self._judge
-        if judge is not None and wanted.access_version != judge.records.access_version:
-            request.ask_alone()
-        elif record is not None and len(record) > _LARGE_BYTES:
-            if len(self._large) >= _LARGE_KEYS:
-                self._large.clear()
-            self._large.add(request.key)
-            request.ask_alone()
-        else:
-            found = None if record is None else decode_value(record)
-            self._say(request, self._key_values.answer_read, request.key, found, wanted, revision)
-
-    def done(self, request: _Request, result: Result) -> None:
-        """Answer a write."""
-        self._say(request, self._key_values.answer_write, result)
-
-    def failed(self, request: _Request, error: NodeError) -> None:
-        """Say why there is no answer."""
-        if isinstance(error, RightsChanged):  # nothing was done: it is judged anew
-            request.ask_alone()
-        elif request.writes:
-            self._say(request, self._key_values.refuse, error)
-        else:
-            self._say(request, self._key_values.refuse_read, error, request.wanted.consistency)
-
-    def _say(self, request: _Request, answer_with: Callable[..., Answer], *about: object) -> None:
-        """Answer as on the greenlet of who asked: who is known is told more."""
-        if self._judge is None:
-            answer = answer_with(*about)
-        else:
-            was = current.set(request.wanted.caller)
-            try:
-                answer = answer_with(*about)
-            finally:
-                current.reset(was)
-        request.answer(self._answer, answer)
+    def note_large(self, key: bytes) -> None:
+        """Leave the next reads of this key to a greenlet."""
+        if len(self._large) >= _LARGE_KEYS:
+            self._large.clear()
+        self._large.add(key)
 
 
 class _Request(Asked):
     """One of them, while it waits."""
 
-    __slots__ = ("_connection", "_heard", "_single_keys", "wanted")
+    __slots__ = ("_connection", "_heard", "_single_keys", "_wanted")
 
     def __init__(
         self,
@@ -180,30 +135,72 @@ class _Request(Asked):
         connection: Connection,
         key: bytes,
         heard: bytes,
-        wanted: _Wanted,
+        wanted: Wanted,
     ) -> None:
-        super().__init__(key)
+        Asked.__init__(self, key)
         self._single_keys = single_keys
         self._connection = connection
         self._heard = heard
-        self.wanted = wanted
-
-    def answer(self, answer: Callable[[Connection, Answer], None], what: Answer) -> None:
-        """Have it sent."""
-        answer(self._connection, what)
+        self._wanted = wanted
 
     def found(self, record: bytes | None, revision: int) -> None:
-        self._single_keys.found(self, record, revision)
+        single_keys = self._single_keys
+        if record is not None and len(record) > _LARGE_BYTES:
+            single_keys.note_large(self.key)
+            self.ask_alone()
+            return
+        found = None if record is None else decode_value(record)
+        try:
+            answer = single_keys.key_values.answer_with(self.key, found, self._wanted, revision)
+        except Exception as error:  # noqa: BLE001 - whatever it is, it becomes an answer
+            answer = single_keys.key_values.refuse_read(error, self._wanted[-1])
+        single_keys.answer(self._connection, answer)
 
     def ask_alone(self) -> None:
         # Not at once: the greenlet may have more applied, and others are yet to be told.
         get_hub().loop.run_callback(self._connection.go_on, self._heard)
 
     def done(self, result: Result) -> None:
-        self._single_keys.done(self, result)
+        single_keys = self._single_keys
+        single_keys.answer(self._connection, single_keys.key_values.answer_write(result))
 
     def failed(self, error: NodeError) -> None:
-        self._single_keys.failed(self, error)
+        key_values, answer = self._single_keys.key_values, self._single_keys.answer
+        if isinstance(error, RightsChanged):  # nothing was done: it is judged anew
+            self.ask_alone()
+        elif self.writes:
+            answer(self._connection, key_values.refuse(error))
+        else:
+            answer(self._connection, key_values.refuse_read(error, self._wanted[-1]))
 
     def broke(self) -> None:
         get_hub().loop.run_callback(self._connection.go_on, b"")  # it ends
+
+
+class _JudgedRequest(_Request):
+    """One whose caller is known. It is answered as on his greenlet: who is known is told more."""
+
+    __slots__ = ("_access_version", "_caller", "_judge")
+
+    def judged_by(self, judge: Judge, caller: Caller) -> None:
+        """Note who asks, and as of which rights he may."""
+        self._judge, self._caller, self._access_version = judge, caller, caller.version
+
+    def found(self, record: bytes | None, revision: int) -> None:
+        if self._access_version != self._judge.records.access_version:
+            self.ask_alone()  # he may not know any more
+        else:
+            self._as_caller(super().found, record, revision)
+
+    def done(self, result: Result) -> None:
+        self._as_caller(super().done, result)
+
+    def failed(self, error: NodeError) -> None:
+        self._as_caller(super().failed, error)
+
+    def _as_caller(self, tell: Callable[..., None], *what: object) -> None:
+        was = current.set(self._caller)
+        try:
+            tell(*what)
+        finally:
+            current.reset(was)

@@ -13,3 +13,5 @@ class Consistency(Enum):
     )
     LEASE = "lease"  # the same, as long as clocks drift from each other within bounds
     STALE = "stale"  # what this node happens to have
+
+    __hash__ = object.__hash__  # each read looks one up, and Enum's own is written in Python

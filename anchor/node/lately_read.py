@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 MOST_RECORDS, MOST_BYTES = 4096, 1 << 20
 """More would not stay in the processor's caches, and be no faster to find than in the store."""
+PAUSE_KEYS = 16 * MOST_RECORDS
+"""So many are looked up without being remembered, after it was found that few are read again."""
 
 
 class LatelyRead:
@@ -31,13 +33,19 @@ class LatelyRead:
         self._records: dict[bytes, bytes | None] = {}
         self._size_bytes = 0
         self._revision = 0
+        self._spared = 0  # lookups, by what is remembered now
+        self._pause_keys = 0  # that are left of one
 
     def get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Do what ``StateMachine.get_records`` does."""
+        if self._pause_keys > 0:
+            self._pause_keys -= len(keys)
+            return self._machine.get_records(keys)
         if self._machine.revision != self._revision:
             self._follow()
         known = self._records
         missing = [key for key in keys if key not in known]
+        self._spared += len(keys) - len(missing)
         if not missing:
             return [known[key] for key in keys]
         found = dict(zip(missing, self._machine.get_records(missing), strict=True))
@@ -63,9 +71,11 @@ class LatelyRead:
             if record is None or not ends(record):
                 self._records[key] = record
                 self._size_bytes += len(key) + len(record or b"")
+        if len(self._records) > MOST_RECORDS and self._spared < MOST_RECORDS // 4:
+            self._pause_keys = PAUSE_KEYS
         if len(self._records) > MOST_RECORDS or self._size_bytes > MOST_BYTES:
             self._forget()
 
     def _forget(self) -> None:
         self._records.clear()
-        self._size_bytes = 0
+        self._size_bytes = self._spared = 0

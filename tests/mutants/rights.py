@@ -213,7 +213,7 @@ RIGHTS = (
         "told-after-a-right-was-taken-back",
         "who asks among others is told what he may not know any more",
         "api/single_keys.py",
-        "judge is not None and wanted.access_version != judge.records.access_version",
+        "self._access_version != self._judge.records.access_version",
         "False",
         Tested(
             "tests/api/test_callers_at_a_time.py"

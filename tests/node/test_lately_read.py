@@ -5,10 +5,23 @@ from __future__ import annotations
 import random
 
 from anchor.fsm import Ends, Write
-from anchor.node.lately_read import MOST_BYTES, LatelyRead
+from anchor.node.lately_read import MOST_BYTES, MOST_RECORDS, PAUSE_KEYS, LatelyRead
 from tests.fsm.history import TTL_MS, History
 
 KEYS = [b"%d" % number for number in range(30)]
+
+
+def lookups_in(history: History) -> list[bytes]:
+    """Give a list that gets each key that is looked up in the store from now on."""
+    looked_up: list[bytes] = []
+    get_many = history.store.get_many
+
+    def get_and_tell(keys: list[bytes]) -> list[bytes | None]:
+        looked_up.extend(key[1:] for key in keys)
+        return get_many(keys)
+
+    history.store.get_many = get_and_tell  # type: ignore[method-assign]
+    return looked_up
 
 
 def test_it_finds_what_the_state_has_whatever_happens() -> None:
@@ -33,14 +46,7 @@ def test_only_what_is_new_is_looked_up() -> None:
     history = History(has_revisions=True)
     for key in KEYS:
         history.do(Write(key, b"v"))
-    looked_up: list[bytes] = []
-    get_many = history.store.get_many
-
-    def get_and_tell(keys: list[bytes]) -> list[bytes | None]:
-        looked_up.extend(key[1:] for key in keys)
-        return get_many(keys)
-
-    history.store.get_many = get_and_tell  # type: ignore[method-assign]
+    looked_up = lookups_in(history)
     read = LatelyRead(history.machine)
     read.get(KEYS[:3])
     history.do(Write(KEYS[1], b"w"))
@@ -51,6 +57,23 @@ def test_only_what_is_new_is_looked_up() -> None:
     looked_up.clear()
     read.get(KEYS[:2])
     assert looked_up == KEYS[:2]
+
+
+def test_nothing_is_remembered_for_a_while_where_few_keys_are_read_again() -> None:
+    """And what was written meanwhile is found after it."""
+    history = History(has_revisions=True)
+    history.do(Write(b"k", b"1"))
+    looked_up, read = lookups_in(history), LatelyRead(history.machine)
+    read.get([b"k", *(b"%d" % number for number in range(MOST_RECORDS))])
+    looked_up.clear()
+    for _ in range(2):
+        read.get([b"k"] * (PAUSE_KEYS // 2))
+    assert len(looked_up) == PAUSE_KEYS
+    history.do(Write(b"k", b"2"))
+    written = history.machine.get_records([b"k"])
+    looked_up.clear()
+    assert read.get([b"k"]) == read.get([b"k"]) == written
+    assert looked_up == [b"k"]
 
 
 def test_nothing_is_remembered_while_changes_have_no_revisions() -> None:
