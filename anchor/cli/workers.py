@@ -21,8 +21,12 @@ def workers_of(node: Settings, nodes: int = 1) -> int:
 
 
 def as_many_as_make_sense(nodes: int, platform: str = sys.platform) -> int:
-    """Give how many are for each of so many nodes on this machine: half as many as it has cores."""
-    cores = core_count() // nodes
-    if cores < _LEAST_CORES or platform != "linux":
+    """Give how many are for each of so many nodes on this machine."""
+    if platform != "linux":
         return 0
-    return min(cores // 2, _MOST, memory_bytes() // nodes // _MEMORY_EACH_BYTES)
+    return min(workers_for(core_count() // nodes), memory_bytes() // nodes // _MEMORY_EACH_BYTES)
+
+
+def workers_for(cores: int) -> int:
+    """Give how many are for a node with so many cores, and memory enough: half as many."""
+    return 0 if cores < _LEAST_CORES else min(cores // 2, _MOST)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import NamedTuple
 
 SMALL_BYTES, LARGE_BYTES = 18, 1024
@@ -20,16 +21,20 @@ _KINDS = {
     "range": "linearizable ranges by etcd's client",
     "grant": "leases granted and revoked by etcd's client",
     "watch": "events of 16 writers to etcd's client",
+    "write-or-put": "writes, each by its own protocol",
+    "read-or-range": "linearizable reads, each by its own protocol",
 }
 ETCD_KINDS = frozenset({"put", "range", "grant", "watch"})
 """Both stores are asked by the same program, over gRPC."""
+OWN_KINDS = {"write-or-put": ("write", "put"), "read-or-range": ("read", "range")}
+"""Each store is asked as is usual for it: ours over HTTP, etcd by its client for Go."""
 _PLACES = {"leader": "", "follower": " of a follower", "spread": " of all nodes"}
 
 
 class Case(NamedTuple):
     """``kind``: write, read (linearizable), lease, stale, or mixed: nine reads to a write.
 
-    And those of ``ETCD_KINDS``; a watch has as many watchers as clients.
+    And those of ``ETCD_KINDS`` and ``OWN_KINDS``; a watch has as many watchers as clients.
     """
 
     kind: str
@@ -38,6 +43,16 @@ class Case(NamedTuple):
     value_bytes: int = SMALL_BYTES
     keys: int = KEYS
     pause_ms: int = 0  # of each client after an answer, on average: then they are independent
+
+    def asked_of(self, *, etcd: bool) -> Case:
+        """Give what is asked of one of the two stores."""
+        kinds = OWN_KINDS.get(self.kind)
+        return self if kinds is None else self._replace(kind=kinds[etcd])
+
+    @property
+    def short_name(self) -> str:
+        """What it is called below a heading that says who asks."""
+        return re.sub(r" (by|to) etcd's client|, each by its own protocol", "", str(self))
 
     def __str__(self) -> str:
         size = f" of {self.value_bytes} bytes" if self.value_bytes != SMALL_BYTES else ""
@@ -62,17 +77,21 @@ GOALS = (
     Goal(Case("read", 64), "rate", 2.0),
     Goal(Case("read", 256), "rate", 2.0),
     Goal(Case("lease", 64), "rate", 3.0),
-    Goal(Case("write", 1), "p50_ms", 1.4),
+    Goal(Case("write", 1), "p50_ms", 1.0),
     Goal(Case("write", 64), "p99_ms", 1.0),
+    Goal(Case("write-or-put", 64), "rate", 2.0),
+    Goal(Case("write-or-put", 256), "rate", 2.0),
+    Goal(Case("read-or-range", 64), "rate", 3.0),
+    Goal(Case("read-or-range", 256), "rate", 3.0),
 )
 
 ETCD_GOALS = (
     Goal(Case("put", 1), "p50_ms", 1.3),
-    Goal(Case("put", 64), "rate", 0.8),
-    Goal(Case("put", 256), "rate", 0.8),
+    Goal(Case("put", 64), "rate", 1.0),
+    Goal(Case("put", 256), "rate", 1.0),
     Goal(Case("range", 1), "p50_ms", 1.3),
-    Goal(Case("range", 64), "rate", 0.5),
-    Goal(Case("range", 256), "rate", 0.5),
+    Goal(Case("range", 64), "rate", 1.0),
+    Goal(Case("range", 256), "rate", 1.0),
 )
 
 ENCRYPTED_GOALS = (

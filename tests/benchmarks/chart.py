@@ -5,12 +5,12 @@ from __future__ import annotations
 from statistics import median
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.cases import ETCD_KINDS
+from tests.benchmarks.cases import ETCD_KINDS, OWN_KINDS
 
 if TYPE_CHECKING:
     from tests.benchmarks.report import Report
 
-_WIDTH, _LEFT, _RIGHT, _BAR, _GAP, _HEAD = 760, 230, 60, 20, 12, 42
+_WIDTH, _LEFT, _RIGHT, _BAR, _GAP, _HEAD = 760, 270, 60, 20, 12, 42
 # Readable on a white page and on a dark one.
 _STYLE = (
     "text{font:13px system-ui,sans-serif;fill:#57606a}.head{font-weight:600;font-size:15px}"
@@ -24,8 +24,11 @@ def draw(report: Report) -> str:
     """How many times etcd's requests per second each case does, as SVG."""
     ratios = {case: median(report.ratios(case)) for case in report.cases if report.ratios(case)}
     groups = {
-        "Requests per second over HTTP; etcd = 1": [c for c in ratios if c.kind not in ETCD_KINDS],
-        "The same by etcd's own client": [c for c in ratios if c.kind in ETCD_KINDS],
+        "Requests per second, both over HTTP; etcd = 1": [
+            case for case in ratios if case.kind not in ETCD_KINDS | OWN_KINDS.keys()
+        ],
+        "anchor over HTTP, etcd by its own client": [c for c in ratios if c.kind in OWN_KINDS],
+        "Both by etcd's client": [case for case in ratios if case.kind in ETCD_KINDS],
     }
     scale = (_WIDTH - _LEFT - _RIGHT) / max([1.0, *ratios.values()])
     parts, y = [], 0
@@ -36,8 +39,7 @@ def draw(report: Report) -> str:
         y += _HEAD
         one, end = _LEFT + scale, y + len(cases) * (_BAR + _GAP)
         for place, case in enumerate(cases):
-            name = str(case).replace(" by etcd's client", "").replace(" to etcd's client", "")
-            parts.append(_bar(name, ratios[case], scale, y + place * (_BAR + _GAP)))
+            parts.append(_bar(case.short_name, ratios[case], scale, y + place * (_BAR + _GAP)))
         parts.append(f'<line class="one" x1="{one:.0f}" x2="{one:.0f}" y1="{y - 8}" y2="{end}"/>')
         y = end + _GAP
     size = f'viewBox="0 0 {_WIDTH} {y}" role="img"'

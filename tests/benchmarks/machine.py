@@ -6,6 +6,7 @@ import os
 import platform
 import re
 import subprocess
+import sys
 from pathlib import Path
 
 from tests.benchmarks.stores import Etcd
@@ -14,11 +15,12 @@ from tests.benchmarks.stores import Etcd
 def describe() -> str:
     """Say what the hardware is, and the versions of what takes part."""
     about = Path("/proc/cpuinfo").read_text()
+    is_systems = sys.base_prefix == "/usr"  # others may be built without optimizations
     parts = {
         f"{len(os.sched_getaffinity(0))} cores": processor(about),
         f"{os.sysconf('SC_PAGE_SIZE') * os.sysconf('SC_PHYS_PAGES') / 2**30:.0f} GiB": "of memory",
         "Linux": ".".join(platform.release().split(".")[:2]),
-        "Python": platform.python_version(),
+        "Python": platform.python_version() + (" of the distribution" if is_systems else ""),
         "etcd": _version(Etcd.program() or "etcd", "--version"),
         "wrk": _version("wrk", "-v"),
     }

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tests.benchmarks.cases import ETCD_KINDS
 from tests.benchmarks.etcd_load import run_etcd_load
+from tests.benchmarks.stores import Etcd
 from tests.benchmarks.wrk import Figures, cpu_seconds, run_wrk
 from tests.cluster.processes import children_of
 
@@ -116,6 +117,7 @@ def _count(store: Store, case: Case, seconds: int) -> _Run:
 
 def _run(store: Store, urls: list[str], case: Case, seconds: int) -> list[Figures]:
     """Let the clients share the nodes, at the same time."""
+    case = case.asked_of(etcd=isinstance(store, Etcd))
     if case.kind in ETCD_KINDS:
         return [run_etcd_load(urls, case, seconds)]
     script = store.script(case.kind, case.value_bytes, case.keys)

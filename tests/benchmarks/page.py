@@ -52,6 +52,10 @@ GROWTH = tuple(name for name in PIECES if name.startswith("growth-"))
 PARTS = {
     "headline": Part(sentences.headline, ("writes", "reads")),
     "beside-etcd": Part(tables.beside_etcd, ("writes", "reads")),
+    "own-protocols": Part(tables.beside_etcd, ("own-protocols",)),
+    "alone": Part(tables.alone, ("writes", "reads", "etcd-puts", "etcd-ranges")),
+    "more-cores": Part(tables.more_cores, ("fronts",)),
+    "owner": Part(tables.owner, ("fronts",)),
     "moments": Part(tables.moments, ("moments",)),
     "etcd-api": Part(tables.beside_etcd, ("etcd-puts", "etcd-ranges")),
     "far-apart": Part(tables.far_apart, ("far-writes", "far-reads")),
@@ -61,7 +65,7 @@ PARTS = {
     "upgrade": Part(sentences.upgrade, ("upgrade",)),
     "image": Part(sentences.image, ("image",)),
 }
-DRAWN = ("writes", "reads", "etcd-puts", "etcd-ranges")
+DRAWN = ("writes", "reads", "own-protocols", "etcd-puts", "etcd-ranges")
 
 
 def written(page: str, parts: Mapping[str, str], machine: str) -> str:

@@ -70,9 +70,13 @@ def _growth(name: str) -> Piece:
 PIECES = {
     "writes": _beside_etcd("--runs 4 --cases write:1,write:64,write:256,write:192:spread"),
     "reads": _beside_etcd("--runs 4 --cases read:1,read:64,read:256,lease:64"),
+    "own-protocols": _beside_etcd(
+        "--runs 5 --cases write-or-put:64,write-or-put:256,read-or-range:64,read-or-range:256"
+    ),
     "moments": _beside_etcd("--runs 3 --cases none --moments"),
     "etcd-puts": _beside_etcd("--runs 4 --cases put:1,put:64,put:256,grant:64"),
     "etcd-ranges": _beside_etcd("--runs 4 --cases range:1,range:64,range:256,watch:16"),
+    "fronts": Piece("tests.benchmarks.fronts"),
     "far-writes": _far("write"),
     "far-reads": _far("read"),
     **{f"growth-{name}": _growth(name) for name in ROWS},

@@ -6,11 +6,12 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from tests.benchmarks.cases import APART, Case
+from tests.benchmarks.fronts import Served
 from tests.benchmarks.growth import FEWEST, KINDS, ROWS
 from tests.benchmarks.report import ETCD, OURS, Report
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from tests.benchmarks.pieces import Result
 
@@ -41,13 +42,51 @@ def whole(results: Mapping[str, Result]) -> Report:
 
 
 def beside_etcd(results: Mapping[str, Result]) -> str:
-    """Requests a second, and how many times those of etcd."""
+    """Requests a second, how many times those of etcd, and the processor time of each."""
     report = whole(results)
     rows = []
     for case, stores in report.cases.items():
-        rates = [number(median(run.rate for run in stores[name])) for name in (OURS, ETCD)]
-        rows.append([str(case), *rates, f"{median(report.ratios(case)):.2f}"])
-    return table(["requests a second", OURS, ETCD, "ratio"], rows)
+        both = stores[OURS], stores[ETCD]
+        rates = [number(median(run.rate for run in runs)) for runs in both]
+        spent = [number(1000 * median(run.cpu_seconds for run in runs)) for runs in both]
+        rows.append([case.short_name, *rates, f"{median(report.ratios(case)):.2f}", *spent])
+    return table(["a second", OURS, ETCD, "ratio", "µs", ETCD], rows)
+
+
+def alone(results: Mapping[str, Result]) -> str:
+    """What a client waits for who is alone."""
+    report = whole(results)
+    rows = []
+    for case, stores in report.cases.items():
+        if case.clients == 1:
+            waits = [f"{median(run.p50_ms for run in stores[name]):.2f}" for name in (OURS, ETCD)]
+            ratio = f"{median(report.ratios(case, 'p50_ms')):.2f}"
+            rows.append([str(case).removesuffix(", 1 client"), *waits, ratio])
+    return table(["ms, the median", OURS, ETCD, "ratio"], rows)
+
+
+def more_cores(results: Mapping[str, Result]) -> str:
+    """What a node does on the cores that are there; and by its processor time, on more."""
+    rows = []
+    for case, (one, two, fronts) in _served(results):
+        measured = [number(each.rate) for each in (one, two, fronts)]
+        worked_out = [f"*{number(fronts.rate_on(cores))}*" for cores in (4, 8)]
+        rows.append([case, *measured, *worked_out])
+    return table(["a second", "1 core", "2", "2, fronts", "*4*", "*8*"], rows)
+
+
+def owner(results: Mapping[str, Result]) -> str:
+    """Whose processor time a request takes."""
+    rows = [
+        [case, *map(number, (two.own_us, fronts.own_us, fronts.others_us))]
+        for case, (_, two, fronts) in _served(results)
+    ]
+    return table(["µs a request", "without", "with: its own", "fronts"], rows)
+
+
+def _served(results: Mapping[str, Result]) -> Iterator[tuple[str, list[Served]]]:
+    for case, nodes in results["fronts"].figures.items():
+        yield case, [Served(*each) for each in nodes]
 
 
 def moments(results: Mapping[str, Result]) -> str:

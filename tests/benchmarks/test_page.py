@@ -41,7 +41,7 @@ def compared(*cases: tuple[Case, float, float], theirs: str = ETCD) -> Report:
     for case, *rates in cases:
         for store, rate in zip((OURS, theirs), rates, strict=True):
             for run in (rate, rate, 7 * rate):
-                report.measured(case, store, Measured(run, 1000 / run, 9, 0, 1, 1, None))
+                report.measured(case, store, Measured(run, 1000 / run, 9, 0, 500 / run, 1, None))
     return report
 
 
@@ -78,16 +78,47 @@ def test_medians_stand_beside_those_of_etcd() -> None:
     reads = compared((Case("read", 64), 20_000, 5000))
     written = parts(writes=result(writes), reads=result(reads))
     assert written["beside-etcd"] == (
-        "| requests a second | anchor | etcd | ratio |\n"
-        "| --- | --- | --- | --- |\n"
-        "| writes, 1 client | 500 | 1,000 | 0.50 |\n"
-        "| writes, 64 clients | 12,300 | 5,000 | 2.47 |\n"
-        "| linearizable reads, 64 clients | 20,000 | 5,000 | 4.00 |"
+        "| a second | anchor | etcd | ratio | µs | etcd |\n"
+        "| --- | --- | --- | --- | --- | --- |\n"
+        "| writes, 1 client | 500 | 1,000 | 0.50 | 1,000 | 500 |\n"
+        "| writes, 64 clients | 12,300 | 5,000 | 2.47 | 40.5 | 100 |\n"
+        "| linearizable reads, 64 clients | 20,000 | 5,000 | 4.00 | 25.0 | 100 |"
     )
     assert written["headline"].startswith("- On 2 cores, which three nodes share with their 64 ")
     told = " ".join(written["headline"].split())
     assert "12,300 writes, 20,000 linearizable reads a second" in told
     assert "2.5 and 4.0 times" in told
+
+
+def test_who_is_alone_is_told_by_what_he_waits_for() -> None:
+    """Whichever way he asks."""
+    written = parts(
+        writes=result(compared((Case("write", 1), 500, 1000), (Case("write", 64), 1, 1))),
+        reads=result(compared((Case("read", 64), 1, 1))),
+        etcd_puts=result(compared((Case("put", 1), 1000, 500))),
+        etcd_ranges=result(),
+    )
+    assert written["alone"].splitlines()[2:] == [
+        "| writes | 2.00 | 1.00 | 2.00 |",
+        "| puts by etcd's client | 1.00 | 2.00 | 0.50 |",
+    ]
+
+
+def test_each_store_is_asked_by_its_own_protocol_only_where_the_case_says_so() -> None:
+    """All else is the same for both."""
+    own, same = Case("read-or-range", 64), Case("read", 64)
+    assert (own.asked_of(etcd=False), own.asked_of(etcd=True)) == (same, Case("range", 64))
+    assert same.asked_of(etcd=True) == same
+
+
+def test_more_cores_than_there_are_do_what_the_busiest_process_has_time_for() -> None:
+    """Two front processes on four cores, then the node's own; and that is marked."""
+    figures = {"writes": [(5000, 180, 0), (9000, 100, 0), (12_000, 40, 100)]}
+    written = parts(fronts=Result(MACHINE, 1.0, "", figures))
+    assert written["more-cores"].endswith(
+        "| writes | 5,000 | 9,000 | 12,000 | *20,000* | *25,000* |"
+    )
+    assert written["owner"].endswith("| writes | 100 | 40.0 | 100 |")
 
 
 def test_growth_is_told_as_a_share_of_the_fewest_keys() -> None:
@@ -138,9 +169,11 @@ def test_what_other_benchmarks_print_becomes_sentences() -> None:
 
 def test_the_chart_shows_where_etcd_is_faster() -> None:
     """By HTTP and by its own client."""
-    drawn = draw(compared((Case("write", 64), 2, 1), (Case("range", 64), 1, 2)))
+    cases = (Case("write", 64), 2, 1), (Case("range", 64), 1, 2), (Case("write-or-put", 64), 3, 1)
+    drawn = draw(compared(*cases))
     assert re.findall(r'class="(bar[^"]*)".*>([\d.]+)</text>', drawn) == [
         ("bar", "2.00"),
+        ("bar", "3.00"),
         ("bar less", "0.50"),
     ]
 
