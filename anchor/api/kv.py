@@ -45,7 +45,7 @@ _JSON_LINE = b"Content-Type: application/json\r\n"
 _READ_LINES = (
     b'%sCache-Control: no-store\r\nVary: Accept\r\nETag: "%d"\r\nX-Applied-Index: %d\r\n%s%s'
 )
-_DONE = Status.DONE
+_DONE, _IMPOSSIBLE = Status.DONE, Status.IMPOSSIBLE
 _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
 
@@ -62,7 +62,7 @@ class KeyValues:
         self._node = store.node if isinstance(store, JudgedStore) else store
         self.judge = store.judge if isinstance(store, JudgedStore) else None
         self.limits = limits
-        self._is_spoken = False  # once all members know of conditions, they do for good
+        self.is_spoken = False  # once all members know of conditions, they do for good
         self._leader: tuple[str | None, int] = (None, -1)
         self._revision = -1
         self._leader_lines = self._lines = b""
@@ -96,9 +96,16 @@ class KeyValues:
                 return self.refuse_read(error, consistency)
             return self.refuse(error)
 
-    def answer_write(self, result: Result) -> Answer:
-        """Answer a write of a value that was done, and had no conditions."""
-        return self._written(result, None, tagged=True)
+    def answer_put(
+        self,
+        result: Result | SessionResult,
+        conditions: WriteConditions | None,
+        ends: Ends | None = None,
+    ) -> Answer:
+        """Answer a write of a value that was applied; raises a Problem if it did nothing."""
+        if result.status is _IMPOSSIBLE and isinstance(result, Result):
+            raise why_not(result.version, ends, self._store)
+        return self._written(result, conditions, tagged=True)
 
     def refuse_read(self, error: Exception, consistency: Consistency) -> Answer:
         """Do what ``refuse`` does, and say what was asked for."""
@@ -194,9 +201,7 @@ class KeyValues:
         elif ending:
             command += ending
         result = self._store.write(command, key, self.limits.request_timeout)
-        if result.status is Status.IMPOSSIBLE and isinstance(result, Result):
-            raise why_not(result.version, ends, self._store)
-        return self._written(result, conditions, tagged=True)
+        return self.answer_put(result, conditions, ends)
 
     def _delete(self, target: bytes, fields: ConditionFields | WriteConditions | None) -> Answer:
         key = key_of(target, self.limits.max_key_bytes)
@@ -209,9 +214,9 @@ class KeyValues:
         return self._written(result, conditions, tagged=False)
 
     def _check_spoken(self) -> None:
-        if not self._is_spoken:
+        if not self.is_spoken:
             check_spoken(self._store, self.limits.request_timeout)
-            self._is_spoken = True
+            self.is_spoken = True
 
     def _written(
         self, result: Result | SessionResult, conditions: WriteConditions | None, *, tagged: bool

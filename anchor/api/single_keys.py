@@ -4,15 +4,19 @@ A connection on which nothing is asked has its greenlet asleep. What comes is lo
 If it is the usual (a read, or a value for a key), and others ask too, the node does it among them
 (:mod:`anchor.node.among_others`), and the greenlet sleeps on. Whatever else is said wakes it. So
 does whoever may not do what he asks, or may not be known: that is for the judge to say.
+
+A write may have conditions, as those of ``anchor.client`` have their place in a session. But not
+where callers are judged: whose session it is may have to be asked.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from gevent import get_hub
 
 from anchor.api.answers import Problem
+from anchor.api.conditions import command_on, write_conditions_of
 from anchor.api.keys import KEY_PREFIX, key_of
 from anchor.api.kv import consistency_of
 from anchor.api.plain import IncompleteError, recognise
@@ -25,6 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.answers import Answer
+    from anchor.api.asked import WriteConditions
     from anchor.api.connections import Connection
     from anchor.api.judge import Judge
     from anchor.api.kv import KeyValues, Wanted
@@ -38,6 +43,9 @@ _LARGE_BYTES = 8 << 10
 _LARGE_KEYS = 1024  # that are remembered
 _CONSISTENCY = b"X-Consistency"  # lease reads need not wait for anybody
 _WRITES = frozenset((b"PUT", b"POST"))
+
+_Said: TypeAlias = "tuple[bytes, bytes, bytes, Wanted, WriteConditions | None, bytes | None]"
+"""Method, key, value, how a read is wanted, on what a write depends, and the token."""
 
 
 class Server(Protocol):
@@ -84,7 +92,7 @@ class SingleKeys:
         said = self._understand(heard)
         if said is None:
             return False
-        method, key, value, wanted, token = said
+        method, key, value, wanted, conditions, token = said
         writes = method in _WRITES
         if not (writes or (method == b"GET" and key not in self._large)):
             return False
@@ -96,26 +104,34 @@ class SingleKeys:
         else:
             return False
         timeout = self._limits.request_timeout
-        if writes:
-            self._large.discard(key)
-            return self._server.write(request, encode_put(key, value), timeout)
-        return self._server.read(request, timeout, wanted[-1])
+        if not writes:
+            return self._server.read(request, timeout, wanted[-1])
+        self._large.discard(key)
+        command, request.conditions = encode_put(key, value), conditions
+        if conditions is not None:
+            command = command_on(conditions, command)
+        return self._server.write(request, command, timeout)
 
-    def _understand(self, heard: bytes) -> tuple[bytes, bytes, bytes, Wanted, bytes | None] | None:
-        """Give method, key, value, how a read is wanted, and the token; None: it is more."""
+    def _understand(self, heard: bytes) -> _Said | None:
+        """Say what is asked; None: it is more than the usual."""
         try:
             plain = recognise(heard, self._most_bytes)
             if plain is None or not plain[1].startswith(KEY_PREFIX):
                 return None
             method, target, (fresh, as_json, fields), body_bytes, head_bytes, close, token = plain
-            is_unusual = close or fields or (as_json and self._only_raw)
+            is_unusual = close or (as_json and self._only_raw)
             if is_unusual or len(heard) != head_bytes + body_bytes:
                 return None
+            conditions = None
+            if fields is not None:
+                if not (method in _WRITES and self._judge is None and self.key_values.is_spoken):
+                    return None
+                conditions = write_conditions_of(fields)
             key = key_of(target, self._limits.max_key_bytes)
             consistency = consistency_of(fresh)
         except (IncompleteError, Problem):
             return None
-        return method, key, heard[head_bytes:], (None, as_json, consistency), token
+        return method, key, heard[head_bytes:], (None, as_json, consistency), conditions, token
 
     def note_large(self, key: bytes) -> None:
         """Leave the next reads of this key to a greenlet."""
@@ -127,7 +143,9 @@ class SingleKeys:
 class _Request(Asked):
     """One of them, while it waits."""
 
-    __slots__ = ("_connection", "_heard", "_single_keys", "_wanted")
+    __slots__ = ("_connection", "_heard", "_single_keys", "_wanted", "conditions")
+
+    conditions: WriteConditions | None  # of a write
 
     def __init__(
         self,
@@ -162,7 +180,11 @@ class _Request(Asked):
 
     def done(self, result: Result) -> None:
         single_keys = self._single_keys
-        single_keys.answer(self._connection, single_keys.key_values.answer_write(result))
+        try:
+            answer = single_keys.key_values.answer_put(result, self.conditions)
+        except Problem as problem:
+            answer = single_keys.key_values.refuse(problem)
+        single_keys.answer(self._connection, answer)
 
     def failed(self, error: NodeError) -> None:
         key_values, answer = self._single_keys.key_values, self._single_keys.answer

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from tests.api.fakes import FakeStore
 
 ASKED = "somebody asks among others"
+WRITTEN = "somebody writes among others: %s"
 BROKEN = frozenset((b"bug", b"fatal"))  # keys that no node fails at like this
 
 
@@ -52,6 +53,7 @@ class FakeTogether:
     def write(self, asked: Asked, command: bytes, timeout_seconds: float) -> bool:
         """Have the store write, and the outcome told on the hub."""
         if asked.key not in BROKEN:
+            _log.info(WRITTEN, asked.key.decode(errors="replace")[:40])
             asked.writes = True
             gevent.spawn(self._write, asked, command, timeout_seconds)
         return asked.key not in BROKEN

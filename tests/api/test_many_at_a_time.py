@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.api import test_lifecycle as lifecycle
-from tests.api.at_a_time import ASKED
+from tests.api.at_a_time import ASKED, WRITTEN
 from tests.api.serving import Client, Server, serving
 from tests.api.test_sockets import *  # noqa: F403 - all its tests, with the servers below
-from tests.api.test_sockets import get
+from tests.api.test_sockets import get, put, request
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -36,6 +36,35 @@ def test_it_is_no_greenlet_that_answers(server: Server, client: Client) -> None:
     """Else all of the above would say nothing."""
     assert client.ask(get("not-there")).status == 404
     assert server.says(ASKED)
+
+
+def test_writes_on_conditions_are_done_or_refused_among_others(
+    server: Server, client: Client
+) -> None:
+    """In a session, once by a key, or if the key is as expected; each as if it were alone."""
+    session = client.ask(request("POST", "/sessions")).problem["session"]
+
+    def in_session(key: str, sequence: int) -> bytes:
+        lines = f"X-Session: {session}", f"X-Sequence: {sequence}", f"X-Acked: {sequence - 1}"
+        return put(key, b"v", *lines)
+
+    assert client.ask(in_session("first", 1)).status == 200  # now it knows that all members can
+    for written in (in_session("second", 2), put("by-key", b"v", "Idempotency-Key: once")):
+        done, again = client.ask(written), client.ask(written)
+        assert (done.status, done.headers.get("x-replayed")) == (200, None)
+        assert (again.headers["etag"], again.headers["x-replayed"]) == (
+            done.headers["etag"],
+            "true",
+        )
+    refused = {
+        "reused": (in_session("reused", 2), "sequence_reused"),
+        "gap": (in_session("gap", 9), "sequence_gap"),
+        "absent": (put("absent", b"v", "If-Match: *"), "precondition_failed"),
+    }
+    for key, (written, code) in refused.items():
+        assert client.ask(written).problem["code"] == code
+        assert client.ask(get(key)).status == 404
+    assert all(server.says(WRITTEN % key) for key in ("second", "by-key", *refused))
 
 
 @pytest.mark.parametrize(
