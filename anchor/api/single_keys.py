@@ -182,8 +182,8 @@ class _Request(Asked):
         single_keys = self._single_keys
         try:
             answer = single_keys.key_values.answer_put(result, self.conditions)
-        except Problem as problem:
-            answer = single_keys.key_values.refuse(problem)
+        except Exception as error:  # noqa: BLE001 - as above
+            answer = single_keys.key_values.refuse(error)
         single_keys.answer(self._connection, answer)
 
     def failed(self, error: NodeError) -> None:

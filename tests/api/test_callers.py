@@ -58,6 +58,16 @@ def test_etcds_clients_are_refused_in_its_words_on_either_path(
         assert not [name for name in answer.headers if name.startswith("x-")]
 
 
+def test_each_user_has_idempotency_keys_of_his_own(client: Client) -> None:
+    """Others may call their requests the same."""
+    for user in ("ann", "bob", "eve"):
+        fields = f"Host: h\r\nAuthorization: Bearer {user}\r\nIdempotency-Key: same"
+        written = f"PUT /kv/{user}/once HTTP/1.1\r\n{fields}\r\nContent-Length: 1\r\n\r\nx".encode()
+        done, again = client.ask(written), client.ask(written)
+        assert done.status == 200
+        assert [each.headers.get("x-replayed") for each in (done, again)] == [None, "true"]
+
+
 def test_what_was_taken_back_binds_with_the_next_request_of_a_connection() -> None:
     """Also where the same token has been let in there all the time, whichever way it came."""
     with (

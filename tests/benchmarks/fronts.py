@@ -48,7 +48,10 @@ class Served(NamedTuple):
     others_us: float
 
     def rate_on(self, cores: int) -> float:
-        """Work out what it does where each of its processes, as many as by default, has a core."""
+        """Work out what it does at most where each process, as many as by default, has a core.
+
+        At most: more front processes gather fewer requests each, which costs the node's own more.
+        """
         return 1e6 / max(self.own_us, self.others_us / workers_for(cores))
 
 

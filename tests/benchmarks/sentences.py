@@ -52,7 +52,7 @@ def image(results: Mapping[str, Result]) -> str:
     """How soon a container answers."""
     (seconds,) = _found(r"first answer: ([\d.]+) s", results)
     return item(
-        f"In a container a node answers {seconds:.1f} s after its start: "
+        f"In a container a node gives its first answer {seconds:.1f} s after it was started: "
         "`python -m tests.packaging.image`."
     )
 
@@ -68,7 +68,7 @@ def headline(results: Mapping[str, Result]) -> str:
     return item(
         f"On {cores}, which three nodes share with their 64 clients: {rates[0]} writes, {rates[1]} "
         "linearizable reads a second, each write synced to three disks; "
-        f"{' and '.join(ratios)} times what etcd does there over HTTP. "
+        f"{' and '.join(dict.fromkeys(ratios))} times what etcd does there over HTTP. "
         "[More figures](anchor/manual/performance.md).",
         README_WIDTH,
     )

@@ -50,7 +50,7 @@ def beside_etcd(results: Mapping[str, Result]) -> str:
         rates = [number(median(run.rate for run in runs)) for runs in both]
         spent = [number(1000 * median(run.cpu_seconds for run in runs)) for runs in both]
         rows.append([case.short_name, *rates, f"{median(report.ratios(case)):.2f}", *spent])
-    return table(["a second", OURS, ETCD, "ratio", "µs", ETCD], rows)
+    return table(["a second", OURS, ETCD, "ratio", "µs", "its µs"], rows)
 
 
 def alone(results: Mapping[str, Result]) -> str:
@@ -72,7 +72,7 @@ def more_cores(results: Mapping[str, Result]) -> str:
         measured = [number(each.rate) for each in (one, two, fronts)]
         worked_out = [f"*{number(fronts.rate_on(cores))}*" for cores in (4, 8)]
         rows.append([case, *measured, *worked_out])
-    return table(["a second", "1 core", "2", "2, fronts", "*4*", "*8*"], rows)
+    return table(["a second", "1 core", "2 cores", "fronts", "*4*", "*8*"], rows)
 
 
 def owner(results: Mapping[str, Result]) -> str:
@@ -81,7 +81,7 @@ def owner(results: Mapping[str, Result]) -> str:
         [case, *map(number, (two.own_us, fronts.own_us, fronts.others_us))]
         for case, (_, two, fronts) in _served(results)
     ]
-    return table(["µs a request", "without", "with: its own", "fronts"], rows)
+    return table(["µs a request", "one process", "with fronts", "in those"], rows)
 
 
 def _served(results: Mapping[str, Result]) -> Iterator[tuple[str, list[Served]]]:

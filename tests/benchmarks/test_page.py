@@ -78,7 +78,7 @@ def test_medians_stand_beside_those_of_etcd() -> None:
     reads = compared((Case("read", 64), 20_000, 5000))
     written = parts(writes=result(writes), reads=result(reads))
     assert written["beside-etcd"] == (
-        "| a second | anchor | etcd | ratio | µs | etcd |\n"
+        "| a second | anchor | etcd | ratio | µs | its µs |\n"
         "| --- | --- | --- | --- | --- | --- |\n"
         "| writes, 1 client | 500 | 1,000 | 0.50 | 1,000 | 500 |\n"
         "| writes, 64 clients | 12,300 | 5,000 | 2.47 | 40.5 | 100 |\n"
@@ -164,7 +164,7 @@ def test_what_other_benchmarks_print_becomes_sentences() -> None:
     assert "93 %:" in written["sessions"]
     assert "99 % as much as ever, and 99 % if" in " ".join(written["backups"].split())
     assert written["upgrade"].startswith("- Three pods go over to another version in 26 s")
-    assert "answers 0.6 s after" in written["image"]
+    assert "first answer 0.6 s after" in written["image"]
 
 
 def test_the_chart_shows_where_etcd_is_faster() -> None:

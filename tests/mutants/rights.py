@@ -221,4 +221,15 @@ RIGHTS = (
             "assert 404 == 401",
         ),
     ),
+    Mutant(
+        "conditions-among-others-unjudged",
+        "who writes among others uses the sessions and idempotency keys of any user",
+        "api/single_keys.py",
+        " and self._judge is None and ",
+        " and ",
+        Tested(
+            "tests/api/test_callers_at_a_time.py::test_each_user_has_idempotency_keys_of_his_own",
+            "assert 422 == 200",
+        ),
+    ),
 )

@@ -66,10 +66,10 @@ def test_nothing_is_remembered_for_a_while_where_few_keys_are_read_again() -> No
     looked_up, read = lookups_in(history), LatelyRead(history.machine)
     read.get([b"k", *(b"%d" % number for number in range(MOST_RECORDS))])
     looked_up.clear()
-    for _ in range(2):
-        read.get([b"k"] * (PAUSE_KEYS // 2))
-    assert len(looked_up) == PAUSE_KEYS
+    read.get([b"k"] * (PAUSE_KEYS // 2))
     history.do(Write(b"k", b"2"))
+    read.get([b"k"] * (PAUSE_KEYS // 2))
+    assert len(looked_up) == PAUSE_KEYS
     written = history.machine.get_records([b"k"])
     looked_up.clear()
     assert read.get([b"k"]) == read.get([b"k"]) == written
