@@ -10,7 +10,7 @@ from typing import NamedTuple
 from tests.fuzzing.target import require
 
 _STATUS_LINE = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2}) [ -~]+\r\n")
-_FIELDS = re.compile(rb"(?:[!#$%&'*+.^_`|~0-9A-Za-z-]+: ?[\t -~\x80-\xff]*\r\n)*\r\n")
+_FIELDS = re.compile(rb"(?:[!#$%&'*+.^_`|~0-9A-Za-z-]+:[\t -~\x80-\xff]*\r\n)*\r\n")
 _CHUNK = re.compile(rb"([0-9A-Fa-f]{1,8})\r\n")
 _OWN_TO_A_PATH = {"date", "server", "connection", "transfer-encoding"}
 # Of several things that are wrong with a head, Gunicorn tells the one that arrived first.
