@@ -8,6 +8,8 @@ made is one of theirs. Transactions are judged as one step on all their keys.
 It starts from an empty store at revision 1, or from what is said to have been there first. Who
 followed the changes knows which keys a revision changed, and no others: where that is ``known``, an
 order has to agree. Revisions of ``others`` may have changed keys that nobody in the history uses.
+Where many got no answer there are too many orders to try. Who has an idea of what the keys held at
+each revision gives that as a ``guess``: it is tried first, and judged like any other.
 Other rules for who records a history are those of the package's manual.
 """
 
@@ -23,7 +25,7 @@ from tests.linearizability.checker import STATES_MAX, Violation, in_order
 from tests.linearizability.history import Kind, Operation, Outcome
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from collections.abc import Set as AbstractSet
 
 ALL_KEYS = "all keys"
@@ -60,6 +62,11 @@ class Point(NamedTuple):
     keys: Mapping[str, Held]
     lost: frozenset[int]  # which of those without an answer are in it
 
+    @property
+    def values(self) -> dict[str, str | None]:
+        """What the keys hold."""
+        return {key: value for key, (value, _) in self.keys.items()}
+
 
 EMPTY = Point(1, {}, frozenset())
 
@@ -67,6 +74,9 @@ Known: TypeAlias = "Mapping[int, AbstractSet[str]]"
 """Which keys a revision changed."""
 
 NOTHING: Known = MappingProxyType({})
+
+Guess: TypeAlias = "Callable[[int], Mapping[str, str | None]]"
+"""Gives the values that keys may have had at a revision."""
 
 _LOOKED_AHEAD = 50  # writes that must have happened soon: more would cost more than they save
 
@@ -77,11 +87,12 @@ def check_revisions(
     known: Known = NOTHING,
     others: AbstractSet[int] = frozenset(),
     *,
+    guess: Guess | None = None,
     states_max: int = STATES_MAX,
 ) -> Violation | None:
     """Find what no order explains; None if there is one."""
     search = _Search(steps_of(history), start, known, others)
-    return search.out_of_order() or search.run(states_max)
+    return search.out_of_order() or search.run(states_max, guess)
 
 
 def steps_of(history: Iterable[Operation]) -> list[Step]:
@@ -177,7 +188,7 @@ class _Search:
                     return violation(why, [other, step])
         return None
 
-    def run(self, states_max: int) -> Violation | None:
+    def run(self, states_max: int, guess: Guess | None) -> Violation | None:
         """Look for an order."""
         start = self._start
         waiting = [start] if agree(self._at.get(start.revision, ()), start.keys) else []
@@ -199,7 +210,11 @@ class _Search:
                 continue
             if reached > states_max:
                 return self._stuck(furthest, f"undecided after {states_max} states", undecided=True)
-            waiting += self._next(point)
+            following = list(self._next(point))
+            if guess is not None and len(following) > 1:
+                guessed = guess(point.revision + 1)
+                following.sort(key=lambda each: each.values == guessed)
+            waiting += following
         return self._stuck(furthest, f"nothing explains revision {furthest + 1}")
 
     def _next(self, point: Point) -> Iterator[Point]:

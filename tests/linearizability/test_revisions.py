@@ -11,7 +11,7 @@ import pytest
 
 from tests.linearizability.checker import check
 from tests.linearizability.history import Kind, Operation, Outcome
-from tests.linearizability.requests import get, lost, put, refused
+from tests.linearizability.requests import delete, get, lost, put, refused
 from tests.linearizability.revisions import Point, check_revisions
 
 
@@ -195,6 +195,27 @@ def test_what_a_store_answers_that_is_never_wrong_is_explained(seed: int) -> Non
     wrong = random.Random(seed).choice([o for o in history if o.kind is Kind.GET and o.value])
     instead = [each._replace(value=None, etag=None) if each is wrong else each for each in history]
     assert check_revisions(instead) is not None
+
+
+def test_a_guess_helps_to_find_an_order_and_is_not_believed() -> None:
+    """Thirty puts and a deletion got no answer; nor did the put that is read at last."""
+    puts = [at(None, "abc"[n % 3], lost(put(n, f"v{n}", None))) for n in range(30)]
+    deletion = together(*(at(None, key, lost(delete(30))) for key in "abc"))
+    unanswered = [*puts, *deletion, at(None, "c", lost(put(31, "last", None)))]
+    states: dict[int, dict[str, str | None]] = {32: {}, 33: {"c": "last"}}
+    for revision in range(2, 32):
+        states[revision] = {each.key: each.value for each in puts[: revision - 1]}
+
+    def history(revision: int) -> list[Operation]:
+        reads = {"a": get(40), "b": get(40), "c": get(40, "last", 7)}
+        return [*unanswered, *(at(revision, key, read) for key, read in reads.items())]
+
+    unaided = check_revisions(history(33), states_max=200)
+    assert unaided is not None
+    assert unaided.undecided
+    assert check_revisions(history(33), guess=states.__getitem__, states_max=200) is None
+    assert check_revisions(history(3), guess=states.__getitem__) is None  # in another order
+    assert check_revisions(history(34), guess=lambda n: states.get(n, {}), states_max=200)
 
 
 class Held(NamedTuple):

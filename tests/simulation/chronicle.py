@@ -84,6 +84,11 @@ class Chronicle:
         held = {key.decode(): (each.value.decode(), each.mod_index) for key, each in keys.items()}
         return Point(first, held, frozenset())
 
+    def values_at(self, revision: int) -> dict[str, str]:
+        """Give what the keys held."""
+        keys = self.model.states.get(revision, {})
+        return {key.decode(): each.value.decode() for key, each in keys.items()}
+
     def check(self, node_id: str, machine: StateMachine) -> None:
         """A node has applied something: it is to be as all others are at this entry."""
         index, revision, compacted = machine.applied_index, machine.revision, machine.compacted

@@ -261,8 +261,9 @@ class Simulation:
         """What clients saw is linearizable."""
         self.violations = check(self.history)
         counted = [operation for operation in self.history if operation.revision != 0]
-        others = self.cluster.chronicle.endings.operations()
-        together = check_revisions([*counted, *others], self.cluster.chronicle.start())
+        chronicle = self.cluster.chronicle
+        counted += chronicle.endings.operations()
+        together = check_revisions(counted, chronicle.start(), guess=chronicle.values_at)
         if together is not None:
             self.violations.append(together)
         require(not self.violations, "not linearizable", *self.violations)
