@@ -144,7 +144,9 @@ def _write_state(backup: BackupReader, path: Path) -> None:
         state.flush()
         try:
             machine = StateMachine(state)
-        except FsmError as error:
+            if machine.configuration is not None:
+                Configuration.decode(machine.configuration)
+        except (FsmError, ValueError) as error:
             raise BackupError(f"{backup.name}: holds no state of this version's: {error}") from None
         found = (machine.applied_index, machine.applied_term, machine.digest.hex())
     if found != (header.last_included_index, header.last_included_term, header.digest):

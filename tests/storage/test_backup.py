@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import SetAccess, StateMachine
+from anchor.fsm.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import (
@@ -176,6 +177,19 @@ def test_a_header_that_is_not_of_its_state_is_refused(
     header = replace(source.header, **{change: 29})  # type: ignore[arg-type]
     with pytest.raises(BackupError, match="not what its header says"):
         restore(reader(b"".join(encode_backup(header, records))), tmp_path / "new", FOUNDER)
+
+
+def test_a_state_whose_members_cannot_be_read_is_refused_and_leaves_nothing(
+    tmp_path: Path, content: bytes
+) -> None:
+    """Even if the checksums are right; another backup can be restored there then."""
+    source = reader(content)
+    records = {key: record for batch in source.batches() for key, record in batch}
+    records[CONFIGURATION_KEY] = encode_configuration(1, b'{"members" []}')
+    spoilt = b"".join(encode_backup(source.header, sorted(records.items())))
+    with pytest.raises(BackupError, match="holds no state of this version's"):
+        restore(reader(spoilt), tmp_path / "new", FOUNDER)
+    restore(reader(content), tmp_path / "new", FOUNDER)
 
 
 def speaking(content: bytes, protocol_version: int) -> BackupReader:
