@@ -30,6 +30,13 @@ if TYPE_CHECKING:
 
 def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
     """Decide what to do. ``arguments`` come without the program's name, which is ``program``."""
+    plan = _plan(arguments, environ, program)
+    if isinstance(plan, Mistakes):  # what says why may repeat what was typed
+        return Mistakes(tuple(map(printable, plan.lines)), plan.hint, plan.warnings)
+    return plan
+
+
+def _plan(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
     verb = _verb_in(arguments)
     if verb is not None:
         return _plan_any_verb(verb, arguments, environ, program)

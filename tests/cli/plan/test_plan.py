@@ -376,6 +376,18 @@ def test_a_control_character_in_an_argument_cannot_forge_a_line() -> None:
     assert not any("\n" in line or "\x1b" in line for line in made.lines)
 
 
+@pytest.mark.parametrize(
+    "arguments",
+    [["--host", "\x1b[2J:"], ["--peers", "[\x1b:]:1"], ["get", "k", "--endpoints", "[\x1b:]:1"]],
+)
+def test_nor_can_one_in_an_address_that_the_reason_repeats(arguments: list[str]) -> None:
+    """What has a colon is taken for an address of IPv6, and named if it is none."""
+    made = plan_for(arguments, {}, "anchor")
+    assert isinstance(made, Mistakes)
+    assert "is not an IP address" in made.lines[0]
+    assert "\x1b" not in made.lines[0]
+
+
 def test_unknown_variables_are_warned_of_and_ignored() -> None:
     """A misspelt variable does not stop a start, but does not go unseen either."""
     made = plan("--id a", ANCHOR_HTP_PORT="3", ANCHOR_SUPERVISED="plain", ANCHORAGE="x")
