@@ -66,6 +66,20 @@ class Committed(invariants.CommittedEntries):
         invariants.require(term == leader.raft.term, "committed by counting an old term", commit)
 
 
+class Disk(SimulatedDisk):
+    """Knows how long its log was at most during the last sync."""
+
+    longest = 0
+
+    def sync(self, count: int | None = None) -> int | None:
+        """Make the writes durable one by one: a liar may have had the next cut what one added."""
+        number, self.longest = None, self.durable.last_index
+        for _ in list(self.queue)[:count]:
+            number = super().sync(1)
+            self.longest = max(self.longest, self.durable.last_index)
+        return number
+
+
 class PromisesAreDurable(invariants.PromisesAreDurable):
     """What is acknowledged is there, or was: two liars may claim to lead one term."""
 
@@ -73,7 +87,8 @@ class PromisesAreDurable(invariants.PromisesAreDurable):
     def _holds(
         disk: SimulatedDisk, answer: AppendEntriesResponse | InstallSnapshotResponse
     ) -> bool:
-        return disk.durable.last_index >= answer.match_index
+        assert isinstance(disk, Disk)
+        return max(disk.longest, disk.durable.last_index) >= answer.match_index
 
 
 class NewestInForce(invariants.ConfigurationSafety):
@@ -99,12 +114,8 @@ class Scene:
             invariants.NeverBack(),
             NewestInForce(),
         ]
-        self.server = Server(
-            "n1",
-            Network(),
-            _disk(eager=choices.below(2) == 1, is_new=choices.once_in(16)),
-            watchers=self._watchers(),
-        )
+        self._disk = _disk(eager=choices.below(2) == 1, is_new=choices.once_in(16))
+        self.server = Server("n1", Network(), self._disk, watchers=self._watchers())
         self._liar = Liar(choices, self.server, self.server.network.sent)
         self._events: list[Callable[[], object]] = [
             lambda: self.server.tick(1 + choices.below(12)),
@@ -131,6 +142,7 @@ class Scene:
 
     def go_on(self) -> None:
         """Let one thing happen: mostly a lie."""
+        self._disk.longest = 0  # what a sync has covered was answered by now
         if self.choices.below(3):
             self.hear(self._liar.lie())
             return
@@ -193,8 +205,8 @@ def appearance(raft: Raft) -> tuple[object, ...]:
     )
 
 
-def _disk(*, eager: bool, is_new: bool) -> SimulatedDisk:
-    disk = SimulatedDisk(eager=eager)
+def _disk(*, eager: bool, is_new: bool) -> Disk:
+    disk = Disk(eager=eager)
     if not is_new:
         for image in (disk.durable, disk.written):
             image.append(log_of(TERMS, configuration(["n1", "n2", "n3"])))

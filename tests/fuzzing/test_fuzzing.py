@@ -11,6 +11,7 @@ import pytest
 from hypothesis import HealthCheck, given, note, settings
 from hypothesis import strategies as st
 
+from tests.fuzzing import member
 from tests.fuzzing.mutation import Mutator
 
 if TYPE_CHECKING:
@@ -57,6 +58,16 @@ def test_only_declared_errors_come_out(name: str) -> None:
             target.fuzz(changed)
 
         try_one()
+
+
+def test_what_a_liar_takes_back_before_it_is_synced_may_be_acknowledged() -> None:
+    """He sends entry 6, then another entry 5 in the same term; one sync covers both writes."""
+    scenario = bytes.fromhex(
+        "5d30759246fcd1435d3075730692e527f546fc3c94060606e8d35c7bb54b28732b03ee199dea18a0ab916db9"
+        "03958b789364dd697c889c58a35217c99df4f7fcd696f58bc76bd71067eb0d0851c0409110c9bd2de344ed57"
+        "9d3006193aa09b8e79662a70cb19c3e9f0b1d4ee"
+    )
+    assert "follower, AppendEntries: follower" in member.fuzz(scenario)
 
 
 @pytest.mark.parametrize("name", ["calls", "hellos", "peers"])
