@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
-from anchor.settings import LOCK_FILE
+from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
 from anchor.storage import inspection, stable
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import (
@@ -100,6 +100,8 @@ class DataDirectory:
             except PermissionError as error:
                 raise StorageError(why_denied(Path(error.filename or path), path)) from None
             except OSError as error:
+                if error.errno in DISK_FULL_ERRORS:
+                    raise translate_os(error, path) from None
                 raise StorageError(
                     f"{error.filename or path}: {error.strerror}; "
                     "--dir must be a directory that this user may write to"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import shutil
@@ -17,6 +18,7 @@ from anchor.raft import Entry, EntryKind, HardState
 from anchor.storage import (
     CorruptionError,
     DataDirectory,
+    DiskFullError,
     ForeignDirectoryError,
     LockedError,
     StorageError,
@@ -375,3 +377,18 @@ def test_an_entry_that_is_none_is_refused_when_read(path: Path) -> None:
         with pytest.raises(CorruptionError, match=r"raft\.db: entry 3"):
             directory.log.term(3)
         assert directory.log.entries(4, 5, 1 << 20) == [entry(4), entry(5)]
+
+
+def test_a_disk_that_fills_while_it_is_made_is_called_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nothing is wrong with who may write there; and once there is room, it is made."""
+
+    def fill(directory: Path) -> None:
+        raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), directory)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(module, "sync_place", fill)
+        with pytest.raises(DiskFullError, match=r"no space left on the disk; free some$"):
+            DataDirectory.open(tmp_path / "new", NODE_ID)
+    DataDirectory.open(tmp_path / "new", NODE_ID).close()
