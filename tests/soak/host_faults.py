@@ -11,7 +11,6 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.settings import LOCK_FILE
 from tests.cluster.clocks import OFF_SECONDS
 from tests.cluster.power import fill
 from tests.cluster.processes import eventually
@@ -139,7 +138,7 @@ def full_disk(target: Target) -> Iterator[None]:
     """To the last byte. Who comes back has room of its own there; who is new has not."""
     fillings = [host.directory / "filling" for host in target.victims]
     for host in target.victims:
-        eventually("it has been there", (host.directory / LOCK_FILE).exists, PATIENCE_SECONDS)
+        host.await_first_start()
     for filling in fillings:
         fill(filling)
     yield

@@ -49,6 +49,7 @@ class Host(NodeProcess):
         self.fronts = fronts
         self.disk = None if obstacle() else Disk(directory, DISK_MIB)
         self.clock = HostClock(directory.with_suffix(".clock"), 0)
+        self._is_new = False  # on its disk, for all that was seen
         self._fsync_fault = directory.with_suffix(".fsync")
 
     def __str__(self) -> str:
@@ -99,10 +100,17 @@ class Host(NodeProcess):
 
     def wipe_disk(self) -> None:
         """Put a new one in."""
+        self._is_new = True
         if self.disk is None:
             shutil.rmtree(self.directory)
         else:
             self.disk.wipe()
+
+    def await_first_start(self) -> None:
+        """Wait until it has made all that it needs on a new disk."""
+        if self._is_new:
+            eventually(f"{self.node_id} has been there", self.status, PATIENCE_SECONDS)
+            self._is_new = False
 
     def await_end(self) -> None:
         """Wait until it ends by itself."""

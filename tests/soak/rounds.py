@@ -272,7 +272,7 @@ class Round:
 
 def excesses(host: Host) -> list[str]:
     """What a node holds or says too much of."""
-    if host.has_ended:
+    if host.has_ended or host.process is None:  # a fault that could not strike has left it so
         return [f"{host.node_id} has ended by itself"]
     memory_bytes, open_files = host.memory_bytes(), host.open_files()
     excesses = []
