@@ -71,7 +71,7 @@ PIECES = {
     "writes": _beside_etcd("--runs 4 --cases write:1,write:64,write:256,write:192:spread"),
     "reads": _beside_etcd("--runs 4 --cases read:1,read:64,read:256,lease:64"),
     "own-protocols": _beside_etcd(
-        "--runs 7 --cases write-or-put:64,write-or-put:256,read-or-range:64,read-or-range:256"
+        "--runs 5 --cases write-or-put:64,write-or-put:256,read-or-range:64,read-or-range:256"
     ),
     "moments": _beside_etcd("--runs 3 --cases none --moments"),
     "etcd-puts": _beside_etcd("--runs 4 --cases put:1,put:64,put:256,grant:64"),
