@@ -229,7 +229,7 @@ RIGHTS = (
         " and ",
         Tested(
             "tests/api/test_callers_at_a_time.py::test_each_user_has_idempotency_keys_of_his_own",
-            "assert 422 == 200",
+            "assert [None, None] == [None, 'true']",
         ),
     ),
 )
