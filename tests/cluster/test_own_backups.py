@@ -2,21 +2,20 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING
 
+from anchor.node.backups.folder import look_into
 from anchor.storage.backup_reader import BackupReader
 from tests.cluster.processes import eventually, running_cluster
 
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from anchor.node.backups.folder import BackupFile
     from tests.cluster.processes import NodeProcess
 
-
-def makers(folder: Path) -> list[str]:
-    """Who made those that are there, the oldest first."""
-    names = sorted(path.stem for path in folder.glob("anchor-*.backup"))
-    return [name.rpartition("-")[2] for name in names]
+EVERY_SECONDS = 5
 
 
 def age_seconds(node: NodeProcess) -> float | None:
@@ -27,21 +26,35 @@ def age_seconds(node: NodeProcess) -> float | None:
 
 
 def test_one_node_makes_them_and_another_one_when_it_is_gone(tmp_path: Path) -> None:
-    """All see them in the folder that they share; the command takes each elsewhere."""
+    """All see them in the folder that they share; the command takes each elsewhere.
+
+    On a busy machine a backup's process may get nothing done for long, and another node rightly
+    steps in: so what is asked is that none does before two are due.
+    """
     folder, taken_to = tmp_path / "backups", tmp_path / "elsewhere"
     folder.mkdir()
     taken_to.mkdir()
-    flags = f"--backup-to={folder}", "--backup-every=5s", "--backup-keep=1"
-    with running_cluster(tmp_path, 3, *flags, f"--backup-then=cp -t '{taken_to}'") as cluster:
+    flags = f"--backup-to={folder}", f"--backup-every={EVERY_SECONDS}s", "--backup-keep=1"
+    with running_cluster(tmp_path, 3, *flags, f"--backup-then=ln -t '{taken_to}'") as cluster:
         first, *others = cluster.nodes
         assert first.request("PUT", "/kv/key", b"value")[0] == 200
-        eventually("there is one with the key", lambda: len(makers(taken_to)) > 1)
-        assert makers(taken_to)[:2] == ["node1", "node1"]
+        cluster_id = eventually("it tells its status", first.status)["cluster_id"]
+
+        def taken() -> tuple[BackupFile, ...]:
+            return look_into(taken_to, cluster_id, "", time.time()).files
+
+        eventually("it has made two", lambda: sum(file.node_id == "node1" for file in taken()) > 1)
         eventually("others see them", lambda: all(age_seconds(node) is not None for node in others))
+        oldest, *later = taken()
+        assert oldest.node_id == "node1"
+        two_are_due = int(oldest.written_at) + 2 * EVERY_SECONDS  # names have whole seconds
+        assert {file.node_id for file in later if file.made_at < two_are_due} <= {"node1"}
+
         first.kill()
-        eventually("another one makes them", lambda: makers(folder)[-1] != "node1")
+        killed_at = time.time()
+        eventually("another one makes them", lambda: taken()[-1].made_at > killed_at)
         assert others[0].request("GET", "/kv/key")[2] == b"value"
-        newest = max(taken_to.iterdir())
+        newest = taken()[-1].path
         with newest.open("rb") as file:
             records = [
                 key for batch in BackupReader(file.read, newest).batches() for key, _ in batch

@@ -35,10 +35,11 @@ _UNFINISHED = re.compile(rf"\.(?P<backup>{_NAME.pattern})\.(then|\d+\.part)")
 
 @frozen
 class BackupFile:
-    """A whole backup. ``made_at`` is when it was begun, since 1970."""
+    """A backup: begun at ``made_at``, and last written to at ``written_at``, since 1970."""
 
     path: Path
     made_at: float
+    written_at: float  # by the clock of whoever keeps the folder
     node_id: str
     size_bytes: int
     awaits_command: bool
@@ -46,9 +47,10 @@ class BackupFile:
 
 @frozen
 class Contents:
-    """What is in the folder, of this cluster: backups from the oldest to the newest."""
+    """What is in the folder, of this cluster: whole backups from the oldest to the newest."""
 
     files: tuple[BackupFile, ...] = ()
+    begun: tuple[BackupFile, ...] = ()  # by other nodes, which may still be at them
     unfinished: tuple[str, ...] = ()  # names of what a crash has left
 
     def newest(self, now: float) -> BackupFile | None:
@@ -83,7 +85,7 @@ def look_into(folder: Path, cluster_id: str, node_id: str, now: float) -> Conten
         raise OSError(errno.EROFS, "it is read-only here", str(folder))
     if not os.access(folder, os.W_OK | os.X_OK):
         raise PermissionError(errno.EACCES, "this user may not write to it", str(folder))
-    files, unfinished = [], []
+    files, begun, unfinished = [], [], []
     for name in sorted(names):
         found = _NAME.fullmatch(name) or _UNFINISHED.fullmatch(name)
         if found is None or found["cluster"] != cluster_id[:CLUSTER_LETTERS]:
@@ -93,14 +95,13 @@ def look_into(folder: Path, cluster_id: str, node_id: str, now: float) -> Conten
             status = (folder / name).stat()
         except (FileNotFoundError, ValueError):  # another node has removed it; no such time
             continue
+        times, awaits_command = (made_at, status.st_mtime), mark_of(name) in names
+        file = BackupFile(folder / name, *times, found["node"], status.st_size, awaits_command)
         if found.re is _NAME:
-            awaits_command = mark_of(name) in names
-            size_bytes = status.st_size
-            files.append(
-                BackupFile(folder / name, made_at, found["node"], size_bytes, awaits_command)
-            )
-        elif found["backup"] not in names and (
-            found["node"] == node_id or status.st_mtime < now - ABANDONED_SECONDS
-        ):
-            unfinished.append(name)
-    return Contents(tuple(files), tuple(unfinished[:REMOVED_AT_ONCE]))
+            files.append(file)
+        elif found["backup"] not in names:
+            if file.node_id == node_id or file.written_at < now - ABANDONED_SECONDS:
+                unfinished.append(name)
+            else:
+                begun.append(file)
+    return Contents(tuple(files), tuple(begun), tuple(unfinished[:REMOVED_AT_ONCE]))

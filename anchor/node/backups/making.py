@@ -221,16 +221,22 @@ def _pass_on(file: IO[bytes]) -> None:
 
 
 def check(path: Path, written: bytes, progress: Progress) -> None:
-    """Read all of it, from the disk, and compare."""
-    found, pace = sha256(), Pace()
+    """Read all of it, from the disk, and compare; its time shows other nodes that this goes on."""
+    found, pace, show = sha256(), Pace(), Progress(lambda: _touch(path))
     with path.open("rb") as file:
         while piece := file.read(PORTION_BYTES):
             found.update(piece)
             progress()
+            show()
             pace()
         _pass_on(file)
     if found.digest() != written:
         raise Failed("it is damaged: the file is not what was written")
+
+
+def _touch(path: Path) -> None:
+    with contextlib.suppress(OSError):  # not each file system lets us
+        os.utime(path)
 
 
 # --------------------------------------------------------------------- the command

@@ -3,7 +3,8 @@
 It is the turn of the first voter by name. Others come after it, in order, once those before them
 have not been heard of for a while: one that restarts has its turn back. Where all put theirs into
 one folder, they also see that none comes, whatever keeps the others from it: then the second makes
-one when two are due, the third when three are.
+one when two are due, the third when three are. They count from when the last one was done, and wait
+for one that grows: where a backup takes longer than the interval, all would make them at once.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.backups.folder import Contents
+    from anchor.node.backups.folder import BackupFile, Contents
     from anchor.node.node import Node
     from anchor.transport import Transport
 
@@ -46,7 +47,19 @@ class Turns:
         newest, turn = contents.newest(now), self._turn(contents)
         if turn is None or newest is None:
             return turn is not None
-        return now - newest.made_at >= turn * self._every_seconds
+        if turn == 1:
+            return now >= newest.made_at + self._every_seconds
+        due_at = self._last_sign(newest, now) + turn * self._every_seconds
+        return now >= due_at and not any(
+            # Not for one that was begun later: who fails begins anew, and may do so for ever.
+            file.made_at < due_at and now < self._last_sign(file, now) + self._every_seconds
+            for file in contents.begun
+        )
+
+    def _last_sign(self, file: BackupFile, now: float) -> float:
+        """Say when somebody was last at it; a file server's clock may be a bit ahead, or wrong."""
+        is_credible = file.made_at < file.written_at < now + self._every_seconds
+        return file.written_at if is_credible else file.made_at
 
     def _turn(self, contents: Contents) -> int | None:
         """Give after how many intervals without any it is this node's turn; None: it is not."""

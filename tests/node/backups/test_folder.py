@@ -78,6 +78,8 @@ def test_what_a_crash_has_left_goes_and_what_others_write_stays(tmp_path: Path) 
         os.utime(tmp_path / name, (NOW, NOW))
     os.utime(tmp_path / abandoned, (NOW - 90_000, NOW - 90_000))
     assert set(seen(tmp_path).unfinished) == {own, abandoned, stale_mark}
+    (begun,) = seen(tmp_path).begun
+    assert (begun.path.name, begun.made_at, begun.written_at) == (others, NOON.timestamp(), NOW)
 
 
 def test_a_folder_that_cannot_be_used_says_why(tmp_path: Path) -> None:

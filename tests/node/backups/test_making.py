@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 import sys
+from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -91,6 +93,15 @@ def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
     assert failed["failed"] == "backup"
     assert "damaged" in failed["why"]
     assert names(task) == {"old", "other"}
+
+
+def test_one_that_is_being_checked_does_not_look_abandoned(tmp_path: Path) -> None:
+    """Nothing is written to it meanwhile, which takes minutes if it is large."""
+    path = tmp_path / "part"
+    path.write_bytes(b"all of it")
+    os.utime(path, (0, 0))
+    making.check(path, sha256(b"all of it").digest(), Progress(lambda: None))
+    assert path.stat().st_mtime >= tmp_path.stat().st_mtime
 
 
 def test_the_node_keeps_the_room_that_it_needs(task: Task) -> None:
