@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from typing import TYPE_CHECKING
 
-import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.api.serving import eventually
+from tests.prometheus import promtool
 
 if TYPE_CHECKING:
     from tests.api.serving import Client, Server
@@ -75,11 +74,10 @@ def test_connections_and_listeners_are_counted(server: Server, client: Client) -
         assert eventually(lambda: all(scrape(client)[name,] == before[name,] + 1 for name in names))
 
 
-@pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool, of Debian's prometheus")
 def test_promtool_has_nothing_to_say(client: Client) -> None:
     """Names, types and help are as they should be."""
     text = client.ask(GET % b"/metrics").body
     result = subprocess.run(
-        ["promtool", "check", "metrics"], input=text, capture_output=True, check=False
+        [promtool(), "check", "metrics"], input=text, capture_output=True, check=False
     )
     assert (result.returncode, result.stdout, result.stderr) == (0, b"", b"")

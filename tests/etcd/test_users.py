@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import shutil
 import subprocess
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
@@ -30,6 +28,7 @@ from anchor.security.users import USER
 from anchor.system.on_behalf import spawn_on_behalf
 from tests.api.callers import Door
 from tests.api.serving import serving
+from tests.etcd.real import program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -41,7 +40,6 @@ if TYPE_CHECKING:
 
 READ, WRITE, BOTH = pb.Permission.READ, pb.Permission.WRITE, pb.Permission.READWRITE
 SECRET = "secret"  # noqa: S105 - of nobody
-ETCDCTL = os.environ.get("ETCDCTL") or shutil.which("etcdctl")
 
 
 class Etcd:
@@ -328,13 +326,13 @@ def test_who_is_not_known_hears_nothing_of_the_cluster_from_etcds_calls(etcd: Et
     assert known.header.revision
 
 
-@pytest.mark.skipif(ETCDCTL is None, reason="needs etcdctl")
 def test_etcdctl_administers_users() -> None:
     """By its own commands, over gRPC."""
+    path = program("etcdctl")
     with serving({"TEST_USERS": "ann", "TEST_ADMIN": "root"}) as server:
 
         def etcdctl(user: str, *words: str) -> tuple[int, str]:
-            command = [str(ETCDCTL), f"--endpoints=127.0.0.1:{server.port}", f"--user={user}"]
+            command = [path, f"--endpoints=127.0.0.1:{server.port}", f"--user={user}"]
             done = subprocess.run(
                 [*command, *words], capture_output=True, text=True, timeout=60, check=False
             )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +15,7 @@ from anchor.api.app import create_app
 from tests.api.fakes import FakeStore
 from tests.node.fake_node import FakeNode
 from tests.packaging.conftest import ROOT
+from tests.prometheus import promtool
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,14 +24,10 @@ if TYPE_CHECKING:
 ALERTS = ROOT / "examples/alerts.yml"
 DASHBOARD = ROOT / "examples/grafana-dashboard.json"
 
-needs_promtool = pytest.mark.skipif(
-    not shutil.which("promtool"), reason="needs promtool, of Debian's package prometheus"
-)
 
-
-def promtool(*arguments: str | Path) -> None:
+def ask_promtool(*arguments: str | Path) -> None:
     """Run it; it has to be content."""
-    result = subprocess.run(["promtool", *arguments], capture_output=True, text=True, check=False)
+    result = subprocess.run([promtool(), *arguments], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
 
 
@@ -86,14 +82,12 @@ def test_single_figures_of_the_dashboard_are_as_of_now() -> None:
     assert all(target.get("instant") for panel in single for target in panel["targets"])
 
 
-@needs_promtool
 def test_alerts_come_when_they_should() -> None:
     """They are well-formed, and tell a cluster in danger from one that is small."""
-    promtool("check", "rules", ALERTS)
-    promtool("test", "rules", ROOT / "tests/packaging/alerts.yml")
+    ask_promtool("check", "rules", ALERTS)
+    ask_promtool("test", "rules", ROOT / "tests/packaging/alerts.yml")
 
 
-@needs_promtool
 def test_queries_of_the_dashboard_are_understood(tmp_path: Path) -> None:
     """Each of them, as Prometheus gets it."""
     queries = dashboard_queries()
@@ -101,4 +95,4 @@ def test_queries_of_the_dashboard_are_understood(tmp_path: Path) -> None:
     rules = [{"record": f"query:{number}", "expr": query} for number, query in enumerate(queries)]
     path = tmp_path / "rules.yml"
     path.write_text(json.dumps({"groups": [{"name": "dashboard", "rules": rules}]}))
-    promtool("check", "rules", path)
+    ask_promtool("check", "rules", path)
