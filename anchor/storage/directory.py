@@ -311,6 +311,7 @@ class DataDirectory:
     def _check_installed(self, snapshot: Snapshot, state: RocksState) -> None:
         try:
             machine = StateMachine(state)
+            metadata_of(state)  # as each snapshot that is made of it will
         except FsmError as error:  # of a newer version, perhaps
             raise CorruptionError(snapshot.path, str(error)) from None
         metadata = snapshot.metadata

@@ -353,11 +353,10 @@ def _read_metadata(path: Path) -> SnapshotMetadata:
 
 
 def metadata_of(state: RocksState) -> SnapshotMetadata:
-    """Give what a snapshot of a state as it is now would stand for. Hub-safe."""
-    index, term, configuration, configuration_index = position_of(state)
-    return SnapshotMetadata(
-        index,
-        term,
-        Configuration() if configuration is None else Configuration.decode(configuration),
-        configuration_index,
-    )
+    """Give what a snapshot of a state would stand for now. Hub-safe; raises CorruptionError."""
+    index, term, encoded, configuration_index = position_of(state)
+    try:
+        configuration = Configuration() if encoded is None else Configuration.decode(encoded)
+    except ValueError as error:
+        raise CorruptionError(state.path, f"its members cannot be read: {error}") from None
+    return SnapshotMetadata(index, term, configuration, configuration_index)

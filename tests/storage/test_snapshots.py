@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from anchor.fsm import KeyValue, StateMachine
+from anchor.fsm.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Entry, EntryKind, HardState, SnapshotMetadata
 from anchor.storage import (
     CorruptionError,
@@ -383,18 +384,28 @@ def test_a_snapshot_of_something_else_is_not_installed(
         assert [found.name for found in (directory.path / "state").iterdir()] == ["00000001"]
 
 
-def test_a_state_of_another_version_is_not_installed(source: Snapshot, tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("key", "record", "why"),
+    [
+        (b"mapplied", b"\x09" + bytes(32), "of format 9"),
+        (CONFIGURATION_KEY, encode_configuration(1, b'{"members" []}'), "members cannot be read"),
+    ],
+    ids=["another version", "no members"],
+)
+def test_a_state_that_cannot_be_read_is_not_installed(
+    source: Snapshot, tmp_path: Path, key: bytes, record: bytes, why: str
+) -> None:
     """However right its checksums are, nobody here can read it."""
     with opened(tmp_path / "d") as directory:
         join(directory)
         snapshot = carried(source, directory)
         state = RocksState(snapshot.path / "state")
-        state.write({b"mapplied": b"\x09" + bytes(32)})
+        state.write({key: record})
         state.close()
         files = [path for path in (snapshot.path / "state").iterdir() if path.is_file()]
         described = [astuple(snapshot_manifest.describe_file(path)) for path in files]
         rewritten(snapshot.path / "manifest.json", files=described)
-        with pytest.raises(CorruptionError, match="of format 9"):
+        with pytest.raises(CorruptionError, match=why):
             directory.install(directory.snapshots.all()[0])
         assert StateMachine(directory.state).applied_index == 0
 
