@@ -32,7 +32,7 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from tests.benchmarks import moments
-from tests.benchmarks.cases import cases_of
+from tests.benchmarks.cases import cases_of, without_etcd
 from tests.benchmarks.chart import draw
 from tests.benchmarks.distance import links
 from tests.benchmarks.measuring import measure, measure_open, resident_mebibytes
@@ -143,13 +143,19 @@ def stores_of(arguments: argparse.Namespace, directory: Path) -> list[Store]:
     return stores
 
 
+def cases_for(stores: Sequence[Store], name: str) -> tuple[Case, ...]:
+    """Give the cases of this name that differ on these stores."""
+    cases = cases_of(name)
+    return cases if any(isinstance(store, Etcd) for store in stores) else without_etcd(cases)
+
+
 def compare(stores: Sequence[Store], arguments: argparse.Namespace, report: Report) -> None:
     """Measure all cases on all stores in turn."""
     for store in stores:
         report.add(
             "MiB when idle", store.name, median(map(resident_mebibytes, store.node_processes()))
         )
-    cases = cases_of(arguments.cases)
+    cases = cases_for(stores, arguments.cases)
     # Reads find what they ask for: a miss costs something else.
     for store in stores if cases else ():
         store.load(0, max(case.keys for case in cases))

@@ -130,6 +130,11 @@ def cases_of(name: str) -> tuple[Case, ...]:
     return _NAMED[name] if name in _NAMED else tuple(map(_case, name.split(",")))
 
 
+def without_etcd(cases: tuple[Case, ...]) -> tuple[Case, ...]:
+    """Give what is asked of ours, each once: some cases differ only in how etcd is asked."""
+    return tuple(dict.fromkeys(case.asked_of(etcd=False) for case in cases))
+
+
 def _case(name: str) -> Case:
     kind, clients, *others = name.split(":")
     place, *sizes = others or ["leader"]

@@ -9,7 +9,7 @@ import pytest
 
 from anchor.cli import manual
 from tests.benchmarks import page
-from tests.benchmarks.cases import APART, Case
+from tests.benchmarks.cases import APART, Case, cases_of, without_etcd
 from tests.benchmarks.chart import draw
 from tests.benchmarks.growth import FEWEST, KINDS, ROWS
 from tests.benchmarks.measuring import Measured
@@ -202,3 +202,9 @@ def test_the_page_fits_a_terminal_with_any_figures() -> None:
     wide = compared(*((case, 123_456, 999_999) for case in cases))
     for text in parts(etcd_puts=result(wide), etcd_ranges=result(Report())).values():
         assert max(map(len, manual.as_text(f"{text}\n").splitlines())) <= 80
+
+
+def test_without_etcd_nothing_is_measured_twice() -> None:
+    """Ours is asked the same, whichever client etcd would have had."""
+    goals = cases_of("goals")
+    assert without_etcd(goals) == tuple(case for case in goals if "-or-" not in case.kind) != goals
