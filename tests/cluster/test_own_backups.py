@@ -28,33 +28,33 @@ def age_seconds(node: NodeProcess) -> float | None:
 def test_one_node_makes_them_and_another_one_when_it_is_gone(tmp_path: Path) -> None:
     """All see them in the folder that they share; the command takes each elsewhere.
 
-    On a busy machine a backup's process may get nothing done for long, and another node rightly
-    steps in: so what is asked is that none does before two are due.
+    On a busy machine a backup's process, of the lowest priority, may get nothing done for long, and
+    another node rightly steps in: so what is asked is that none does before two are due.
     """
     folder, taken_to = tmp_path / "backups", tmp_path / "elsewhere"
     folder.mkdir()
     taken_to.mkdir()
-    flags = f"--backup-to={folder}", f"--backup-every={EVERY_SECONDS}s", "--backup-keep=1"
+    flags = f"--backup-to={folder}", f"--backup-every={EVERY_SECONDS}s", "--backup-keep=1000"
     with running_cluster(tmp_path, 3, *flags, f"--backup-then=ln -t '{taken_to}'") as cluster:
         first, *others = cluster.nodes
         assert first.request("PUT", "/kv/key", b"value")[0] == 200
         cluster_id = eventually("it tells its status", first.status)["cluster_id"]
 
-        def taken() -> tuple[BackupFile, ...]:
-            return look_into(taken_to, cluster_id, "", time.time()).files
+        def made(where: Path) -> tuple[BackupFile, ...]:
+            return look_into(where, cluster_id, "", time.time()).files
 
-        eventually("it has made two", lambda: sum(file.node_id == "node1" for file in taken()) > 1)
+        eventually("it has made two", lambda: sum(f.node_id == "node1" for f in made(folder)) > 1)
         eventually("others see them", lambda: all(age_seconds(node) is not None for node in others))
-        oldest, *later = taken()
-        assert oldest.node_id == "node1"
-        two_are_due = int(oldest.written_at) + 2 * EVERY_SECONDS  # names have whole seconds
-        assert {file.node_id for file in later if file.made_at < two_are_due} <= {"node1"}
+        oldest, *later = made(folder)
+        early = [file for file in later if file.made_at < oldest.made_at + 2 * EVERY_SECONDS]
+        assert {file.node_id for file in (oldest, *early)} == {"node1"}
 
         first.kill()
         killed_at = time.time()
-        eventually("another one makes them", lambda: taken()[-1].made_at > killed_at)
-        assert others[0].request("GET", "/kv/key")[2] == b"value"
-        newest = taken()[-1].path
+        newest, *_ = eventually(
+            "another one makes them",
+            lambda: [file.path for file in made(taken_to) if file.made_at > killed_at],
+        )
         with newest.open("rb") as file:
             records = [
                 key for batch in BackupReader(file.read, newest).batches() for key, _ in batch

@@ -95,13 +95,19 @@ def look_into(folder: Path, cluster_id: str, node_id: str, now: float) -> Conten
             status = (folder / name).stat()
         except (FileNotFoundError, ValueError):  # another node has removed it; no such time
             continue
-        times, awaits_command = (made_at, status.st_mtime), mark_of(name) in names
-        file = BackupFile(folder / name, *times, found["node"], status.st_size, awaits_command)
+        file = BackupFile(
+            folder / name,
+            made_at,
+            written_at=status.st_mtime,
+            node_id=found["node"],
+            size_bytes=status.st_size,
+            awaits_command=mark_of(name) in names,
+        )
         if found.re is _NAME:
             files.append(file)
         elif found["backup"] not in names:
             if file.node_id == node_id or file.written_at < now - ABANDONED_SECONDS:
                 unfinished.append(name)
-            else:
+            elif name.endswith(".part"):
                 begun.append(file)
     return Contents(tuple(files), tuple(begun), tuple(unfinished[:REMOVED_AT_ONCE]))

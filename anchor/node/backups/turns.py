@@ -3,8 +3,8 @@
 It is the turn of the first voter by name. Others come after it, in order, once those before them
 have not been heard of for a while: one that restarts has its turn back. Where all put theirs into
 one folder, they also see that none comes, whatever keeps the others from it: then the second makes
-one when two are due, the third when three are. They count from when the last one was done, and wait
-for one that grows: where a backup takes longer than the interval, all would make them at once.
+one when two are due, the third when three are. But not while one is seen to get on: where a backup
+takes longer than the interval, all would make them at once.
 """
 
 from __future__ import annotations
@@ -13,16 +13,38 @@ import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
+    from pathlib import Path
 
     from anchor.node.backups.folder import BackupFile, Contents
     from anchor.node.node import Node
     from anchor.transport import Transport
 
 PATIENCE_SECONDS = 600.0
-"""A node that is away for less is being restarted."""
+"""A node that is away for less is being restarted; a backup that rests for less is only slow."""
 
 _NEEDED = {"membership", "leader", "caught_up"}
+
+
+class Signs:
+    """Signs of life in the folder: that files change. Their times are of another clock."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._changed_at = clock()
+        self._newest: Path | None = None
+        # By node, its first attempt since the newest. Who fails begins anew, and may for ever.
+        self._attempts: dict[str, BackupFile] = {}
+
+    def still_seconds(self, newest: BackupFile, begun: Iterable[BackupFile]) -> float:
+        """Take in what is there, and say for how long no backup has come, or got on."""
+        if newest.path != self._newest:
+            self._newest, self._attempts, self._changed_at = newest.path, {}, self._clock()
+        for file in begun:
+            seen = self._attempts.get(file.node_id)
+            if seen is None or (seen.path == file.path and seen != file):
+                self._attempts[file.node_id], self._changed_at = file, self._clock()
+        return self._clock() - self._changed_at
 
 
 class Turns:
@@ -41,32 +63,27 @@ class Turns:
         self._patience_seconds = min(PATIENCE_SECONDS, every_seconds)
         self._clock = clock
         self._missed_since: dict[str, float] = {}  # who was never heard of, maybe yet
+        self._signs = Signs(clock)
+        self._is_shared = False  # it stays so when the last file of another node has gone
 
     def is_due(self, contents: Contents, now: float) -> bool:
         """Whether this node shall make one, at this time since 1970. Ask now and then."""
-        newest, turn = contents.newest(now), self._turn(contents)
+        self._is_shared |= contents.is_shared(self._node.raft.id)
+        newest, turn = contents.newest(now), self._turn()
         if turn is None or newest is None:
-            return turn is not None
-        if turn == 1:
-            return now >= newest.made_at + self._every_seconds
-        due_at = self._last_sign(newest, now) + turn * self._every_seconds
-        return now >= due_at and not any(
-            # Not for one that was begun later: who fails begins anew, and may do so for ever.
-            file.made_at < due_at and now < self._last_sign(file, now) + self._every_seconds
-            for file in contents.begun
+            return turn == 1
+        still_seconds = self._signs.still_seconds(newest, contents.begun)
+        return (
+            now - newest.made_at >= turn * self._every_seconds
+            and still_seconds >= (turn - 1) * self._patience_seconds
         )
 
-    def _last_sign(self, file: BackupFile, now: float) -> float:
-        """Say when somebody was last at it; a file server's clock may be a bit ahead, or wrong."""
-        is_credible = file.made_at < file.written_at < now + self._every_seconds
-        return file.written_at if is_credible else file.made_at
-
-    def _turn(self, contents: Contents) -> int | None:
+    def _turn(self) -> int | None:
         """Give after how many intervals without any it is this node's turn; None: it is not."""
         if not self._is_up_to_date():
             return None
         before = self._before()
-        return 1 + before if not before or contents.is_shared(self._node.raft.id) else None
+        return 1 + before if not before or self._is_shared else None
 
     def _is_up_to_date(self) -> bool:
         """Whether it has what all others have: not while it is cut off, or has just started."""

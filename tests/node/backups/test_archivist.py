@@ -105,6 +105,16 @@ def test_one_is_made_at_once_where_there_is_none_and_a_restart_makes_no_more(
     assert kept.names == [name]
 
 
+def test_no_more_are_kept_than_was_asked_for(keeping: Callable[..., Kept]) -> None:
+    """The oldest go."""
+    kept = keeping(keep=2)
+    old = [f"anchor-c0ffee00-200{year}0101T000000Z-node1.backup" for year in range(3)]
+    for name in old:
+        (kept.folder / name).touch()
+    kept.run_until(lambda: old[1] not in kept.names)
+    assert kept.names[:-1] == old[2:]
+
+
 def test_a_folder_that_is_gone_is_said_once_and_used_again(keeping: Callable[..., Kept]) -> None:
     """Nobody has to start anything anew."""
     kept = keeping()

@@ -18,10 +18,9 @@ if TYPE_CHECKING:
 EVERY, NOW = 21_600.0, 1e9
 
 
-def by(node_id: str, hours: float, written: float | None = None) -> BackupFile:
-    """One that was begun so many hours ago, and last written to then, or ``written`` hours ago."""
-    written_at = NOW - (hours if written is None else written) * 3600
-    return BackupFile(Path(), NOW - hours * 3600, written_at, node_id, 1, False)
+def by(node_id: str, hours: float, written_at: float = 0.0) -> BackupFile:
+    """One that was begun so many hours ago."""
+    return BackupFile(Path(f"{node_id}-{hours}"), NOW - hours * 3600, written_at, node_id, 1, False)
 
 
 class World:
@@ -39,6 +38,12 @@ class World:
         if node_id not in self._turns:
             self._turns[node_id] = self._make(node_id)
         return self._turns[node_id].is_due(contents, NOW)
+
+    def due_at_last(self, node_id: str, *made: BackupFile) -> bool:
+        """The same, once nothing has changed for long."""
+        self.due(node_id, *made)
+        self.now += 2 * PATIENCE_SECONDS
+        return self.due(node_id, *made)
 
     def _make(self, node_id: str) -> Turns:
         checks = ("membership", "leader", "caught_up", "disk")
@@ -91,36 +96,47 @@ def test_who_was_never_heard_of_is_given_time_to_come() -> None:
 def test_in_a_shared_folder_the_others_see_that_none_comes() -> None:
     """Whatever it is that keeps the first one from it; not all of them begin at once."""
     world = World()
-    assert not world.due("n2", by("n1", 11.9))
-    assert world.due("n2", by("n1", 12.1))
-    assert not world.due("n3", by("n1", 12.1))
-    assert world.due("n3", by("n1", 18.1))
+    assert not world.due_at_last("n2", by("n1", 11.9))
+    assert world.due_at_last("n2", by("n1", 12.1))
+    assert not world.due_at_last("n3", by("n1", 12.1))
+    assert world.due_at_last("n3", by("n1", 18.1))
 
 
 def test_nobody_joins_in_because_backups_take_longer_than_the_interval() -> None:
-    """The first goes on at once; the others count from the end, and wait for one that grows."""
-    world, slow = World(), by("n1", 30, written=0.1)
+    """The first goes on at once; the others wait for it, whatever the file server's clock says."""
+    world, slow = World(), by("n1", 30)
     assert [world.due(node, slow) for node in ("n1", "n2", "n3")] == [True, False, False]
-    slow, next_one = by("n1", 50, written=20), by("n1", 20, written=0.1)
-    assert not any(world.due(node, slow, begun=next_one) for node in ("n2", "n3"))
-    assert not world.due("n3", slow, begun=by("n2", 8, written=0.1))
+    for written_at in (0, 2 * NOW, 1, 2, 3):
+        world.now += PATIENCE_SECONDS
+        assert not any(world.due(n, slow, begun=by("n1", 1, written_at)) for n in ("n2", "n3"))
+    world.now += 2 * PATIENCE_SECONDS
+    assert not any(world.due(node, slow, by("n1", 20)) for node in ("n2", "n3"))
 
 
-def test_one_that_gets_nowhere_is_not_waited_for() -> None:
-    """Neither one that has stopped to grow, nor one attempt after the other."""
-    world, last = World(), by("n1", 20)
-    assert not world.due("n2", last, begun=by("n1", 14, written=5.9))
-    assert world.due("n2", last, begun=by("n1", 14, written=6.1))
-    assert world.due("n2", last, begun=by("n1", 0.2, written=0.1))
+def test_one_that_has_stopped_to_grow_is_waited_for_no_longer() -> None:
+    """The second goes first, and the third waits for that one."""
+    world, last, stuck = World(), by("n1", 30), by("n1", 24)
+    assert not any(world.due(node, last, begun=stuck) for node in ("n2", "n3"))
+    world.now += PATIENCE_SECONDS
+    assert [world.due(node, last, begun=stuck) for node in ("n2", "n3")] == [True, False]
+    world.now += PATIENCE_SECONDS
+    assert not world.due("n3", last, begun=by("n2", 0))
 
 
-def test_a_file_server_with_a_wrong_clock_keeps_nobody_from_taking_over() -> None:
-    """One that is a minute ahead is believed; else there are the times in the names."""
-    world, year = World(), 24 * 365
-    assert not world.due("n2", by("n1", 13, written=-1 / 60))
-    assert world.due("n2", by("n1", 13, written=-year))
-    assert world.due("n2", by("n1", 13), begun=by("n1", 7, written=-year))
-    assert not world.due("n2", by("n1", 11, written=year))
+def test_one_attempt_after_the_other_is_not_waited_for() -> None:
+    """Each of them grows, and none comes to its end."""
+    world, last = World(), by("n1", 30)
+    assert not world.due("n2", last, begun=by("n1", 2))
+    world.now += PATIENCE_SECONDS
+    assert world.due("n2", last, begun=by("n1", 1))
+
+
+def test_who_has_stepped_in_goes_on_when_only_its_own_are_left() -> None:
+    """The folder looks like one of its own then."""
+    world = World()
+    assert world.due_at_last("n2", by("n1", 12.1))
+    assert world.due_at_last("n2", by("n2", 12.1))
+    assert not World().due_at_last("n2", by("n2", 12.1))
 
 
 def test_who_lacks_what_others_have_makes_none() -> None:
