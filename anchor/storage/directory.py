@@ -311,9 +311,11 @@ class DataDirectory:
     def _check_installed(self, snapshot: Snapshot, state: RocksState) -> None:
         try:
             machine = StateMachine(state)
-            metadata_of(state)  # as each snapshot that is made of it will
+            metadata_of(state)  # reads its members
         except FsmError as error:  # of a newer version, perhaps
             raise CorruptionError(snapshot.path, str(error)) from None
+        except CorruptionError as error:  # the place that it names is about to go
+            raise CorruptionError(snapshot.path, error.detail) from None
         metadata = snapshot.metadata
         expected = (metadata.last_included_index, metadata.last_included_term)
         if (machine.applied_index, machine.applied_term) != expected:

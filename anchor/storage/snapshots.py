@@ -353,7 +353,7 @@ def _read_metadata(path: Path) -> SnapshotMetadata:
 
 
 def metadata_of(state: RocksState) -> SnapshotMetadata:
-    """Give what a snapshot of a state would stand for now. Hub-safe; raises CorruptionError."""
+    """Give what a snapshot of a state as it is now would stand for. Hub-safe."""
     index, term, encoded, configuration_index = position_of(state)
     try:
         configuration = Configuration() if encoded is None else Configuration.decode(encoded)
