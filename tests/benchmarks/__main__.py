@@ -144,9 +144,9 @@ def stores_of(arguments: argparse.Namespace, directory: Path) -> list[Store]:
 
 
 def cases_for(stores: Sequence[Store], name: str) -> tuple[Case, ...]:
-    """Give the cases of this name that differ on these stores."""
-    cases = cases_of(name)
-    return cases if any(isinstance(store, Etcd) for store in stores) else without_etcd(cases)
+    """Give the cases of this name that are worth measuring on these stores."""
+    cases, has_etcd = cases_of(name), any(isinstance(store, Etcd) for store in stores)
+    return without_etcd(cases) if name == "goals" and not has_etcd else cases
 
 
 def compare(stores: Sequence[Store], arguments: argparse.Namespace, report: Report) -> None:
