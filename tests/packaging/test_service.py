@@ -108,6 +108,21 @@ def test_a_node_is_installed_changed_and_taken_back(machine: Machine, pyz: Path)
     assert do(machine, "anchor.pyz", "get", "k") == "kept"
 
 
+def test_a_service_that_is_starting_is_not_in_its_own_way(machine: Machine, pyz: Path) -> None:
+    """It has its ports then, as has one that fails again and again, each time for a moment."""
+    more = "/run/systemd/system/anchor.service.d"
+    do(machine, PYTHON, pyz, "install", "--id=node1")
+    do(machine, "systemctl", "stop", "anchor")
+    do(machine, "mkdir", more)
+    do(machine, "sh", "-c", f"printf '[Service]\\nExecStartPost=sleep 900\\n' >{more}/a.conf")
+    do(machine, "systemctl", "daemon-reload")
+    do(machine, "systemctl", "start", "--no-block", "anchor")
+    eventually("it has its ports", lambda: shown(machine, "SubState") == "start-post")
+    do(machine, "rm", "-r", more)
+    assert "started anchor.service" in do(machine, "anchor.pyz", "install")
+    assert shown(machine, "ActiveState") == "active"
+
+
 def test_a_node_that_hangs_is_started_anew(machine: Machine, pyz: Path) -> None:
     """Though its main process is well. Its keys are where it may read them, and nobody else."""
     do(machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost")

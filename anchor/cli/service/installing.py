@@ -35,10 +35,10 @@ def run(plan: RunInstall) -> int:
     """Do it, and say what was done; raises StartError before anything is, if that can be known."""
     machine.check("install")
     program, python = _program(), machine.interpreter()
-    is_active = machine.is_active()
-    _check(plan.settings, is_active=is_active)
+    state = machine.state()
+    _check(plan.settings, is_at_rest=state in {"inactive", "failed"})
     is_done = True
-    for line in _steps(plan, program, python, is_active=is_active):
+    for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
         is_done = False
         print(line, flush=True)
     if is_done:
@@ -103,7 +103,7 @@ def _text_of(path: Path) -> str:
         return ""
 
 
-def _check(settings: Settings, *, is_active: bool) -> None:
+def _check(settings: Settings, *, is_at_rest: bool) -> None:
     """Raise StartError for what would keep the service from starting."""
     paths = {"--dir": settings.directory, "--backup-to": settings.backup_to}
     if settings.credentials is not None:
@@ -116,7 +116,7 @@ def _check(settings: Settings, *, is_active: bool) -> None:
                 f"{flag} {path}: no service sees this place; move it elsewhere, to {STATE} say"
             )
     _check_directory(settings.directory)
-    if not is_active:
+    if is_at_rest:  # else it may have them itself: also while it fails, and is started anew
         checks.check_port_free(settings.host, settings.port, "--port")
         checks.check_port_free(settings.host, settings.http_port, "--http-port")
 

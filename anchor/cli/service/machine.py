@@ -47,10 +47,9 @@ def systemctl(*words: str) -> None:
     run("systemctl", *words)
 
 
-def is_active() -> bool:
-    """Whether the service runs, or is about to."""
-    asked = ["systemctl", "is-active", "--quiet", NAME]
-    return subprocess.run(asked, check=False, env=_environment()).returncode == 0  # noqa: S603 - systemd's
+def state() -> str:
+    """Ask how the service is: ``active``, ``activating``, ``inactive`` and the like."""
+    return run("systemctl", "show", "--value", "--property=ActiveState", NAME).strip()
 
 
 def make_user() -> bool:
