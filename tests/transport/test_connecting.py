@@ -48,22 +48,27 @@ def test_an_answer_that_takes_long_is_waited_for(
 ) -> None:
     """Attempts that are begun meanwhile, in case it was lost, do not cut the first one short."""
     begun: list[FarSocket] = []
+    all_are_begun = Event()
 
     class FarSocket(gevent.socket.socket):
-        """The other side is two and a half attempts away."""
+        """The answer to the first attempt comes after the last one was begun, and no other."""
 
         def connect(self, address: Any) -> None:  # noqa: ANN401 - as the system takes it
             begun.append(self)
-            gevent.sleep(0.25)
+            if len(begun) == 2:  # the last one has all the time that a busy machine needs
+                monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 60.0)
+            if len(begun) == 3:
+                all_are_begun.set()
+            (all_are_begun if self is begun[0] else Event()).wait()
             super().connect(address)
 
     found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", listener.getsockname())]
     monkeypatch.setattr(connecting, "getaddrinfo", lambda *_, **__: found)  # at once
     monkeypatch.setattr(connecting, "Socket", FarSocket)
-    monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 0.1)
+    monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 0.01)
     with connecting.connect(listener.getsockname()) as sock:
         assert sock is begun[0]
-    gevent.sleep(0)  # the others end
+    gevent.idle()  # the others end
     assert [each.fileno() for each in begun] == [-1] * 3
 
 
