@@ -12,7 +12,7 @@ import pytest
 from tests.client.waiting import pytest_generate_tests, waits
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 __all__ = ["pytest_generate_tests", "waits"]
 
@@ -20,19 +20,20 @@ __all__ = ["pytest_generate_tests", "waits"]
 class Naps:
     """Counts the pauses a client takes instead of taking them."""
 
-    def __init__(self) -> None:
+    def __init__(self, sleep: Callable[[float], None]) -> None:
         self.seconds: list[float] = []
+        self._sleep = sleep
 
     def __call__(self, seconds: float) -> None:
-        """Note a pause; take a tiny one, so that real deadlines are reached."""
+        """Note a pause."""
         self.seconds.append(seconds)
-        time.sleep(min(seconds, 0.001))
+        self._sleep(seconds)
 
 
 @pytest.fixture
 def naps() -> Naps:
-    """Pauses of a client under test."""
-    return Naps()
+    """Pauses of a client under test: tiny ones."""
+    return Naps(lambda seconds: time.sleep(min(seconds, 0.001)))
 
 
 class SleepingMachine:
@@ -59,6 +60,12 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> SleepingMachine:
     machine = SleepingMachine()
     monkeypatch.setattr(time, "clock_gettime", machine.clock_gettime)
     return machine
+
+
+@pytest.fixture
+def leaps(machine: SleepingMachine) -> Naps:
+    """Pauses that only move the clock: a deadline comes soon, and no answer has to hurry for it."""
+    return Naps(machine.sleep)
 
 
 @pytest.fixture

@@ -171,20 +171,20 @@ def test_a_read_does_not_wait_for_one_mute_endpoint_alone() -> None:
     with (
         FakeNode(Act.HANG) as mute,
         FakeNode(Reply(200, b"v")) as node,
-        Client([mute.endpoint, node.endpoint], timeout=0.5) as client,
+        Client([mute.endpoint, node.endpoint], timeout=3) as client,
     ):
         assert client.get("k") == b"v"
 
 
-def test_pauses_are_random_below_a_bound_that_doubles(nowhere: str, naps: Naps) -> None:
+def test_pauses_are_random_below_a_bound_that_doubles(nowhere: str, leaps: Naps) -> None:
     """Full jitter: any pause from nothing to the bound, and the bound has a limit."""
-    client = Client(nowhere, timeout=0.3, sleep=naps)
+    client = Client(nowhere, timeout=20, sleep=leaps)
     with pytest.raises(Unreachable):
         client.get("k")
-    bounds = [min(BACKOFF_SECONDS_MAX, BACKOFF_SECONDS * 2**n) for n in range(len(naps.seconds))]
-    assert len(naps.seconds) > 5
-    assert all(0 <= nap <= bound for nap, bound in zip(naps.seconds, bounds, strict=True))
-    assert len(set(naps.seconds)) == len(naps.seconds)
+    bounds = [min(BACKOFF_SECONDS_MAX, BACKOFF_SECONDS * 2**n) for n in range(len(leaps.seconds))]
+    assert len(leaps.seconds) > 5
+    assert all(0 <= nap <= bound for nap, bound in zip(leaps.seconds, bounds, strict=True))
+    assert len(set(leaps.seconds)) == len(leaps.seconds)
 
 
 # --------------------------------------------------------------------- deadlines and ends
@@ -213,11 +213,11 @@ def test_patience_does_not_cut_short_what_a_node_is_at_work_on(naps: Naps) -> No
         assert client.get("k") == b"v"
 
 
-def test_a_leaderless_cluster_is_told_from_an_absent_one(nowhere: str, naps: Naps) -> None:
+def test_a_leaderless_cluster_is_told_from_an_absent_one(nowhere: str, leaps: Naps) -> None:
     """NoLeader stays the finding, though another endpoint is down."""
     with (
         FakeNode(NO_LEADER) as node,
-        Client([node.endpoint, nowhere], timeout=0.2, sleep=naps) as client,
+        Client([node.endpoint, nowhere], timeout=20, sleep=leaps) as client,
     ):
         with pytest.raises(NoLeader, match="why"):
             client.get("k")

@@ -124,7 +124,9 @@ def test_a_retry_prefers_a_leader_that_was_not_named(naps: Naps) -> None:
 
 
 @pytest.mark.parametrize("stranger_is", ["another cluster", "another member", "no node"])
-def test_a_stranger_at_an_advertised_address_is_not_talked_to(stranger_is: str) -> None:
+def test_a_stranger_at_an_advertised_address_is_not_talked_to(
+    stranger_is: str, leaps: Naps
+) -> None:
     """127.0.0.1 means something else on each host."""
     foreign = FakeCluster()
     foreign.cluster_id = "c1" if stranger_is == "another member" else "c2"
@@ -138,7 +140,7 @@ def test_a_stranger_at_an_advertised_address_is_not_talked_to(stranger_is: str) 
     with (
         FakeNode() as named,
         FakeNode(script, cluster=foreign, node_id=node_id) as stranger,
-        Client(named.endpoint, timeout=0.5) as client,
+        Client(named.endpoint, timeout=20, sleep=leaps) as client,
     ):
         named.cluster.addresses["n2"] = stranger.endpoint
         client.put("k", b"1")

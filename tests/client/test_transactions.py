@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import json
+from typing import TYPE_CHECKING
 
 import pytest
 
 from anchor.client import Client, Compacted, Entry, Key, Outcome, Refused, Result
 from tests.client.fakes import Act, FakeNode, Reply, Seen, json_reply, problem
+
+if TYPE_CHECKING:
+    from tests.client.conftest import Naps
 
 ENTRY = {
     "value": "/w==", "encoding": "base64", "create_index": 1, "mod_index": 2, "version": 3,
@@ -25,7 +29,7 @@ ANSWER = {
 }
 
 
-def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know() -> None:
+def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know(leaps: Naps) -> None:
     """While versions are mixed: ``not_found`` would have people look for a mistake of theirs."""
     unknown, method = problem(404, "not_found"), problem(405, "method_not_allowed")
     for reply, call in (
@@ -35,7 +39,7 @@ def test_a_node_of_an_older_version_is_known_by_what_it_does_not_know() -> None:
     ):
         with (
             FakeNode(reply) as node,
-            Client(node.endpoint, timeout=0.5) as client,  # it asks again all the time
+            Client(node.endpoint, timeout=20, sleep=leaps) as client,  # it asks again all the time
             pytest.raises(Refused) as caught,
         ):
             call(client)

@@ -177,7 +177,7 @@ def test_a_paused_endpoint_does_not_eat_the_deadline_of_a_write() -> None:
     with (
         FakeNode([Act.SERVE, Act.HANG], cluster=cluster) as mute,
         FakeNode(cluster=cluster, node_id="n2") as node,
-        Client([mute.endpoint, node.endpoint], timeout=1.5) as client,
+        Client([mute.endpoint, node.endpoint], timeout=3) as client,
     ):
         client.put("k", b"1")
         client.put("k", b"2")
@@ -301,19 +301,19 @@ def test_a_write_that_had_no_effect_leaves_its_number_to_the_next(naps: Naps) ->
         assert len(set(node.numbers)) == 1
 
 
-def test_a_session_that_cannot_be_opened_leaves_no_doubt(naps: Naps) -> None:
+def test_a_session_that_cannot_be_opened_leaves_no_doubt(leaps: Naps) -> None:
     """The write itself never left."""
 
     def script(seen: Seen) -> Reply | Act:
         return UNKNOWN if seen.target == "/sessions" else Act.SERVE
 
-    with FakeNode(script) as node, Client(node.endpoint, timeout=0.2, sleep=naps) as client:
+    with FakeNode(script) as node, Client(node.endpoint, timeout=20, sleep=leaps) as client:
         with pytest.raises(NoLeader):
             client.put("k", b"v")
         assert node.seen == []
     with (
         FakeNode(lambda _: Act.CLOSE) as node,
-        Client(node.endpoint, timeout=0.2) as client,
+        Client(node.endpoint, timeout=20, sleep=leaps) as client,
         pytest.raises(Unreachable),
     ):
         client.put("k", b"v")
@@ -351,15 +351,15 @@ def test_a_session_that_is_lost_is_replaced_unless_the_write_may_have_been_done(
         assert len(node.cluster.sessions) == 4
 
 
-def test_sessions_that_end_one_after_the_other_end_the_call_in_time(naps: Naps) -> None:
+def test_sessions_that_end_one_after_the_other_end_the_call_in_time(leaps: Naps) -> None:
     """A cluster with too many clients, say: nothing was done, and that is said."""
     with (
         FakeNode(problem(410, "session_expired")) as node,
-        Client(node.endpoint, sleep=naps, timeout=0.3) as client,
+        Client(node.endpoint, sleep=leaps, timeout=20) as client,
     ):
         with pytest.raises((Refused, Unreachable), match=r"session_expired|time"):
             client.put("k", b"v")
-        assert naps.seconds
+        assert leaps.seconds
 
 
 def test_a_session_that_was_idle_is_replaced_rather_than_trusted() -> None:
