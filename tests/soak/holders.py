@@ -112,6 +112,7 @@ class Holders:
     ) -> None:
         self.resource = Resource()
         self._nodes = nodes
+        self._said: set[str] = set()
         self.all = [
             Holder(f"holder{number}", address, directory, self.resource)
             for number, address in enumerate(addresses, 1)
@@ -154,5 +155,8 @@ class Holders:
             holder.kill()
 
     def complaints(self) -> list[str]:
-        """Say what must not be, of all that has happened yet."""
-        return wrong_turns(self.resource.all_turns(), self.resource.uses)
+        """Say what must not be, of all that has happened yet; each in the round that it was in."""
+        wrong = wrong_turns(self.resource.all_turns(), self.resource.uses)
+        new = [each for each in wrong if each not in self._said]
+        self._said.update(new)
+        return new

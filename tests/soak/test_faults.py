@@ -182,3 +182,4 @@ def test_holders_that_trust_their_locks_for_too_long_are_found_out(
     fault = Fault(Kind("trust", 0.01, 0.01), "a trusting holder", with_lock, overtaken)
     finished = break_with(hosts, "trusting", fault)
     assert any("before" in wrong for wrong in finished.wrong), finished.wrong
+    assert hosts.holders.complaints() == []  # whichever test has these hosts next is not blamed
