@@ -38,7 +38,7 @@ OPTIONS = TransportOptions(
     silence_timeout_ms=400,
     ping_interval_ms=400,
     vote_timeout_ms=5_000,
-    first_message_timeout_ms=400,
+    first_message_timeout_ms=1_000,  # half of what the large one takes
 )
 SILENCE_SECONDS = OPTIONS.silence_timeout_ms / 1000
 BYTES_PER_SECOND = 200_000
