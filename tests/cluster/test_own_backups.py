@@ -43,7 +43,7 @@ def test_one_node_makes_them_and_another_one_when_it_is_gone(tmp_path: Path) -> 
         def made(where: Path) -> tuple[BackupFile, ...]:
             return look_into(where, cluster_id, "", time.time()).files
 
-        eventually("it has made two", lambda: sum(f.node_id == "node1" for f in made(folder)) > 1)
+        eventually("it has made two", lambda: sum(f.node_id == "node1" for f in made(taken_to)) > 1)
         eventually("others see them", lambda: all(age_seconds(node) is not None for node in others))
         oldest, *later = made(folder)
         early = [file for file in later if file.made_at < oldest.made_at + 2 * EVERY_SECONDS]

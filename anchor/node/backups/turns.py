@@ -3,8 +3,8 @@
 It is the turn of the first voter by name. Others come after it, in order, once those before them
 have not been heard of for a while: one that restarts has its turn back. Where all put theirs into
 one folder, they also see that none comes, whatever keeps the others from it: then the second makes
-one when two are due, the third when three are. But not while one is seen to get on: where a backup
-takes longer than the interval, all would make them at once.
+one when two are due, the third when three are. But not while a first attempt is seen to get on:
+where a backup takes longer than the interval, all would make them at once.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable
     from pathlib import Path
 
     from anchor.node.backups.folder import BackupFile, Contents
@@ -32,15 +32,16 @@ class Signs:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._changed_at = clock()
-        self._newest: Path | None = None
-        # By node, its first attempt since the newest. Who fails begins anew, and may for ever.
+        self._whole: list[Path] = []
+        # By node, its first attempt since these changed. Who fails begins anew, and may for ever.
         self._attempts: dict[str, BackupFile] = {}
 
-    def still_seconds(self, newest: BackupFile, begun: Iterable[BackupFile]) -> float:
-        """Take in what is there, and say for how long no backup has come, or got on."""
-        if newest.path != self._newest:
-            self._newest, self._attempts, self._changed_at = newest.path, {}, self._clock()
-        for file in begun:
+    def still_seconds(self, contents: Contents) -> float:
+        """Take in what is there, and say for how long no backup has come, gone, or got on."""
+        whole = [file.path for file in contents.files]
+        if whole != self._whole:
+            self._whole, self._attempts, self._changed_at = whole, {}, self._clock()
+        for file in contents.begun:
             seen = self._attempts.get(file.node_id)
             if seen is None or (seen.path == file.path and seen != file):
                 self._attempts[file.node_id], self._changed_at = file, self._clock()
@@ -69,14 +70,11 @@ class Turns:
     def is_due(self, contents: Contents, now: float) -> bool:
         """Whether this node shall make one, at this time since 1970. Ask now and then."""
         self._is_shared |= contents.is_shared(self._node.raft.id)
-        newest, turn = contents.newest(now), self._turn()
-        if turn is None or newest is None:
-            return turn == 1
-        still_seconds = self._signs.still_seconds(newest, contents.begun)
-        return (
-            now - newest.made_at >= turn * self._every_seconds
-            and still_seconds >= (turn - 1) * self._patience_seconds
-        )
+        still_seconds, turn = self._signs.still_seconds(contents), self._turn()
+        if turn is None or still_seconds < (turn - 1) * self._patience_seconds:
+            return False
+        newest = contents.newest(now)
+        return newest is None or now - newest.made_at >= turn * self._every_seconds
 
     def _turn(self) -> int | None:
         """Give after how many intervals without any it is this node's turn; None: it is not."""

@@ -131,6 +131,23 @@ def test_one_attempt_after_the_other_is_not_waited_for() -> None:
     assert world.due("n2", last, begun=by("n1", 1))
 
 
+def test_who_has_come_to_an_end_is_waited_for_again() -> None:
+    """Also if one that was begun later was done sooner, and stays the newest."""
+    world, quick = World(), by("n2", 20)
+    assert not world.due("n2", by("n1", 40), quick, begun=by("n1", 21))
+    for written_at in range(3):
+        world.now += PATIENCE_SECONDS
+        assert not world.due("n2", by("n1", 21), quick, begun=by("n1", 1, written_at))
+
+
+def test_in_a_shared_folder_that_was_emptied_the_first_goes_first() -> None:
+    """And the second if none comes."""
+    world = World()
+    assert not world.due_at_last("n2", by("n1", 1))
+    assert [world.due(node) for node in ("n1", "n2")] == [True, False]
+    assert world.due_at_last("n2")
+
+
 def test_who_has_stepped_in_goes_on_when_only_its_own_are_left() -> None:
     """The folder looks like one of its own then."""
     world = World()
