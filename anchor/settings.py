@@ -22,9 +22,10 @@ VERSION = "0.1.0"
 # cluster uses the newest that all its members speak (anchor.node.membership.versions).
 # 1: the first. 2: a member says when its disk has no room. 3: sessions, and what goes with them.
 # 4: revisions, transactions, and a past.
+# 5: the data directory has format 2, which older versions refuse (anchor.storage.stable).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
-NEWEST_PROTOCOL = 4
+NEWEST_PROTOCOL = 5
 
 OUT_OF_ROOM = 75
 """How a node's process exits that met a full disk unprepared: it can start over once there is room.
