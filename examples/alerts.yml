@@ -188,6 +188,18 @@ groups:
           summary: "{{ $labels.instance }} comes {{ $value | humanizeDuration }} late to its work."
           description: It gets too little of the processor, or has too much to do.
 
+      - alert: AnchorEventLoopStalls
+        expr: anchor_event_loop_stall_max_seconds{clock="cpu"} > 0.1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            The event loop of {{ $labels.instance }} stalls for {{ $value | humanizeDuration }}.
+          description: >-
+            The node serves no client and sends no heartbeat during a stall. Its log names the code
+            that ran.
+
       - alert: AnchorFilesRunOut
         expr: process_open_fds{job="anchor"} > 0.9 * process_max_fds{job="anchor"}
         for: 5m

@@ -217,6 +217,7 @@ class Node:
             self.archivist.run,
         ]
         self._greenlets = [gevent.spawn(self._guard, loop) for loop in loops]
+        self.vitals.stalls.start()
         self.events.say("node", self._how_it_starts(), version=self._parts.version)
         self._wake.set()
 
@@ -238,6 +239,7 @@ class Node:
             while len(self.replica.writes) and time.monotonic() < deadline:
                 gevent.sleep(0.01)
         self._stopping = True
+        self.vitals.stalls.stop()
         self._fail_all("the node is stopping; nothing was done")
         gevent.killall(self._greenlets, timeout=1)
         self._sender.stop()
@@ -339,7 +341,7 @@ class Node:
             due = time.monotonic() + pause_seconds
             gevent.sleep(pause_seconds)
             late_seconds = max(0.0, time.monotonic() - due)
-            self.vitals.hub_lag.add(late_seconds)
+            self.vitals.timer_fired(late_seconds)
             self._distance.was_late(late_seconds)
             self.catch_up_with_time()
             if time.monotonic() >= self._next_sweep:

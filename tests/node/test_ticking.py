@@ -38,7 +38,7 @@ def test_a_tick_is_acted_on_at_once(*, more: bool) -> None:
         _work=work,
         _wake=SimpleNamespace(set=note("wake")),
         catch_up_with_time=note("time"),
-        vitals=SimpleNamespace(hub_lag=SimpleNamespace(add=note("lag"))),
+        vitals=SimpleNamespace(timer_fired=note("lag")),
         _distance=SimpleNamespace(was_late=lambda _seconds: None),
     )
     Node._tick(cast("Node", node))

@@ -173,3 +173,22 @@ tests:
               description: >-
                 The folder of --backup-to cannot be written to, a backup cannot be made, or the
                 command of --backup-then fails. GET /status of the node says why, under "backup".
+  - name: repeated event-loop stalls raise an alert, and a single one does not
+    interval: 15s
+    input_series:
+      - series: 'anchor_event_loop_stall_max_seconds{job="anchor", instance="a", clock="cpu"}'
+        values: "0.25x40"
+      - series: 'anchor_event_loop_stall_max_seconds{job="anchor", instance="b", clock="cpu"}'
+        values: "0.01x20 0.25x4 0.01x15"
+      - series: 'anchor_event_loop_stall_max_seconds{job="anchor", instance="b", clock="wall"}'
+        values: "0.25x40"
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: AnchorEventLoopStalls
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, instance: a, clock: cpu}
+            exp_annotations:
+              summary: The event loop of a stalls for 250ms.
+              description: >-
+                The node serves no client and sends no heartbeat during a stall. Its log names the
+                code that ran.

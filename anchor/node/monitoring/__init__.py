@@ -10,6 +10,7 @@
 ``requests.py``     reads and writes of clients: how many, how long, why they failed
 ``durations.py``    histograms
 ``timing.py``       how long log, state machine and disk take
+``stalls.py``       the longest event-loop stall
 ``round_trips.py``  how long members take to answer
 ``elections.py``    changes of leader
 ``pursuit.py``      whether this node keeps up with the leader

@@ -141,6 +141,12 @@ def _requests(node: Node, machine: TimedMachine) -> Iterator[Family]:
         "How late this node came to what was due: it was busy, paused or starved.",
         node.vitals.hub_lag,
     )
+    yield gauge(
+        "event_loop_stall_max_seconds",
+        "The longest time in the last minute for which the event loop did not poll its sockets.",
+        {"cpu": node.vitals.stalls.cpu.value, "wall": node.vitals.stalls.wall.value},
+        "clock",
+    )
     yield gauge("server_sessions", "Sessions of clients.", node.session_count)
 
 

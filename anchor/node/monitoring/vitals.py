@@ -11,6 +11,7 @@ from anchor.node.monitoring.elections import Elections
 from anchor.node.monitoring.pursuit import Pursuit
 from anchor.node.monitoring.requests import Requests
 from anchor.node.monitoring.round_trips import RoundTrips
+from anchor.node.monitoring.stalls import StallMonitor
 from anchor.node.monitoring.timing import Lateness, Syncs
 from anchor.raft import Role
 
@@ -42,6 +43,7 @@ class Vitals:
         self.syncs = Syncs(events, election_timeout_seconds / 2)
         self.pursuit = Pursuit()
         self.hub_lag = Lateness(events, election_timeout_seconds)
+        self.stalls = StallMonitor()
         self.installed_snapshots = 0
         self._sweeps = 0
 
@@ -51,8 +53,14 @@ class Vitals:
         is_second = self._sweeps % SWEEPS_PER_SECOND == 0
         if is_second:
             self.requests.pass_by()
+            self.stalls.rotate()
         self.pursuit.look(self.leader_commit_index, self._raft.last_applied)
         return is_second
+
+    def timer_fired(self, late_seconds: float) -> None:
+        """Record how late the event loop ran a timer."""
+        self.hub_lag.add(late_seconds)
+        self.stalls.wall.add(late_seconds)
 
     def role_changed(self) -> None:
         self.round_trips.start_anew()

@@ -1,0 +1,129 @@
+"""Measures event-loop stalls: how long the loop runs between two polls of its sockets.
+
+A node that does not poll sends no heartbeats and answers no probes, so the longest iteration of the
+loop bounds the delay that one request can cause for all others.
+
+The CPU time of an iteration is work that the node failed to split up, and does not depend on how
+busy the machine is. The wall-clock figure is how late a timer fired, so it also includes blocking
+system calls and time in which the process was not scheduled.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+import time
+import traceback
+from collections import deque
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import gevent
+from gevent.monkey import get_original
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+_log = logging.getLogger("anchor.node")
+
+WINDOW_SECONDS = 60
+"""The metric covers this period, so that no stall falls between two scrapes."""
+
+WARNING_SECONDS = 0.1
+"""An iteration that takes this much CPU time is logged, at most once per LOG_INTERVAL_SECONDS."""
+LOG_INTERVAL_SECONDS = 10.0
+
+SAMPLE_SECONDS = 0.03
+"""After an iteration of this length, a thread samples the loop's stack at this interval."""
+SAMPLER_IDLE_SECONDS = 600.0
+FRAMES_LOGGED = 6
+
+
+class RecentMaximum:
+    """The largest value of the last WINDOW_SECONDS. Call ``rotate`` once a second."""
+
+    def __init__(self) -> None:
+        self._current = 0.0
+        self._earlier: deque[float] = deque(maxlen=WINDOW_SECONDS)
+
+    def add(self, value: float) -> None:
+        self._current = max(self._current, value)
+
+    def rotate(self) -> None:
+        self._earlier.append(self._current)
+        self._current = 0.0
+
+    @property
+    def value(self) -> float:
+        return max([self._current, *self._earlier])
+
+
+class StallMonitor:
+    """Times every iteration of the calling thread's event loop between ``start`` and ``stop``."""
+
+    def __init__(self, cpu_clock: Callable[[], float] = time.thread_time) -> None:
+        self.cpu = RecentMaximum()
+        self.wall = RecentMaximum()
+        self._cpu_clock = cpu_clock
+        self._polled_at = 0.0  # by the CPU clock; it also identifies the running iteration
+        self._watcher: Any = None
+        self._sample_until = 0.0
+        self._is_sampling = False
+        self._sample = (0.0, "")  # an iteration, and the code that ran in it
+        self._next_log = 0.0
+
+    def start(self) -> None:
+        self._polled_at = self._cpu_clock()
+        # The loop calls a check watcher after every poll.
+        self._watcher = gevent.get_hub().loop.check(ref=False)
+        self._watcher.start(self._on_poll)
+
+    def stop(self) -> None:
+        self._sample_until = 0.0
+        if self._watcher is not None:
+            self._watcher.close()
+            self._watcher = None
+
+    def rotate(self) -> None:
+        """Advance the window by one second."""
+        self.cpu.rotate()
+        self.wall.rotate()
+
+    def _on_poll(self) -> None:
+        began, self._polled_at = self._polled_at, self._cpu_clock()
+        seconds = self._polled_at - began
+        self.cpu.add(seconds)
+        if seconds >= SAMPLE_SECONDS:
+            self._on_stall(began, seconds)
+
+    def _on_stall(self, iteration: float, seconds: float) -> None:
+        now = time.monotonic()
+        self._sample_until = now + SAMPLER_IDLE_SECONDS
+        if not self._is_sampling:  # a node without stalls needs no thread that wakes up
+            self._is_sampling = True
+            loop_thread = get_original("_thread", "get_ident")()
+            get_original("_thread", "start_new_thread")(self._run_sampler, (loop_thread,))
+        if seconds >= WARNING_SECONDS and now >= self._next_log:
+            self._next_log = now + LOG_INTERVAL_SECONDS
+            sampled, code = self._sample
+            where = f", in {code}" if sampled == iteration else ""
+            _log.warning("the event loop stalled for %d ms of CPU time%s", seconds * 1000, where)
+
+    def _run_sampler(self, loop_thread: int) -> None:
+        """Record the stack of each iteration that lasts from one sample to the next."""
+        sleep = get_original("time", "sleep")
+        while time.monotonic() < self._sample_until:
+            iteration = self._polled_at
+            sleep(SAMPLE_SECONDS)
+            if iteration == self._polled_at and (code := _running_code(loop_thread)):
+                self._sample = iteration, code
+        self._is_sampling = False
+
+
+def _running_code(thread: int) -> str:
+    """Return the innermost frames of a thread, or nothing if its loop is waiting for events."""
+    frame = sys._current_frames().get(thread)  # noqa: SLF001 - documented, despite its name
+    if frame is None or frame.f_globals.get("__name__") == "gevent.hub":
+        return ""
+    calls = [(each.f_code, line) for each, line in traceback.walk_stack(frame)][:FRAMES_LOGGED]
+    return " < ".join(f"{c.co_name} ({Path(c.co_filename).name}:{line})" for c, line in calls)

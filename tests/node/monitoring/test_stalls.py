@@ -1,0 +1,105 @@
+"""The stall monitor measures iterations of a real event loop."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING
+
+import gevent
+import pytest
+
+from anchor.node.monitoring import stalls
+from anchor.node.monitoring.stalls import RecentMaximum, StallMonitor
+from anchor.system.turns import give_way
+from tests.node.fake_node import FakeNode
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+
+class CpuClock:
+    """A CPU clock that the test advances."""
+
+    seconds = 1.0
+
+    def __call__(self) -> float:
+        return self.seconds
+
+
+@pytest.fixture
+def monitored() -> Iterator[tuple[StallMonitor, CpuClock]]:
+    """A running monitor and its clock."""
+    clock = CpuClock()
+    monitor = StallMonitor(clock)
+    monitor.start()
+    yield monitor, clock
+    monitor.stop()
+
+
+def burn_cpu(seconds: float) -> None:
+    """Compute without yielding."""
+    ends = time.thread_time() + seconds
+    while time.thread_time() < ends:
+        pass
+
+
+def test_work_between_two_polls_is_one_stall(monitored: tuple[StallMonitor, CpuClock]) -> None:
+    """Switching greenlets does not end an iteration; only polling the sockets does."""
+    monitor, clock = monitored
+    for _ in range(10):
+        clock.seconds += 0.002
+        give_way()
+    assert monitor.cpu.value == pytest.approx(0.002)
+    clock.seconds += 0.01
+    gevent.spawn(setattr, clock, "seconds", clock.seconds + 0.01)
+    give_way()
+    assert monitor.cpu.value == pytest.approx(0.02)
+
+
+def test_a_stall_is_logged_with_its_code(
+    caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first stall starts the sampler, so the second one has a stack."""
+    monkeypatch.setattr(stalls, "LOG_INTERVAL_SECONDS", 0.0)
+    monitor = StallMonitor()
+    monitor.start()
+    try:
+        for seconds in (0.11, 0.5):
+            burn_cpu(seconds)
+            give_way()
+    finally:
+        monitor.stop()
+    assert monitor.cpu.value >= 0.5
+    assert "the event loop stalled for " in caplog.messages[0]
+    assert "in burn_cpu (test_stalls.py:" in caplog.messages[-1]
+
+
+def test_warnings_are_rate_limited(
+    monitored: tuple[StallMonitor, CpuClock], caplog: pytest.LogCaptureFixture
+) -> None:
+    """A node that stalls all the time does not flood its log."""
+    _, clock = monitored
+    for _ in range(3):
+        clock.seconds += 0.25
+        give_way()
+    assert len(caplog.messages) == 1
+
+
+def test_a_maximum_is_reported_for_one_minute() -> None:
+    """Then the next largest value takes its place."""
+    recent = RecentMaximum()
+    recent.add(2.0)
+    for _ in range(stalls.WINDOW_SECONDS):
+        recent.rotate()
+        recent.add(1.0)
+    assert recent.value == 2.0
+    recent.rotate()
+    assert recent.value == 1.0
+
+
+def test_both_clocks_are_exported() -> None:
+    """The alert and the soak test read this metric."""
+    node = FakeNode()
+    node.vitals.stalls.cpu.add(0.25)
+    node.vitals.timer_fired(0.5)
+    assert node.figure("event_loop_stall_max_seconds") == {"cpu": 0.25, "wall": 0.5}
