@@ -1,6 +1,7 @@
 """How much of the machine this process may have: its container, or its service, may get less.
 
-That is what control groups say, those of version 2: each of those that a process is in.
+The limits come from control groups, version 1 or 2. The tightest limit of the process's own cgroup
+and its ancestors applies.
 """
 
 from __future__ import annotations
@@ -16,33 +17,44 @@ if TYPE_CHECKING:
 
 _GROUPS = Path("/sys/fs/cgroup")
 _OWN = Path("/proc/self/cgroup")
-_MARK = "0::/"  # before the name of the group, seen from where this process is
+_V2 = ""  # the unified hierarchy has no controller name
 
 
 def core_count() -> int:
     """Give how many processors can work for this process at a time, one at least."""
     cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
-    for quota, period in _limits("cpu.max"):
-        cores = min(cores, quota // period)
-    return max(cores, 1)
+    quotas = [*_limits(_V2, "cpu.max"), *_limits("cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us")]
+    return max(min([cores, *(quota // period for quota, period in quotas)]), 1)
 
 
 def memory_bytes() -> int:
     """Give how much memory there is for it."""
     machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
-    return min([machine, *(limit for (limit,) in _limits("memory.max"))])
+    limits = [*_limits(_V2, "memory.max"), *_limits("memory", "memory.limit_in_bytes")]
+    return min([machine, *(limit for (limit,) in limits)])
 
 
-def _limits(name: str) -> Iterator[list[int]]:
-    """Read the numbers in such a file of each group; where there is no limit, it says ``max``."""
-    own = ""
-    with suppress(OSError):
-        for line in _OWN.read_text(encoding="utf-8").splitlines():
-            if line.startswith(_MARK):
-                own = line[len(_MARK) :]
-    group = _GROUPS / own
-    for each in (group, *group.parents):
+def _limits(controller: str, *names: str) -> Iterator[list[int]]:
+    """Yield the numbers in these files for each enclosing cgroup that sets a limit.
+
+    "No limit" is ``max`` in version 2. Version 1 uses -1 for CPU and a huge number for memory.
+    A container often mounts its own cgroup as the root, so missing directories are skipped.
+    """
+    own = _own_group(controller)
+    for group in (own, *own.parents):
         with suppress(OSError, ValueError):
-            yield [int(number) for number in (each / name).read_text(encoding="ascii").split()]
-        if each == _GROUPS:
-            return
+            directory = _GROUPS / controller / group
+            texts = [(directory / name).read_text(encoding="ascii") for name in names]
+            numbers = [int(word) for text in texts for word in text.split()]
+            if min(numbers) > 0:
+                yield numbers
+
+
+def _own_group(controller: str) -> Path:
+    """Return this process's cgroup, relative to the root of the controller's hierarchy."""
+    with suppress(OSError, ValueError):
+        for line in _OWN.read_text(encoding="utf-8").splitlines():
+            _, controllers, group = line.split(":", 2)
+            if controller in controllers.split(","):
+                return Path(group.lstrip("/"))
+    return Path()

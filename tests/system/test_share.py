@@ -50,3 +50,22 @@ def test_there_is_always_one_core(groups: Path) -> None:
     """Or half of one."""
     (groups / "cpu.max").write_text("50000 100000\n")
     assert share.core_count() == 1
+
+
+def write_v1_limits(groups: Path, group: str, quota: int, memory: int) -> None:
+    """Set the CPU quota and the memory limit of a version 1 cgroup."""
+    for controller in ("cpu", "memory"):
+        (groups / controller / group).mkdir(parents=True, exist_ok=True)
+    (groups / "cpu" / group / "cpu.cfs_quota_us").write_text(f"{quota}\n")
+    (groups / "cpu" / group / "cpu.cfs_period_us").write_text("100000\n")
+    (groups / "memory" / group / "memory.limit_in_bytes").write_text(f"{memory}\n")
+
+
+@pytest.mark.parametrize("where", ["", "docker", "docker/1a2b"])
+def test_cgroup_v1_limits_apply(groups: Path, where: str) -> None:
+    """The limit may be on the process's own cgroup, on an ancestor, or on a container's root."""
+    share._OWN.write_text("5:cpuset:/\n4:memory:/docker/1a2b\n3:cpu,cpuacct:/docker/1a2b\n0::/\n")
+    write_v1_limits(groups, "", -1, 9223372036854771712)
+    assert (share.core_count(), share.memory_bytes()) == (8, 8 << 30)
+    write_v1_limits(groups, where, 250_000, 1_000_000)
+    assert (share.core_count(), share.memory_bytes()) == (2, 1_000_000)
