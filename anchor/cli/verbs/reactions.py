@@ -7,6 +7,7 @@
   command runs again.
 - It has a process group of its own, and nothing to read. A signal that is to end this program goes
   to the command; when that has ended, so does this program, by the same signal.
+- If this program is killed, the running command is killed too, with everything that it started.
 """
 
 from __future__ import annotations
@@ -23,10 +24,13 @@ from anchor.cli.children import Mailbox, describe_exit
 from anchor.cli.complaints import complain
 from anchor.cli.options import WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
 from anchor.cli.values import printable
+from anchor.cli.verbs.guard import Guard
 from anchor.cli.verbs.results import ERROR
 from anchor.client import ClientError, Compacted
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from anchor.cli.plan import RunVerb
     from anchor.client import Watch
 
@@ -38,16 +42,17 @@ _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 CHANGED, ENDED = "changed", "ended"
 
 
-def react(watch: Watch, plan: RunVerb) -> int:
+def react(open_watch: Callable[[], Watch], plan: RunVerb) -> int:
     """Run the plan's command until a signal ends it; raises a ClientError."""
-    with contextlib.closing(Mailbox()) as mailbox:
-        changes = Changes(watch, mailbox)
+    # The guard is forked first, so that it inherits no connection.
+    with contextlib.closing(Guard()) as guard, contextlib.closing(Mailbox()) as mailbox:
+        changes = Changes(open_watch(), mailbox)
         mailbox.listen_to_signals()
         for number in _ENDING:
             if signal.getsignal(number) != signal.SIG_IGN:
                 signal.signal(number, lambda got, _frame: mailbox.put(signal.Signals(got)))
         threading.Thread(target=changes.gather, daemon=True, name="changes").start()
-        ended_by = Reactions(plan, changes, mailbox).run()
+        ended_by = Reactions(plan, changes, mailbox, guard).run()
     if ended_by is None:
         return ERROR
     sys.stdout.flush()
@@ -110,7 +115,8 @@ class Changes:
 class Reactions:
     """The runs of a command, one after the other."""
 
-    def __init__(self, plan: RunVerb, changes: Changes, mailbox: Mailbox) -> None:
+    def __init__(self, plan: RunVerb, changes: Changes, mailbox: Mailbox, guard: Guard) -> None:
+        self._guard = guard
         self._plan = plan
         self._changes = changes
         self._mailbox = mailbox
@@ -152,9 +158,14 @@ class Reactions:
         }
         try:
             process = subprocess.Popen(  # noqa: S603 - what the user wants to be run
-                self._plan.command, env=environment, stdin=subprocess.DEVNULL, process_group=0
+                self._plan.command,
+                env=environment,
+                stdin=subprocess.DEVNULL,
+                process_group=0,
+                preexec_fn=self._guard.watch_me,  # noqa: PLW1509 - it takes no lock
             )
         except OSError as error:
+            self._guard.rest()
             self._complain(f"cannot be started: {error.strerror or error}")
             return False
         self._process = process
@@ -168,6 +179,7 @@ class Reactions:
     def _ended(self, *, is_told: bool) -> None:
         assert self._process is not None  # noqa: S101 - it was started
         code, self._process = self._process.wait(), None
+        self._guard.rest()
         if code and is_told:
             self._complain(f"{describe_exit(code)}; runs again after the next change")
 

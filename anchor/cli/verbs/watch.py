@@ -28,7 +28,7 @@ def watch(client: Client, plan: RunVerb) -> int:
         from anchor.cli.verbs import reactions  # noqa: PLC0415 - only a command needs it
 
         # It runs at the start, after all that was before.
-        return reactions.react(_follow(client, plan, None), plan)
+        return reactions.react(lambda: _follow(client, plan, None), plan)
     is_for_people = sys.stdout.isatty()
     line_of = _text_of if is_for_people else _json_of
     try:

@@ -9,6 +9,7 @@ import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
 import pytest
@@ -20,12 +21,13 @@ from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply
 from tests.client.test_watching import NUMBERS, line, put, told
-from tests.cluster.processes import Cluster, eventually, running_cluster
+from tests.cluster.processes import Cluster, eventually, is_running, running_cluster
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+    from anchor.cli.verbs.guard import Guard
     from anchor.client import Watch
 
 
@@ -150,8 +152,9 @@ class Runs:
         command = ("sh", "-c", f"cd {directory}; {told}; read line < go; exit 3")
         self.mailbox = Mailbox()
         self.changes = Changes(cast("Watch", watch), self.mailbox)
+        no_guard = cast("Guard", SimpleNamespace(watch_me=None, rest=lambda: None))
         self._reactions = Reactions(
-            RunVerb("watch", ("k",), command=command), self.changes, self.mailbox
+            RunVerb("watch", ("k",), command=command), self.changes, self.mailbox, no_guard
         )
 
     def lines(self, count: int) -> list[str]:
@@ -246,6 +249,19 @@ def test_a_signal_ends_the_command_and_then_the_watch(
         # Some shells say before that the signal ended their own command, too.
         assert process.stdout.read().splitlines()[-1] == b"ends"
         assert process.wait(30) == -number
+
+
+def test_the_command_dies_with_a_killed_watch(cluster: Cluster) -> None:
+    """The processes that the command started are killed too."""
+    at = f"127.0.0.1:{cluster.nodes[0].http_port}"
+    program = "sleep 600 & echo $$ $!; wait"
+    command = [*COMMAND, "watch", "k", "--endpoints", at, "--", "sh", "-c", program]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment()) as process:
+        assert process.stdout is not None
+        pids = [int(word) for word in process.stdout.readline().split()]
+        assert [is_running(pid) for pid in pids] == [True, True]
+        process.kill()
+    eventually("the command and its child have exited", lambda: not any(map(is_running, pids)))
 
 
 def test_lines_and_commands_go_on_when_the_leader_has_gone(cluster: Cluster) -> None:
