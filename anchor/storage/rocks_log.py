@@ -37,6 +37,8 @@ class RocksLog:
         self._database = database
         self._mark = mark
         self.before_write: Callable[[], None] = lambda: None  # called often: some µs at most
+        # Called with each configuration entry before it is written; it may append stable records.
+        self.before_configuration: Callable[[Entry], None] = lambda _entry: None
         self._synced = self._syncing = mark.counts
         self.sizes = LogSizes()
         try:
@@ -132,6 +134,7 @@ class RocksLog:
             size_bytes += len(encoded)
             changes.put_entry(entry.index, encoded)
             if entry.kind is EntryKind.CONFIGURATION:
+                self.before_configuration(entry)
                 changes.put(_configuration_key(entry.index), b"")
                 configuration_indexes = [*configuration_indexes, entry.index]
         if hard_state is not None:
