@@ -22,7 +22,7 @@ VERSION = "0.1.0"
 # cluster uses the newest that all its members speak (anchor.node.membership.versions).
 # 1: the first. 2: a member says when its disk has no room. 3: sessions, and what goes with them.
 # 4: revisions, transactions, and a past.
-# 5: the data directory has format 2, which older versions refuse (anchor.storage.stable).
+# 5: the data directory has format 2, which older versions refuse (anchor.storage.formats).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 NEWEST_PROTOCOL = 5

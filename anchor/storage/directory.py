@@ -14,7 +14,7 @@ from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
-from anchor.storage import inspection, stable
+from anchor.storage import formats, inspection, stable
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import (
     CorruptionError,
@@ -38,7 +38,7 @@ from anchor.system.crash import point
 from anchor.system.durable import sync_directory, sync_place
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from anchor.raft import Configuration, SnapshotMetadata
 
@@ -71,6 +71,7 @@ class DataDirectory:
         self.snapshots = SnapshotStore(path / SNAPSHOTS, self._sharing)
         self._database: RaftDatabase
         self.identity: Identity
+        self._record: formats.IdentityRecord
         self.generation: int
         self.log: RocksLog
         self.state: RocksState
@@ -120,7 +121,7 @@ class DataDirectory:
             raise ForeignDirectoryError(
                 f"{self.path}: belongs to cluster {self.identity.cluster_id}, not {cluster_id}"
             )
-        self._become(replace(self.identity, cluster_id=cluster_id), [], None)
+        self._become(lambda old: replace(old, cluster_id=cluster_id))
 
     def bootstrap(self, cluster_id: str, configuration: Configuration) -> None:
         """Make this node, durably, the only member of a new cluster. Blocking.
@@ -131,8 +132,7 @@ class DataDirectory:
         if self.log.last_index() or self.log.hard_state() != HardState():
             raise StorageError(f"{self.path}: has a log already; it cannot found a cluster")
         entry = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
-        identity = replace(self.identity, cluster_id=cluster_id)
-        self._become(identity, [entry], HardState(term=1))
+        self._become(lambda old: replace(old, cluster_id=cluster_id), [entry], HardState(term=1))
 
     def continue_as(self, cluster_id: str, entries: Sequence[Entry], hard_state: HardState) -> None:
         """Go on, durably, as a member of this cluster with more entries in the log. Blocking.
@@ -143,7 +143,7 @@ class DataDirectory:
         before = self.identity
         succeeds = before.succeeds if before.cluster_id == cluster_id else before.cluster_id
         identity = replace(before, cluster_id=cluster_id, forgotten="", succeeds=succeeds)
-        self._become(identity, entries, hard_state)
+        self._become(lambda _: identity, entries, hard_state)
 
     def disown(self, forgotten: str) -> None:
         """Be no member's directory from now on, durably: it is an older copy of one. Blocking.
@@ -152,13 +152,26 @@ class DataDirectory:
         Call it where the log is appended to, so not beside that.
         """
         incarnation = random.SystemRandom().getrandbits(63)
-        identity = replace(self.identity, incarnation=incarnation, forgotten=forgotten)
-        self._become(identity, [], None)
+        self._become(lambda old: replace(old, incarnation=incarnation, forgotten=forgotten))
 
     def be_let_in(self) -> None:
         """Be a member's directory again, durably with the next sync of the log. Hub-safe."""
+        self._record.update(lambda old: replace(old, forgotten=""))
         self.identity = replace(self.identity, forgotten="")
-        self.log.append([], None, {stable.IDENTITY: stable.encode_identity(self.identity)})
+
+    def raise_format(self, protocol_version: int) -> bool:
+        """Raise the directory format if the protocol needs that; return whether it did. Hub-safe.
+
+        The log and ``switch`` call this themselves. Before storing files of that protocol outside
+        the log, call it and then ``sync_format``.
+        """
+        raised = self._record.raise_format(protocol_version)
+        self.identity = formats.with_format_for(self.identity, protocol_version)
+        return raised
+
+    def sync_format(self) -> None:
+        """Make the format durable. Blocking; unlike ``log.sync`` it may run beside other syncs."""
+        self._database.sync()
 
     def free_bytes(self) -> int:
         """Give how much space this process may still use on the disk. Hub-safe."""
@@ -261,6 +274,7 @@ class DataDirectory:
         ended leaves all of the old or all of the new.
         """
         point("switch.before")
+        self.raise_format(installation.snapshot.metadata.configuration.protocol_version)
         self.log.install(installation.snapshot.metadata, installation.generation, hard_state)
         point("switch.after")
         self._replaced.append(self.state)
@@ -312,8 +326,9 @@ class DataDirectory:
         try:
             machine = StateMachine(state)
             metadata_of(state)  # reads its members
-        except FsmError as error:  # of a newer version, perhaps
-            raise CorruptionError(snapshot.path, str(error)) from None
+        except FsmError as error:
+            protocol_version = snapshot.metadata.configuration.protocol_version
+            raise formats.unreadable_state(snapshot.path, str(error), protocol_version) from None
         except CorruptionError as error:  # the place that it names is about to go
             raise CorruptionError(snapshot.path, error.detail) from None
         metadata = snapshot.metadata
@@ -417,6 +432,11 @@ class DataDirectory:
     def _open_log(self, mark: SyncMark) -> None:
         self.log = RocksLog(self._database, mark)
         self.log.before_write = self._before_write if self._lock.presence else self.room.relieve
+        self.log.before_configuration = self._before_configuration
+        self._record = formats.IdentityRecord(self.log, self.identity)
+
+    def _before_configuration(self, entry: Entry) -> None:
+        self.raise_format(formats.protocol_of([entry]))
 
     def _before_write(self) -> None:
         if self._lock.presence is not None:
@@ -433,7 +453,8 @@ class DataDirectory:
         try:
             applied_index = StateMachine(self.state).applied_index
         except FsmError as error:
-            raise CorruptionError(self.state.path, str(error)) from None
+            protocol_version = formats.protocol_in(self.log)
+            raise formats.unreadable_state(self.state.path, str(error), protocol_version) from None
         if applied_index > self.log.last_index():
             raise CorruptionError(
                 self.path / RAFT_DATABASE,
@@ -456,12 +477,14 @@ class DataDirectory:
         return generation_path(self.path, generation)
 
     def _become(
-        self, identity: Identity, entries: Sequence[Entry], hard_state: HardState | None
+        self,
+        change: Callable[[Identity], Identity],
+        entries: Sequence[Entry] = (),
+        hard_state: HardState | None = None,
     ) -> None:
-        records = {stable.IDENTITY: stable.encode_identity(identity)}
-        self.log.append(entries, hard_state, records)
+        self._record.update(change, entries, hard_state)
         self.log.sync()
-        self.identity = identity
+        self.identity = self._record.stored
 
 
 def generation_path(directory: Path, generation: int) -> Path:

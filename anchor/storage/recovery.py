@@ -58,6 +58,7 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import CorruptionError, ForeignDirectoryError, StorageError
+from anchor.storage.formats import unreadable_state
 from anchor.storage.ownership import check_owner
 from anchor.storage.raft_database import RaftDatabase
 from anchor.storage.rocks_log import RocksLog
@@ -124,7 +125,7 @@ def _examine(path: Path, resources: ExitStack) -> Remains:
         log.last_index(),
         log.term(log.last_index()),
         log.first_index(),
-        _applied_index(generation_path(path, _generation(database))),
+        _applied_index(generation_path(path, _generation(database)), configuration),
         configuration,
         configuration_index,
     )
@@ -141,14 +142,14 @@ def _generation(database: RaftDatabase) -> int:
         raise CorruptionError(database.path, str(error)) from None
 
 
-def _applied_index(path: Path) -> int:
+def _applied_index(path: Path, configuration: Configuration) -> int:
     with inspection.naming_the_file(path):
         state = RocksState(path, read_only=True)
     with closing(state):
         try:
             return StateMachine(state).applied_index
         except FsmError as error:
-            raise CorruptionError(path, str(error)) from None
+            raise unreadable_state(path, str(error), configuration.protocol_version) from None
 
 
 def configuration_in_force(log: LogStorage) -> tuple[Configuration, int]:

@@ -32,6 +32,7 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import DiskFullError, ForeignDirectoryError, StorageError
+from anchor.storage.formats import with_format_for
 from anchor.storage.ownership import NOT_OURS, check_owner
 from anchor.storage.raft_database import Changes, RaftDatabase, pack_index
 from anchor.storage.state import RocksState
@@ -169,6 +170,7 @@ def _begin(
     identity = stable.Identity(
         founder.node_id, incarnation, founder.cluster_id, succeeds=header.cluster_id
     )
+    identity = with_format_for(identity, configuration.protocol_version)
     changes = Changes(database)
     changes.put(stable.IDENTITY, stable.encode_identity(identity))
     changes.put(stable.GENERATION, stable.encode_generation(_GENERATION))

@@ -22,8 +22,10 @@ from anchor.frozen import frozen
 from anchor.raft import Configuration, HardState, SnapshotMetadata
 
 # One number for all that is in a directory: records here and in the state, entries, manifests, the
-# sync mark. Whoever changes any of it raises this, and names the version that can read the result.
-DIRECTORY_FORMAT = 1
+# sync mark. A directory starts with the first format, so that older releases can open it, and gets
+# a later one when its cluster enables a protocol that needs it (anchor.storage.formats).
+FIRST_FORMAT = 1
+DIRECTORY_FORMAT = 2  # the newest that this version reads
 FORMAT_NEEDS = "0.1.0"
 RECORD_FORMAT = 1
 
@@ -53,7 +55,7 @@ class Identity:
     node_id: str
     incarnation: int
     cluster_id: str
-    format_version: int = DIRECTORY_FORMAT
+    format_version: int = FIRST_FORMAT
     needs: str = FORMAT_NEEDS
     forgotten: str = ""
     succeeds: str = ""

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import tarfile
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 from anchor.fsm import StateMachine, encode_batch, encode_delete, encode_put
 from anchor.raft import Entry, EntryKind, HardState
+from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage.stable import DIRECTORY_FORMAT
 from tests.storage.building import NODE_ID, configuration, copy_at_rest, opened
 
@@ -40,7 +42,8 @@ def commands() -> list[Entry]:
 def build(path: Path) -> None:
     """Make a directory with some of everything: a snapshot, a state, a log, a vote."""
     with opened(path) as directory:
-        directory.bootstrap(CLUSTER_ID, configuration("node1", "node2", "node3"))
+        members = configuration("node1", "node2", "node3")
+        directory.bootstrap(CLUSTER_ID, replace(members, protocol_version=NEWEST_PROTOCOL))
         log = directory.log
         machine = StateMachine(directory.state)
         log.append(commands(), HARD_STATE)

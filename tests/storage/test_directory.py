@@ -167,7 +167,7 @@ def test_a_newer_format_is_refused(path: Path) -> None:
     """Whatever else its identity says."""
     with opened(path) as directory:
         changes = Changes(directory._database)
-        changes.put(b"identity", json.dumps({"format": 2, "more": []}).encode())
+        changes.put(b"identity", json.dumps({"format": 99, "more": []}).encode())
         directory._database.write(changes)
     assert "use what wrote it, or newer" in refusal(path, UnsupportedFormatError)
 

@@ -21,13 +21,19 @@ from tests.unpacking import unpack
 if TYPE_CHECKING:
     from pathlib import Path
 
+# The protocol of each archived directory, and the digest of its state after the whole log.
+STORED = {1: (1, "742e070d4ac1587563c272c5d8a134af"), 2: (5, "0d7205b36b0e45b909b7255b1413e598")}
+
 
 @pytest.mark.parametrize("format_version", range(1, DIRECTORY_FORMAT + 1))
 def test_a_directory_of_every_format_so_far_is_read(tmp_path: Path, format_version: int) -> None:
     """All of it: whose it is, the vote, the log, the snapshot, and a state that goes on."""
+    protocol_version, digest = STORED[format_version]
+    members = configuration("node1", "node2", "node3")
     with tarfile.open(old_formats.archive(format_version)) as packed:
         unpack(packed, tmp_path)
     with opened(tmp_path / NODE_ID) as directory:
+        assert directory.identity.format_version == format_version
         assert directory.identity.node_id == NODE_ID
         assert directory.identity.cluster_id == old_formats.CLUSTER_ID
         log = directory.log
@@ -37,7 +43,7 @@ def test_a_directory_of_every_format_so_far_is_read(tmp_path: Path, format_versi
         snapshot = log.snapshot()
         assert snapshot is not None
         assert (snapshot.last_included_index, snapshot.last_included_term) == (25, 3)
-        assert snapshot.configuration == configuration("node1", "node2", "node3")
+        assert snapshot.configuration == replace(members, protocol_version=protocol_version)
         newest = directory.snapshots.newest(old_formats.CLUSTER_ID)
         assert newest is not None
         newest.verify()
@@ -48,7 +54,7 @@ def test_a_directory_of_every_format_so_far_is_read(tmp_path: Path, format_versi
         assert found is not None
         assert (found.value, found.mod_index) == (b"value38", 38)
         assert machine.get(b"key5") is None  # entry 40 deleted it
-        assert machine.digest.hex() == "742e070d4ac1587563c272c5d8a134af"
+        assert machine.digest.hex() == digest
 
 
 def test_todays_format_is_among_those_that_are_kept(tmp_path: Path) -> None:

@@ -1,0 +1,134 @@
+"""Every way in which protocol 5 reaches a directory raises its format, and no older one does."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+import pytest
+
+from anchor.fsm import StateMachine
+from anchor.fsm.records import APPLIED_KEY
+from anchor.raft import Entry, EntryKind, HardState
+from anchor.settings import NEWEST_PROTOCOL
+from anchor.storage import CorruptionError, DataDirectory, UnsupportedFormatError
+from anchor.storage.formats import FORMAT_OF_PROTOCOL
+from anchor.storage.recovery import examine, recover
+from anchor.storage.restoring import restore
+from anchor.storage.stable import DIRECTORY_FORMAT
+from tests.storage.building import NODE_ID, as_after_a_crash, configuration, opened
+from tests.storage.test_backup import FOUNDER, backup_of, drained, reader
+from tests.storage.test_snapshots import carried
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+each_protocol = pytest.mark.parametrize(("protocol", "expected"), [(4, 1), (5, 2)])
+
+
+def enabling(protocol: int, index: int = 1) -> Entry:
+    """Return a configuration entry that enables the protocol."""
+    members = replace(configuration(), protocol_version=protocol)
+    return Entry(index, 1, EntryKind.CONFIGURATION, members.encode())
+
+
+def bootstrap(directory: DataDirectory, protocol: int) -> None:
+    """Bootstrap a cluster with the protocol and apply its first entry."""
+    directory.bootstrap("c", replace(configuration(), protocol_version=protocol))
+    StateMachine(directory.state).apply([enabling(protocol)])
+
+
+def stored_format(path: Path, node_id: str = NODE_ID) -> int:
+    """Return the format that the closed directory has on disk."""
+    with opened(path, node_id) as directory:
+        return directory.identity.format_version
+
+
+def test_each_protocol_from_5_on_has_a_format_of_its_own() -> None:
+    """A new protocol without a new format would look like damage to this version."""
+    assert list(FORMAT_OF_PROTOCOL) == list(range(5, NEWEST_PROTOCOL + 1))
+    assert list(FORMAT_OF_PROTOCOL.values()) == list(range(2, DIRECTORY_FORMAT + 1))
+
+
+@each_protocol
+def test_bootstrap_and_recovery_store_the_format(
+    tmp_path: Path, protocol: int, expected: int
+) -> None:
+    """Recovery rewrites the identity, which holds the format."""
+    with opened(tmp_path / "d") as directory:
+        bootstrap(directory, protocol)
+    assert stored_format(tmp_path / "d") == expected
+    recover(examine(tmp_path / "d"), {NODE_ID: "h:1"}, "new")
+    assert stored_format(tmp_path / "d") == expected
+
+
+@each_protocol
+def test_appending_the_configuration_raises_the_format(
+    tmp_path: Path, protocol: int, expected: int
+) -> None:
+    """This is how an upgrade reaches the leader, a follower and a joining node."""
+    with as_after_a_crash(tmp_path / "d", tmp_path / "crashed") as directory:
+        directory.log.append([enabling(3), enabling(protocol, 2)], HardState(1))
+        assert directory.identity.format_version == expected
+    assert stored_format(tmp_path / "crashed") == expected
+
+
+def test_later_changes_of_the_identity_keep_the_format(tmp_path: Path) -> None:
+    """A joining node can receive entries before it stores the cluster ID."""
+    with opened(tmp_path / "d") as directory:
+        directory.log.append([enabling(5)], HardState(1))
+        directory.set_cluster_id("c")
+        directory.disown("a vote")
+        directory.be_let_in()
+        identity = directory.identity
+    with opened(tmp_path / "d") as directory:
+        assert directory.identity == identity
+    assert (identity.cluster_id, identity.format_version) == ("c", 2)
+
+
+@each_protocol
+def test_installing_a_snapshot_raises_the_format(
+    tmp_path: Path, protocol: int, expected: int
+) -> None:
+    """The receiver never sees the entry that enabled the protocol."""
+    with opened(tmp_path / "leader") as leader, opened(tmp_path / "d") as directory:
+        bootstrap(leader, protocol)
+        directory.set_cluster_id("c")
+        directory.log.append([], HardState(1))
+        directory.install(carried(leader.create_snapshot(), directory))
+    assert stored_format(tmp_path / "d") == expected
+
+
+@each_protocol
+def test_a_restored_directory_has_the_format_of_the_backup(
+    tmp_path: Path, protocol: int, expected: int
+) -> None:
+    """A backup from before the upgrade is the way back to an older release."""
+    with opened(tmp_path / "source") as source:
+        bootstrap(source, protocol)
+        backup = backup_of(source)
+        content = drained(backup)
+        backup.close()
+    restore(reader(content), tmp_path / "d", FOUNDER)
+    assert stored_format(tmp_path / "d", FOUNDER.node_id) == expected
+
+
+@pytest.mark.parametrize(
+    ("protocol", "error", "advice"),
+    [
+        (NEWEST_PROTOCOL, CorruptionError, "stop using this copy"),
+        (NEWEST_PROTOCOL + 1, UnsupportedFormatError, "use a newer version"),
+    ],
+)
+def test_an_unreadable_state_is_damage_only_under_a_known_protocol(
+    tmp_path: Path, protocol: int, error: type[Exception], advice: str
+) -> None:
+    """This holds at startup and in ``recover``, even if the format was not raised."""
+    with opened(tmp_path / "d") as directory:
+        bootstrap(directory, NEWEST_PROTOCOL)
+        directory.log.append([enabling(protocol, 2)])
+        directory.state.write({APPLIED_KEY: b"\xff a record of an unknown layout"})
+    with pytest.raises(error, match=advice):
+        DataDirectory.open(tmp_path / "d", NODE_ID)
+    with pytest.raises(error, match=advice):
+        examine(tmp_path / "d")
