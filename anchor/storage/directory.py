@@ -142,7 +142,9 @@ class DataDirectory:
         """
         before = self.identity
         succeeds = before.succeeds if before.cluster_id == cluster_id else before.cluster_id
-        identity = replace(before, cluster_id=cluster_id, forgotten="", succeeds=succeeds)
+        identity = replace(
+            before, cluster_id=cluster_id, forgotten="", succeeds=succeeds, restored=False
+        )
         self._become(lambda _: identity, entries, hard_state)
 
     def disown(self, forgotten: str) -> None:
@@ -158,6 +160,14 @@ class DataDirectory:
         """Be a member's directory again, durably with the next sync of the log. Hub-safe."""
         self._record.update(lambda old: replace(old, forgotten=""))
         self.identity = replace(self.identity, forgotten="")
+
+    def finish_restore(self) -> None:
+        """Record that the restored cluster has other voters. Hub-safe.
+
+        The record is durable with the next sync of the log.
+        """
+        self._record.update(lambda old: replace(old, restored=False))
+        self.identity = replace(self.identity, restored=False)
 
     def raise_format(self, protocol_version: int) -> bool:
         """Raise the directory format if the protocol needs that; return whether it did. Hub-safe.

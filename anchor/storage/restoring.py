@@ -168,7 +168,7 @@ def _begin(
     )
     entries = entries_to_go_on(index, term + 1, configuration)
     identity = stable.Identity(
-        founder.node_id, incarnation, founder.cluster_id, succeeds=header.cluster_id
+        founder.node_id, incarnation, founder.cluster_id, succeeds=header.cluster_id, restored=True
     )
     identity = with_format_for(identity, configuration.protocol_version)
     changes = Changes(database)

@@ -50,6 +50,7 @@ class Identity:
     version of anchor that reads this format. ``forgotten`` is for people to read: what this
     directory lacks of one that it is an older copy of, as which it must not speak. ``succeeds`` is
     the cluster that a person gave up for this one, which was restored or recovered from its data.
+    ``restored`` is true from ``snapshot restore`` until the cluster first has a second voter.
     """
 
     node_id: str
@@ -59,6 +60,7 @@ class Identity:
     needs: str = FORMAT_NEEDS
     forgotten: str = ""
     succeeds: str = ""
+    restored: bool = False
 
 
 def encode_identity(identity: Identity) -> bytes:
@@ -74,6 +76,8 @@ def encode_identity(identity: Identity) -> bytes:
         fields["forgotten"] = identity.forgotten
     if identity.succeeds:
         fields["succeeds"] = identity.succeeds
+    if identity.restored:
+        fields["restored"] = True
     return json.dumps(fields, sort_keys=True).encode()
 
 
@@ -89,6 +93,7 @@ def decode_identity(record: bytes) -> Identity:
             str(fields.get("needs", "")),
             str(fields.get("forgotten", "")),
             str(fields.get("succeeds", "")),
+            bool(fields.get("restored", False)),
         )
     except (AttributeError, KeyError, OverflowError, RecursionError, TypeError) as error:
         raise ValueError(f"not an identity: {error}") from None
