@@ -12,7 +12,7 @@ of ``needing_leader``, and has ``check_leader`` before any other (:mod:`anchor.e
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from anchor.etcd import etcd_pb2 as pb
 
@@ -106,3 +106,13 @@ class Service(Protocol):
     def alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse: ...
     def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse: ...
     def auth_status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse: ...
+
+
+def handler_of(service: Service, name: str) -> Callable[..., Any]:
+    """Return the method that a server calls for the call with this name.
+
+    A call whose response can be large has a ``streamed_`` variant. That variant returns a message
+    or a :class:`~anchor.etcd.large_responses.LargeResponse`, which the server sends in chunks.
+    """
+    handler: Callable[..., Any] = getattr(service, f"streamed_{name}", getattr(service, name))
+    return handler
