@@ -54,6 +54,7 @@ class HistoryDraft:
         self.written_bytes = applied.written_bytes
         self.began_at = 0  # if it did in these entries: the first revision
         self.has_leapt = False
+        self.work_bytes = 0  # of the records that these entries replaced, deleted or compacted
         # Of each entry that changed something, and about what the records take.
         self.recent: list[tuple[list[Change], int]] = []
 
@@ -90,10 +91,12 @@ class HistoryDraft:
         if not keeps:
             replaced_bytes = sum([len(before or b"") for _, _, _, before in happened])
             self.recent.append((happened, payload_bytes + replaced_bytes))
+            self.work_bytes += replaced_bytes
             self.compacted = values.revision
             return
         record = encode_changes(context.clock_ms, self.written_bytes, happened)
         self.written_bytes += len(record)
+        self.work_bytes += len(record)
         self.recent.append((happened, payload_bytes + len(record)))
         values.changes[changes_key(values.revision)] = record
         if values.has_deleted:
@@ -127,6 +130,7 @@ class HistoryDraft:
             if removed == TRIMMED_AT_ONCE or removed_bytes > TRIMMED_BYTES_AT_ONCE:
                 break
             removed, removed_bytes = removed + 1, removed_bytes + len(record)
+            self.work_bytes += len(record)
             self._remove(key, record)
             self.trimmed = last
             self.compacted = max(self.compacted, last)
