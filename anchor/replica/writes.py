@@ -182,6 +182,7 @@ class WriteQueue:
         max_waiting_bytes: int = 64 << 20,
         pace: Pace | None = None,
     ) -> None:
+        self.waits_for = ""  # what the bootstrap waits for: the error of writes that time out
         self._origin = origin
         self._max_batch_bytes = max_batch_bytes
         self.max_rounds = max_rounds
@@ -441,10 +442,11 @@ class WriteQueue:
             )
         )
 
-    @staticmethod
-    def _too_late(batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
+    def _too_late(self, batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
         if batch.doubtful:
             return CommitUnknown("the write was handed to the leader, and its fate is not known")
+        if self.waits_for:
+            return NoLeader(f"{self.waits_for}; nothing was written")
         if leader_known():
             return Overloaded("the leader did not take the write in time; nothing was written")
         return NoLeader("no leader was known in time; nothing was written")
