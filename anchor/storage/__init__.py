@@ -71,8 +71,9 @@ some ms here or there  ``prepare``, ``retire``, ``install``, ``close``; ``Scrub.
 What is checked
 ===============
 
-A torn end of the newest write-ahead log is what a crash leaves, and is accepted. Everything else is
-damage, and damage stops the start, or the read or the scrub that meets it (``CorruptionError``):
+A crash or a power cut may leave unsynced writes cut short or with zero-filled holes. Opening
+discards them (:mod:`~anchor.storage.torn_tails`). Everything else is damage, and damage stops the
+start, or the read or the scrub that meets it (``CorruptionError``):
 
 - RocksDB checks the checksum of each log record at the start, and of each block of a table when it
   is read.
@@ -100,6 +101,8 @@ The files
 ``log_sizes.py``          how large the log is after an entry
 ``kernel_sync.py``        syncs without a thread
 ``sync_mark.py``          finds out whether synced writes were lost
+``sync_receipt.py``       records in the write-ahead log which writes were synced
+``torn_tails.py``         discards the unsynced writes that a power cut left incomplete
 ``state.py``              the state's database
 ``state_cache.py``        its cache
 ``snapshots.py``          takes, finds and removes snapshots

@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import closing, contextmanager
 from typing import TYPE_CHECKING
 
+from anchor.fsm import FsmError, StateMachine
 from anchor.settings import VERSION
 from anchor.storage import rocks, stable
 from anchor.storage.errors import CorruptionError, ForeignDirectoryError, UnsupportedFormatError
@@ -23,12 +24,17 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.storage.raft_database import WriteCounts
+    from anchor.storage.rocks_log import RocksLog
+    from anchor.storage.state import RocksState
 
 
-def inspect_raft_database(path: Path, node_id: str, synced: WriteCounts) -> Identity:
+def inspect_raft_database(
+    path: Path, node_id: str, synced: WriteCounts, *, original: Path | None = None
+) -> Identity:
     """Raise a StorageError unless the database is whole and this node's. Blocking.
 
-    ``synced`` is what the sync mark says was durable.
+    ``synced`` is what the sync mark says was durable. If ``path`` is a trial copy without torn
+    tails, the receipts in the write-ahead logs of the ``original`` may prove that more was.
     """
     with naming_the_file(path):
         check_write_ahead_logs(path)
@@ -36,6 +42,9 @@ def inspect_raft_database(path: Path, node_id: str, synced: WriteCounts) -> Iden
     with closing(database):
         identity = read_identity(database)
         _check_identity(path, identity, node_id)
+        if original is not None and original != path:
+            for log in original.glob("*.log"):
+                synced = max([synced, *database.receipts_in(log)])
         for family, found, expected in zip(synced._fields, database.counts, synced, strict=True):
             if found < expected:
                 raise CorruptionError(
@@ -44,6 +53,32 @@ def inspect_raft_database(path: Path, node_id: str, synced: WriteCounts) -> Iden
                     f"{family!r} family: it has lost what it promised to keep",
                 )
     return identity
+
+
+def check_state(raft_path: Path, log: RocksLog, state: RocksState) -> None:
+    """Raise CorruptionError if the log cannot have made the state, or cannot continue it."""
+    try:
+        applied_index = StateMachine(state).applied_index
+    except FsmError as error:
+        raise CorruptionError(state.path, str(error)) from None
+    if applied_index > log.last_index():
+        raise CorruptionError(
+            raft_path,
+            f"ends at entry {log.last_index()}, but entry {applied_index} was applied: "
+            "the log has lost its end",
+        )
+    if applied_index < log.first_index() - 1:
+        raise CorruptionError(
+            state.path, f"is as of entry {applied_index}, but the log starts at {log.first_index()}"
+        )
+
+
+def read_generation(database: RaftDatabase) -> int:
+    """Return the number of the live state generation; raises CorruptionError."""
+    try:
+        return stable.decode_generation(database.get(stable.GENERATION) or b"")
+    except ValueError as error:
+        raise CorruptionError(database.path, str(error)) from None
 
 
 def holds_nothing(path: Path) -> bool:

@@ -16,6 +16,7 @@ from anchor.storage import rocks
 from anchor.storage.errors import CorruptionError, SyncError, translate
 from anchor.storage.kernel_sync import KernelSync
 from anchor.storage.rocksdb_files.current_log import CurrentLog
+from anchor.storage.sync_receipt import encode_receipt, find_receipts, tag_of
 from anchor.system.durable import complete_sync
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ pack_index = _INDEX.pack
 _LAST_INDEX = 2**64 - 2
 _LOG_COUNT = pack_index(2**64 - 1)  # an index that no entry gets to
 _STABLE_COUNT = b"writes"
+_RECEIPT = _LOG_COUNT + b"synced"  # in the log family: see anchor.storage.sync_receipt
 
 
 class WriteCounts(NamedTuple):
@@ -97,6 +99,9 @@ class RaftDatabase:
         self.counts = WriteCounts(
             self._read_count(self._log, _LOG_COUNT), self._read_count(self._stable, _STABLE_COUNT)
         )
+        self._receipt_tag = tag_of(self._read_at_open(self._log, _RECEIPT))
+        self._synced_counts = WriteCounts()  # what the last completed sync covered
+        self._receipted_counts: WriteCounts | None = None
 
     def get(self, key: bytes) -> bytes | None:
         """Give a stable record."""
@@ -154,25 +159,27 @@ class RaftDatabase:
 
     def write(self, changes: Changes) -> None:
         """Make the changes: in the page cache, not yet durable. Hub-safe."""
-        counts = changes.count(self.counts)
+        counts, synced = changes.count(self.counts), self._synced_counts
+        if synced is not self._receipted_counts:
+            changes.batch.put(_RECEIPT, encode_receipt(self._receipt_tag, synced), self.log_handle)
         try:
             self._rocks.write(changes.batch)
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
-        self.counts = counts
+        self.counts, self._receipted_counts = counts, synced
         self._written += 1
         if self._kernel is not None:
             self._current_log.wrote(self._written)
 
     def sync(self) -> None:
         """Make all writes so far durable. Blocking, GIL released."""
-        written = self._written
+        written, counts = self._written, self.counts
         try:
             self._rocks.flush_wal(True)
             complete_sync(self.path / "CURRENT")  # RocksDB knows fsync only
         except Exception as error:  # noqa: BLE001 - as above
             raise self._not_durable(error) from None
-        self._durable = written
+        self._durable, self._synced_counts = written, counts
 
     def begin_sync(self) -> bool:
         """Let the kernel do the same in the background, if all of it is in one file. Hub-safe.
@@ -186,7 +193,7 @@ class RaftDatabase:
         except OSError:  # this file system, or whoever guards the system, will not have it
             self._current_log.give_up()
             return False
-        self._syncing = self._written
+        self._syncing = self._written, self.counts
         return True
 
     @property
@@ -201,7 +208,13 @@ class RaftDatabase:
             self._kernel.end()
         except OSError as error:
             raise self._not_durable(error) from None
-        self._durable = self._syncing
+        self._durable, self._synced_counts = self._syncing
+
+    def receipts_in(self, write_ahead_log: Path) -> Iterator[WriteCounts]:
+        """Yield the counts that this database's receipts in the file state as synced. Blocking."""
+        return map(
+            WriteCounts._make, find_receipts(write_ahead_log.read_bytes(), self._receipt_tag)
+        )
 
     def _not_durable(self, error: Exception) -> SyncError:
         # Not even a full disk is an excuse: what reached the disk is not known any more, and
@@ -237,12 +250,16 @@ class RaftDatabase:
         del self.log_handle, self.stable_handle, self._log, self._stable, self._rocks
         rocks.close(self.path, parts)
 
-    def _read_count(self, family: Rdict, key: bytes) -> int:
+    def _read_at_open(self, family: Rdict, key: bytes) -> bytes | None:
         try:
-            record = family.get(key)
+            record: bytes | None = family.get(key)
         except Exception as error:  # noqa: BLE001 - as above
             self.close()
             raise translate(error, self.path) from None
+        return record
+
+    def _read_count(self, family: Rdict, key: bytes) -> int:
+        record = self._read_at_open(family, key)
         if record is None:
             return 0
         (count,) = _INDEX.unpack(record)

@@ -23,6 +23,7 @@ POINTS = {
     "create.mark": "a new directory has its sync mark, and nothing else",
     "create.state": "… and its empty state",
     "create.database": "… and its database, which the sync mark does not count yet",
+    "repair.before": "a file with a torn tail is about to be truncated",
     "append.before": "entries or a vote are about to be written to the log",
     "append.after": "they are written, and not durable",
     "vote.before": "a term or a vote is about to be written",

@@ -110,10 +110,10 @@ def current_manifest(database: Path) -> Path:
     return manifest
 
 
-def read_manifest(path: Path) -> Manifest | None:
+def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
     """Read all edits, None if one has a field unknown here. Blocking; raises CorruptionError."""
     last_sequence, tables = 0, set[int]()
-    for record in records(path):
+    for record in records(path, size_bytes):
         edit = _Reader(record)
         try:
             while not edit.at_end():

@@ -24,23 +24,24 @@ if TYPE_CHECKING:
 
 BLOCK_BYTES = 32 << 10
 
-_HEADER = struct.Struct("<IHB")
-_FULL, _FIRST, _MIDDLE, _LAST = 1, 2, 3, 4
+HEADER = struct.Struct("<IHB")
+FULL, _FIRST, _MIDDLE, LAST = 1, 2, 3, 4
 _RECYCLED = {5, 6, 7, 8, 11}
 
 
-def records(path: Path) -> Iterator[bytes]:
+def records(path: Path, size_bytes: int | None = None) -> Iterator[bytes]:
     """Give all whole records; raises CorruptionError unless only the last append may be torn.
 
-    Whether their bytes are the right ones, only RocksDB checks. Blocking.
+    Whether their bytes are the right ones, only RocksDB checks. Blocking. ``size_bytes`` limits
+    the read to a prefix of the file.
     """
-    content = path.read_bytes()
+    content = path.read_bytes()[:size_bytes]
     pieces: list[bytes] = []
     for kind, piece in _pieces(path, content):
-        if (kind in (_FULL, _FIRST)) == bool(pieces) or kind > _LAST:
+        if (kind in (FULL, _FIRST)) == bool(pieces) or kind > LAST:
             raise CorruptionError(path, f"has pieces of records that do not fit together ({kind})")
         pieces.append(piece)
-        if kind in (_FULL, _LAST):
+        if kind in (FULL, LAST):
             yield b"".join(pieces)
             pieces.clear()
 
@@ -53,7 +54,7 @@ def check_kinds(path: Path) -> None:
     a torn one; any other torn one is none.
     """
     for kind, _ in _pieces(path, path.read_bytes()):
-        if kind > _LAST:
+        if kind > LAST:
             raise CorruptionError(path, f"has a record of unknown kind {kind}")
 
 
@@ -68,13 +69,13 @@ def _pieces(path: Path, content: bytes, *, verify: bool = False) -> Iterator[tup
     position = 0
     while position < len(content):
         block_end = position - position % BLOCK_BYTES + BLOCK_BYTES
-        if block_end - position < _HEADER.size:  # too little for a header: zeros
+        if block_end - position < HEADER.size:  # too little for a header: zeros
             position = block_end
             continue
-        start = position + _HEADER.size
+        start = position + HEADER.size
         if start > len(content):
             return  # a torn header
-        crc, length, kind = _HEADER.unpack_from(content, position)
+        crc, length, kind = HEADER.unpack_from(content, position)
         if kind == 0 and length == 0:
             _check_end(path, content, position)
             return
@@ -102,6 +103,6 @@ def _check_torn(path: Path, content: bytes, position: int, crc: int) -> None:
     a whole record would.
     """
     block_end = position - position % BLOCK_BYTES + BLOCK_BYTES
-    body = content[position + _HEADER.size - 1 : block_end]
+    body = content[position + HEADER.size - 1 : block_end]
     if len(content) > block_end or prefix_with_masked_crc(body, crc) is not None:
         raise CorruptionError(path, f"has a record of a wrong length at byte {position}")

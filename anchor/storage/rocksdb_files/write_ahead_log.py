@@ -17,7 +17,7 @@ from anchor.storage.rocksdb_files.record_file import records
 if TYPE_CHECKING:
     from pathlib import Path
 
-_BATCH_HEADER = struct.Struct("<QI")
+BATCH_HEADER = struct.Struct("<QI")
 
 
 def check_write_ahead_logs(database: Path) -> None:
@@ -28,9 +28,9 @@ def check_write_ahead_logs(database: Path) -> None:
     expected: int | None = None
     for path in sorted(database.glob("*.log")):
         for record in records(path):
-            if len(record) < _BATCH_HEADER.size:
+            if len(record) < BATCH_HEADER.size:
                 raise CorruptionError(path, f"has a record of only {len(record)} bytes")
-            first, count = _BATCH_HEADER.unpack_from(record)
+            first, count = BATCH_HEADER.unpack_from(record)
             if expected is None and in_tables is not None and first > in_tables + 1:
                 raise CorruptionError(
                     path,
