@@ -39,7 +39,7 @@ class RocksLog:
         self.before_write: Callable[[], None] = lambda: None  # called often: some µs at most
         # Called with each configuration entry before it is written; it may append stable records.
         self.before_configuration: Callable[[Entry], None] = lambda _entry: None
-        self._synced = self._syncing = mark.counts
+        self._syncing = mark.counts
         self.sizes = LogSizes()
         try:
             record = database.get(stable.HARD_STATE)
@@ -154,11 +154,10 @@ class RocksLog:
     def sync(self) -> None:
         """Make all that was written before this call durable; an error is final. Blocking."""
         counts = self._database.counts
-        self._mark.note(self._synced)
         point("sync.before")
         self._database.sync()
         point("sync.after")
-        self._synced = counts
+        self._mark.note(counts)
 
     def begin_sync(self) -> bool:
         """Let the kernel do what ``sync`` does, in the background, where it can. Hub-safe.
@@ -169,7 +168,6 @@ class RocksLog:
         point("background.before")
         if not self._database.begin_sync():
             return False
-        self._mark.note(self._synced)  # while the disk writes: nobody has to wait for it
         self._syncing = counts
         return True
 
@@ -182,7 +180,7 @@ class RocksLog:
         """Take note of the end of what ``begin_sync`` began; an error is final. Hub-safe."""
         self._database.end_sync()
         point("background.after")
-        self._synced = self._syncing
+        self._mark.note(self._syncing)
 
     def record_snapshot(self, snapshot: SnapshotMetadata) -> None:
         """Remember what the newest snapshot stands for."""

@@ -5,9 +5,10 @@ of them, from one that lost synced writes since: a log or a manifest cut short, 
 file can: it holds counts of writes that an fsync covered. A database found behind them has lost
 what this member promised, and must not vote.
 
-It always lags by one sync: a torn last record is what a crash may leave, and is accepted. It is
-written in place, never fsynced, as the next sync begins (1 µs): after a power cut it may be older,
-which makes it a weaker witness, but not a false one.
+The mark is overwritten in place when a sync has completed, before anything is acknowledged (1 µs).
+It fits in one sector, so it cannot be torn. It is not synced itself: after a power cut it may be as
+old as the kernel's writeback delay, and is then only a lower bound. Receipts in the write-ahead log
+(:mod:`anchor.storage.sync_receipt`) cover that delay.
 """
 
 from __future__ import annotations

@@ -28,8 +28,8 @@ STORAGE = (
         "mark-covers-too-much",
         "the sync mark vouches for what was written while the sync was under way",
         "storage/rocks_log.py",
-        "self._synced = counts",
-        "self._synced = self._database.counts",
+        "self._mark.note(counts)",
+        "self._mark.note(self._database.counts)",
         Tested("tests/storage/test_sync.py::test_a_sync_vouches_for_nothing_written_meanwhile"),
     ),
     Mutant(

@@ -48,7 +48,4 @@ def test_a_sync_vouches_for_nothing_written_meanwhile(
 
         monkeypatch.setattr(RaftDatabase, "sync", sync_while_others_write)
         log.sync()
-        log.append([entry(3, 1)])
-        monkeypatch.undo()
-        log.sync()  # as it begins, it notes what the last one covered
         assert SyncMark.read(tmp_path / "d" / "synced") == before

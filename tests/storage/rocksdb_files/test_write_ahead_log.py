@@ -1,7 +1,7 @@
 """Damage to a write-ahead log: a torn tail is accepted, and nothing else.
 
-The log under test holds 200 records, each written and synced by itself. Whatever happens to its
-file, opening must either find all of them or be refused; only the last one may be cut short.
+The log under test holds 200 records, each but the last synced by itself. Whatever happens to its
+file, inspection must either find all of them or refuse it; only the last one may be cut short.
 """
 
 from __future__ import annotations
@@ -82,8 +82,8 @@ def victim(tmp_path_factory: pytest.TempPathFactory) -> Victim:
     with as_after_a_crash(root / "d", root / "copy") as directory:
         directory.bootstrap("c", configuration())
         for index in range(2, LAST + 1):
-            directory.log.append([entry(index)])
             directory.log.sync()
+            directory.log.append([entry(index)])
     return Victim(root / "copy")
 
 
