@@ -34,6 +34,7 @@ from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.stable import Identity
 from anchor.storage.state import RocksState
 from anchor.storage.sync_mark import SyncMark
+from anchor.storage.torn_tails import discard_torn_tails
 from anchor.system.crash import point
 from anchor.system.durable import sync_directory, sync_place
 
@@ -96,7 +97,7 @@ class DataDirectory:
                     directory._create(node_id, rng or random.SystemRandom())
                 else:
                     directory._open(node_id)
-                directory._check_state()
+                inspection.check_state(path / RAFT_DATABASE, directory.log, directory.state)
                 directory._remove_leftovers()
             except PermissionError as error:
                 raise StorageError(why_denied(Path(error.filename or path), path)) from None
@@ -386,8 +387,8 @@ class DataDirectory:
         """Whether there is nothing yet, or only what an interrupted creation left."""
         mark_path = self.path / MARK_FILE
         exists = mark_path.exists()
-        # Empty it is where its own creation was interrupted.
-        if exists and mark_path.stat().st_size and any(SyncMark.read(mark_path)):
+        # The mark is empty or zero-filled if its own creation was interrupted.
+        if exists and any(mark_path.read_bytes()) and any(SyncMark.read(mark_path)):
             return False
         if not inspection.holds_nothing(self.path / RAFT_DATABASE):
             raise CorruptionError(mark_path, "is damaged" if exists else "is missing")
@@ -428,11 +429,12 @@ class DataDirectory:
         mark = SyncMark(self.path / MARK_FILE)
         self._resources.callback(mark.close)
         raft_path = self.path / RAFT_DATABASE
+        self.warnings += discard_torn_tails(raft_path, self._generation_path, node_id, mark)
         self.identity = inspection.inspect_raft_database(raft_path, node_id, mark.counts)
         with inspection.naming_the_file(raft_path):
             self._database = RaftDatabase(raft_path)
         self._resources.callback(self._database.close)
-        self.generation = self._last_generation = self._read_generation()
+        self.generation = self._last_generation = inspection.read_generation(self._database)
         self._open_log(mark)
         state_path = self._generation_path(self.generation)
         with inspection.naming_the_file(state_path):
@@ -457,31 +459,6 @@ class DataDirectory:
         """Close whichever state is live by then, and those it replaced."""
         for state in (*self._retired, *self._replaced, self.state):
             state.close()
-
-    def _check_state(self) -> None:
-        """Raise CorruptionError if the log cannot have made the state, or cannot continue it."""
-        try:
-            applied_index = StateMachine(self.state).applied_index
-        except FsmError as error:
-            protocol_version = formats.protocol_in(self.log)
-            raise formats.unreadable_state(self.state.path, str(error), protocol_version) from None
-        if applied_index > self.log.last_index():
-            raise CorruptionError(
-                self.path / RAFT_DATABASE,
-                f"ends at entry {self.log.last_index()}, but entry {applied_index} was applied: "
-                "the log has lost its end",
-            )
-        if applied_index < self.log.first_index() - 1:
-            raise CorruptionError(
-                self.state.path,
-                f"is as of entry {applied_index}, but the log starts at {self.log.first_index()}",
-            )
-
-    def _read_generation(self) -> int:
-        try:
-            return stable.decode_generation(self._database.get(stable.GENERATION) or b"")
-        except ValueError as error:
-            raise CorruptionError(self._database.path, str(error)) from None
 
     def _generation_path(self, generation: int) -> Path:
         return generation_path(self.path, generation)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import FsmError, StateMachine
 from anchor.settings import VERSION
-from anchor.storage import rocks, stable
+from anchor.storage import formats, rocks, stable
 from anchor.storage.errors import CorruptionError, ForeignDirectoryError, UnsupportedFormatError
 from anchor.storage.raft_database import RaftDatabase
 from anchor.storage.rocksdb_files.manifest import current_manifest
@@ -60,7 +60,7 @@ def check_state(raft_path: Path, log: RocksLog, state: RocksState) -> None:
     try:
         applied_index = StateMachine(state).applied_index
     except FsmError as error:
-        raise CorruptionError(state.path, str(error)) from None
+        raise formats.unreadable_state(state.path, str(error), formats.protocol_in(log)) from None
     if applied_index > log.last_index():
         raise CorruptionError(
             raft_path,

@@ -49,7 +49,7 @@ from anchor.frozen import frozen
 from anchor.fsm import FsmError, StateMachine
 from anchor.raft import Configuration, HardState, Member
 from anchor.settings import LOCK_FILE, NEWEST_PROTOCOL, join_address, split_address
-from anchor.storage import inspection, stable
+from anchor.storage import inspection
 from anchor.storage.directory import (
     MARK_FILE,
     RAFT_DATABASE,
@@ -57,13 +57,14 @@ from anchor.storage.directory import (
     generation_path,
 )
 from anchor.storage.directory_lock import DirectoryLock
-from anchor.storage.errors import CorruptionError, ForeignDirectoryError, StorageError
+from anchor.storage.errors import ForeignDirectoryError, StorageError
 from anchor.storage.formats import unreadable_state
 from anchor.storage.ownership import check_owner
 from anchor.storage.raft_database import RaftDatabase
 from anchor.storage.rocks_log import RocksLog
 from anchor.storage.state import RocksState
 from anchor.storage.sync_mark import SyncMark
+from anchor.storage.torn_tails import without_torn_tails
 from anchor.storage.turning_back import entries_to_go_on
 
 if TYPE_CHECKING:
@@ -108,14 +109,15 @@ def _examine(path: Path, resources: ExitStack) -> Remains:
     check_owner(path)
     resources.callback(DirectoryLock(path / LOCK_FILE).release)
     mark = resources.enter_context(closing(SyncMark(path / MARK_FILE)))
-    with inspection.naming_the_file(raft_path), closing(_read_only(raft_path)) as database:
+    intact = resources.enter_context(without_torn_tails(raft_path))
+    with inspection.naming_the_file(intact), closing(_read_only(intact)) as database:
         node_id = inspection.read_identity(database).node_id
-    identity = inspection.inspect_raft_database(raft_path, node_id, mark.counts)
+    identity = inspection.inspect_raft_database(intact, node_id, mark.counts, original=raft_path)
     if not identity.cluster_id:
         raise ForeignDirectoryError(
             f"{path}: {node_id} has never been in a cluster; there is nothing to recover"
         )
-    database = resources.enter_context(closing(_read_only(raft_path)))
+    database = resources.enter_context(closing(_read_only(intact)))
     log = RocksLog(database, mark)
     configuration, configuration_index = configuration_in_force(log)
     return Remains(
@@ -125,7 +127,7 @@ def _examine(path: Path, resources: ExitStack) -> Remains:
         log.last_index(),
         log.term(log.last_index()),
         log.first_index(),
-        _applied_index(generation_path(path, _generation(database)), configuration),
+        _applied_index(generation_path(path, inspection.read_generation(database)), configuration),
         configuration,
         configuration_index,
     )
@@ -135,21 +137,15 @@ def _read_only(raft_path: Path) -> RaftDatabase:
     return RaftDatabase(raft_path, read_only=True)
 
 
-def _generation(database: RaftDatabase) -> int:
-    try:
-        return stable.decode_generation(database.get(stable.GENERATION) or b"")
-    except ValueError as error:
-        raise CorruptionError(database.path, str(error)) from None
-
-
 def _applied_index(path: Path, configuration: Configuration) -> int:
-    with inspection.naming_the_file(path):
-        state = RocksState(path, read_only=True)
-    with closing(state):
-        try:
-            return StateMachine(state).applied_index
-        except FsmError as error:
-            raise unreadable_state(path, str(error), configuration.protocol_version) from None
+    with without_torn_tails(path) as intact:
+        with inspection.naming_the_file(intact):
+            state = RocksState(intact, read_only=True)
+        with closing(state):
+            try:
+                return StateMachine(state).applied_index
+            except FsmError as error:
+                raise unreadable_state(path, str(error), configuration.protocol_version) from None
 
 
 def configuration_in_force(log: LogStorage) -> tuple[Configuration, int]:

@@ -36,6 +36,7 @@ from anchor.storage.formats import with_format_for
 from anchor.storage.ownership import NOT_OURS, check_owner
 from anchor.storage.raft_database import Changes, RaftDatabase, pack_index
 from anchor.storage.state import RocksState
+from anchor.storage.torn_tails import without_torn_tails
 from anchor.storage.turning_back import entries_to_go_on
 from anchor.system.durable import sync_directory
 
@@ -102,11 +103,11 @@ def check_empty(path: Path) -> None:
         raise ForeignDirectoryError(
             f"{path}: is not empty: it holds {min(names)!r}; a backup is restored to an empty one"
         )
-    raft_path = path / RAFT_DATABASE
-    with inspection.naming_the_file(raft_path):
-        database = RaftDatabase(raft_path, read_only=True)
-    with closing(database):
-        _check_new(path, database)
+    with without_torn_tails(path / RAFT_DATABASE) as raft_path:
+        with inspection.naming_the_file(raft_path):
+            database = RaftDatabase(raft_path, read_only=True)
+        with closing(database):
+            _check_new(path, database)
 
 
 def _check_new(path: Path, database: RaftDatabase) -> None:
