@@ -128,6 +128,8 @@ class Sink:
         self._directory = directory
         self._unlooked_bytes = 0  # written since the last look at the disk
         self._published: SnapshotMetadata | None = None  # a snapshot that was made of this
+        if directory.raise_format(manifest.metadata.configuration.protocol_version):
+            _in_thread(directory.sync_format)
         self._reception = _in_thread(lambda: Reception(directory.snapshots, manifest))
 
     @property

@@ -1,0 +1,26 @@
+"""A node raises its directory format before it stores any file of a protocol 5 snapshot."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from anchor.node.snapshots.receiving import Sink
+from tests.storage.building import as_after_a_crash, opened
+from tests.storage.test_formats import bootstrap, each_protocol, stored_format
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+@each_protocol
+def test_the_format_is_raised_when_the_transfer_begins(
+    tmp_path: Path, protocol: int, expected: int
+) -> None:
+    """A crash before the installation leaves the received snapshot in the directory."""
+    with opened(tmp_path / "leader") as leader:
+        bootstrap(leader, protocol)
+        manifest = leader.create_snapshot().manifest
+    with as_after_a_crash(tmp_path / "d", tmp_path / "crashed") as directory:
+        directory.set_cluster_id("c")
+        Sink(directory, manifest).discard()
+    assert stored_format(tmp_path / "crashed") == expected
