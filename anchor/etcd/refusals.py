@@ -20,6 +20,8 @@ from anchor.replica.errors import (
     Removed,
     RequestTimeout,
     RightsChanged,
+    Stalled,
+    StalledWrite,
     Stopping,
     Unauthenticated,
     UpgradeInProgress,
@@ -34,6 +36,7 @@ _ANSWERS: dict[type[NodeError], tuple[Code, str]] = {
     RightsChanged: (Code.RESOURCE_EXHAUSTED, "too many requests"),
     DiskFull: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
     QuotaExceeded: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
+    Stalled: (Code.UNAVAILABLE, "this member cannot apply committed entries"),
     Stopping: (Code.UNAVAILABLE, "server stopped"),
     Removed: (Code.UNAVAILABLE, "server stopped"),
     WrongCluster: (Code.UNAVAILABLE, "server stopped"),
@@ -47,5 +50,8 @@ _ANSWERS: dict[type[NodeError], tuple[Code, str]] = {
 
 def refusal_of(error: NodeError) -> EtcdError:
     """Say the same as etcd would."""
+    if isinstance(error, StalledWrite):
+        # etcd's Go client retries a write on its next endpoint only after exactly this text.
+        return EtcdError(Code.UNAVAILABLE, "there is no connection available")
     answer = _ANSWERS.get(type(error))
     return EtcdError(Code.UNKNOWN, str(error)) if answer is None else failed(*answer)

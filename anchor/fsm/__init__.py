@@ -147,6 +147,7 @@ from anchor.fsm.codec import (
     batch_takes_space,
     check_batch,
     clock_suffix,
+    decode_batch,
     decode_command,
     decode_more,
     encode_batch,
@@ -163,6 +164,7 @@ from anchor.fsm.codec import (
     takes_space,
 )
 from anchor.fsm.commands import (
+    ANY_TOKEN,
     KEY_TTL_MS_MAX,
     PLACE_BITS,
     REPLAYED,
@@ -247,6 +249,7 @@ __all__ = [
     "ACCESS_PREFIX",
     "ALL_BEHIND",
     "ANSWERS_KEPT",
+    "ANY_TOKEN",
     "DIGESTS_KEPT",
     "EXPIRY_MS",
     "KEPT_MS",
@@ -312,6 +315,7 @@ __all__ = [
     "check_batch",
     "check_transaction",
     "clock_suffix",
+    "decode_batch",
     "decode_command",
     "decode_counts",
     "decode_more",

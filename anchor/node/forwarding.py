@@ -11,6 +11,7 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING
 
 from anchor.fsm import FsmError, check_batch, may_wait
+from anchor.node.renewals import RenewalReport, Renewals
 from anchor.raft import NoRoom, NotLeader, Refused
 from anchor.replica.errors import DiskFull, RightsChanged
 from anchor.replica.judging import JudgedEarly, judged_by
@@ -19,6 +20,7 @@ from anchor.transport import ForwardRequest, ForwardResponse, TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from anchor.raft import Proposed
     from anchor.replica.errors import NodeError
     from anchor.replica.replica import Replica
     from anchor.replica.writes import Batch
@@ -45,6 +47,7 @@ class Forwarding:
         # By the number of the request: the replica's question, or the batches handed over.
         self._questions: dict[int, int] = {}
         self._proposals: OrderedDict[int, Sequence[Batch]] = OrderedDict()
+        self.renewals = Renewals(replica, self._renew)
 
     # ----------------------------------------------------------------- as one who asks
 
@@ -88,6 +91,15 @@ class Forwarding:
         else:
             self._questions[self._number] = question
 
+    def _renew(self, leader_id: str, batch: bytes, access_version: int) -> int | None:
+        try:
+            stream = self._open(leader_id)
+            self._number += 1
+            stream.renew(self._number, batch, access_version)
+        except TransportError:
+            return None
+        return self._number
+
     def _open(self, leader_id: str) -> ForwardStream:
         stream = self._stream
         if stream is not None and stream.leader_id == leader_id and not stream.closed:
@@ -101,9 +113,10 @@ class Forwarding:
     def _forget(self) -> None:
         self._questions.clear()
         self._proposals.clear()
+        self.renewals.abandon()
 
     def answered(self, leader_id: str, response: ForwardResponse) -> None:
-        """The leader answered: a read index, or a refusal."""
+        """The leader answered: a read index, the TTLs of renewals, or a refusal."""
         if self._stream is None or self._stream.leader_id != leader_id:
             return
         question = self._questions.pop(response.number, None)
@@ -114,6 +127,8 @@ class Forwarding:
             self._replica.read_confirmed(question, response.read_index)
         elif batches is not None:
             self._replica.writes_refused(batches, _reason(response.error_code))
+        else:
+            self.renewals.answered(response.number, response.ttls_ms)
 
     def broken(self, leader_id: str) -> None:
         """The stream to the leader is gone."""
@@ -140,7 +155,9 @@ class Forwarding:
             if self._is_behind() and may_wait(request.batches):
                 reply(self._refusal(request.number, "overloaded"))  # it asks again, and again
                 return
-            self._replica.propose_for(request.sender, request.batches, request.judged_by)
+            proposed = self._replica.propose_for(request.sender, request.batches, request.judged_by)
+            if request.renewals and request.batches:
+                self._report_renewals(request, proposed, reply)
         except FsmError as error:
             self._transport.refuse(request.sender, str(error))
         except NotLeader:
@@ -153,6 +170,15 @@ class Forwarding:
             _log.debug("refused what %s forwarded: %s", request.sender, error)
         except Refused:
             reply(self._refusal(request.number, "overloaded"))
+
+    def _report_renewals(
+        self, request: ForwardRequest, proposed: Proposed, reply: Callable[[ForwardResponse], None]
+    ) -> None:
+        def respond(ttls_ms: tuple[int, ...]) -> None:
+            reply(ForwardResponse(request.number, term=proposed.term, ttls_ms=ttls_ms))
+
+        report = RenewalReport(self._replica, request.batches[0], proposed, respond)
+        self._replica.await_applied(report, proposed.last_index)
 
     def _read_answer(self, number: int, index: int | None) -> ForwardResponse:
         if index is None:

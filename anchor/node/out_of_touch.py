@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.replica.errors import NoLeader, Removed
+from anchor.replica.errors import NoLeader, Removed, Stalled
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -32,13 +32,16 @@ class OutOfTouch:
         self._clock = clock
         self._leader_seen_at = clock()
 
-    def look(self) -> None:
-        """End the watches, or take them again. Now and then."""
+    def look(self, stall_reason: str = "") -> None:
+        """End the watches, or accept them again; ``stall_reason`` is that of ``ApplyStall``."""
         now = self._clock()
+        if self._raft.leader_id is not None:
+            self._leader_seen_at = now
         if self._raft.is_removed:
             self._watches.end(Removed("this node was removed from its cluster"))
-        elif self._raft.leader_id is not None:
-            self._leader_seen_at = now
-            self._watches.resume()
         elif now - self._leader_seen_at > self._patience_seconds:
             self._watches.end(NoLeader("no leader is known here: what others write is not seen"))
+        elif stall_reason:
+            self._watches.end(Stalled(stall_reason))
+        else:
+            self._watches.resume()

@@ -54,6 +54,21 @@ class Overloaded(NodeError):  # noqa: N818 - named for what it is
     retryable = True
 
 
+class Stalled(NodeError):  # noqa: N818 - named for what it is
+    """This node cannot apply committed entries, so the client should use another node.
+
+    It shares the code of Overloaded, on which every released client tries the next node.
+    """
+
+    code = Overloaded.code
+    status = 503
+    retryable = True
+
+
+class StalledWrite(Stalled):
+    """A stalled node rejected a write before any leader received it. Nothing was done."""
+
+
 class DiskFull(NodeError):  # noqa: N818 - named for what it is
     """There is no room for a write, here or on too many nodes. Nothing was done."""
 

@@ -20,12 +20,14 @@ class ForwardRequest(_message.Message):
     def __init__(self, header: _Optional[_Union[_raft_pb2.Header, _Mapping]] = ..., number: _Optional[int] = ..., proposal: _Optional[_Union[Proposal, _Mapping]] = ..., read_index: _Optional[_Union[ReadIndex, _Mapping]] = ...) -> None: ...
 
 class Proposal(_message.Message):
-    __slots__ = ("batches", "judged_by")
+    __slots__ = ("batches", "judged_by", "renewals")
     BATCHES_FIELD_NUMBER: _ClassVar[int]
     JUDGED_BY_FIELD_NUMBER: _ClassVar[int]
+    RENEWALS_FIELD_NUMBER: _ClassVar[int]
     batches: _containers.RepeatedScalarFieldContainer[bytes]
     judged_by: int
-    def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., judged_by: _Optional[int] = ...) -> None: ...
+    renewals: bool
+    def __init__(self, batches: _Optional[_Iterable[bytes]] = ..., judged_by: _Optional[int] = ..., renewals: _Optional[bool] = ...) -> None: ...
 
 class ReadIndex(_message.Message):
     __slots__ = ("lease",)
@@ -34,17 +36,19 @@ class ReadIndex(_message.Message):
     def __init__(self, lease: _Optional[bool] = ...) -> None: ...
 
 class ForwardResponse(_message.Message):
-    __slots__ = ("header", "number", "error_code", "leader_id", "term", "read_index")
+    __slots__ = ("header", "number", "error_code", "leader_id", "term", "read_index", "ttls_ms")
     HEADER_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     ERROR_CODE_FIELD_NUMBER: _ClassVar[int]
     LEADER_ID_FIELD_NUMBER: _ClassVar[int]
     TERM_FIELD_NUMBER: _ClassVar[int]
     READ_INDEX_FIELD_NUMBER: _ClassVar[int]
+    TTLS_MS_FIELD_NUMBER: _ClassVar[int]
     header: _raft_pb2.Header
     number: int
     error_code: str
     leader_id: str
     term: int
     read_index: int
-    def __init__(self, header: _Optional[_Union[_raft_pb2.Header, _Mapping]] = ..., number: _Optional[int] = ..., error_code: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., read_index: _Optional[int] = ...) -> None: ...
+    ttls_ms: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, header: _Optional[_Union[_raft_pb2.Header, _Mapping]] = ..., number: _Optional[int] = ..., error_code: _Optional[str] = ..., leader_id: _Optional[str] = ..., term: _Optional[int] = ..., read_index: _Optional[int] = ..., ttls_ms: _Optional[_Iterable[int]] = ...) -> None: ...

@@ -53,6 +53,10 @@ class ForwardStream:
         """
         self._put(codec.encode_proposal(self._header, number, batches, judged_by))
 
+    def renew(self, number: int, batch: bytes, judged_by: int) -> None:
+        """Propose a batch of renewals. Never blocks; raises ForwardClosed; always answered."""
+        self._put(codec.encode_proposal(self._header, number, [batch], judged_by, renewals=True))
+
     def read_index(self, number: int, *, lease: bool = False) -> None:
         """Ask for a read index. Never blocks; raises ForwardClosed; always answered."""
         self._put(codec.encode_read_index(self._header, number, lease=lease))

@@ -105,6 +105,7 @@ class ForwardRequest:
     judged_by: int = 0  # the version of the access records, as the sender knew them
     read_index: bool = False
     lease: bool = False  # with read_index: answer from the lease, without a round
+    renewals: bool = False  # with one batch of KeepAlive commands: respond with their TTLs
 
 
 @frozen
@@ -116,3 +117,4 @@ class ForwardResponse:
     leader_id: str = ""
     term: int = 0
     read_index: int = 0
+    ttls_ms: tuple[int, ...] = ()  # for renewals; 0 for an unknown session

@@ -23,11 +23,18 @@ _BY_CODE: dict[str, type[NodeError]] = {
 }
 """All that a read or a write of a single key may be answered."""
 
+# These share their code with Overloaded, but etcd clients get a different status for each.
+_OWN_CODES: dict[type[Exception], str] = {
+    errors.Stalled: "stalled",
+    errors.StalledWrite: "stalled_write",
+}
+_BY_CODE |= {code: kind for kind, code in _OWN_CODES.items() if issubclass(kind, NodeError)}
+
 
 def said(error: Exception) -> tuple[str, str]:
     """Give its code, and what it says to a person."""
     code = error.code if isinstance(error, NodeError) and error.code in _BY_CODE else NodeError.code
-    return code, str(error)
+    return _OWN_CODES.get(type(error), code), str(error)
 
 
 def error_of(failure: tuple[str, str]) -> NodeError:

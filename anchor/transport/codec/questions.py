@@ -36,10 +36,15 @@ _Heard = raft_pb2.IdentifyResponse.Heard
 
 
 def encode_proposal(
-    header: Header, number: int, batches: Sequence[bytes], judged_by: int = 0
+    header: Header,
+    number: int,
+    batches: Sequence[bytes],
+    judged_by: int = 0,
+    *,
+    renewals: bool = False,
 ) -> bytes:
     """Write a request to propose these batches."""
-    proposal = forward_pb2.Proposal(batches=batches, judged_by=judged_by)
+    proposal = forward_pb2.Proposal(batches=batches, judged_by=judged_by, renewals=renewals)
     request = forward_pb2.ForwardRequest(header=header, number=number, proposal=proposal)
     return request.SerializeToString()
 
@@ -67,6 +72,7 @@ def decode_forward(wire: bytes) -> tuple[Header, ForwardRequest]:
         request.proposal.judged_by,
         question == "read_index",
         request.read_index.lease,
+        request.proposal.renewals,
     )
 
 
@@ -79,6 +85,7 @@ def encode_forward_response(header: Header, response: ForwardResponse) -> bytes:
         leader_id=response.leader_id,
         term=response.term,
         read_index=response.read_index,
+        ttls_ms=response.ttls_ms,
     ).SerializeToString()
 
 
@@ -95,6 +102,7 @@ def decode_forward_response(wire: bytes) -> tuple[Header, ForwardResponse]:
         response.leader_id,
         response.term,
         response.read_index,
+        tuple(response.ttls_ms),
     )
 
 
