@@ -23,6 +23,8 @@ The files
 ``consistency.py``  how fresh a read has to be
 ``listener.py``     receives what other nodes send, and calls the part that deals with it
 ``forwarding.py``   passes writes and reads on to the leader, and takes those of others as leader
+``renewals.py``     renews sessions and leases from the leader's result
+``apply_stall.py``  detects that the node cannot apply, and fails its requests
 ``disk.py``         syncs the log in a native thread or in the kernel
 ``gathering.py``    when the next round of writes or reads begins; so does ``idling.py``
 ``distance.py``     has rounds overlap where members are far apart

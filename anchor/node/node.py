@@ -36,6 +36,7 @@ from typing import TYPE_CHECKING, Protocol
 
 import gevent
 
+from anchor.node.apply_stall import ApplyStall
 from anchor.node.backups.archivist import Archivist
 from anchor.node.disk import Disk
 from anchor.node.distance import Distance, Spaced, share_a_machine
@@ -145,6 +146,9 @@ class Node:
         self.when_rights_change: list[Callable[[], None]] = []  # all of these are called
         self._access_version = parts.machine.access_version
         self._out_of_touch = OutOfTouch(self.watches, parts.raft, parts.election_timeout_seconds)
+        self.apply_stall = ApplyStall(
+            self.replica, parts.election_timeout_seconds, self._stall_changed
+        )
         self._shortage = Shortage(
             parts,
             self.replica.writes,
@@ -193,8 +197,7 @@ class Node:
         self.archivist = Archivist(self, parts)
         self._working = False
         self.serves_one = False  # client: nobody else was answered together with it
-        self._stopping = False
-        self._dead = False
+        self._stopping = self._dead = False
 
     # ----------------------------------------------------------------- life
 
@@ -262,6 +265,7 @@ class Node:
         self.watches.end(Stopping(why))
         self.replica.writes.fail_all(Stopping, why)
         self.replica.reads.fail_all(Stopping, why)
+        self.forwarding.renewals.abandon()
         self.space.let_go()  # who waited there finds out why
 
     def die(self, why: str, status: int = 1) -> None:
@@ -371,7 +375,15 @@ class Node:
         self.replica.sweep(time.monotonic())
         self.watches.sweep()
         self.raft.set_eager(self.watches.is_any_here)
-        self._out_of_touch.look()
+        self.forwarding.renewals.sweep(time.monotonic())
+        self.apply_stall.update(self.vitals.leader_commit_index)
+        self._out_of_touch.look(self.apply_stall.reason)
+
+    def _stall_changed(self, reason: str) -> None:
+        if reason:
+            self.events.say("node", reason, logging.WARNING)
+        else:
+            self.events.say("node", "this node applies committed entries again")
 
     def _scrub(self) -> None:
         """Read everything on the disk, a slice at a time, to find damage before it is needed."""

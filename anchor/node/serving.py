@@ -36,6 +36,8 @@ from anchor.replica.errors import (
     NotAllDone,
     RequestTimeout,
     RightsChanged,
+    Stalled,
+    StalledWrite,
     Stopping,
 )
 from anchor.storage import StorageError
@@ -75,6 +77,8 @@ class Serving:
         node = self._node
         waiter = Waiter(time.monotonic() + timeout_seconds)
         try:
+            if key is None and (renewed := self._renew(command, waiter.deadline, timeout_seconds)):
+                return renewed
             if node.space.is_behind:
                 self._hold_back([command], timeout_seconds)
             node.check_serving()
@@ -82,6 +86,8 @@ class Serving:
                 node.check_cluster()
             if node.space.refuses:
                 node.space.check(command)
+            if node.apply_stall.reason:
+                raise StalledWrite(node.apply_stall.reason)
             self._replica.write(command, key, waiter)
             node.attend()
             result: Result | SessionResult = waiter.wait()
@@ -90,6 +96,16 @@ class Serving:
             raise
         self._requests.writes.add(time.monotonic() - waiter.deadline + timeout_seconds)
         return result
+
+    def _renew(
+        self, command: bytes, deadline: float, timeout_seconds: float
+    ) -> SessionResult | None:
+        """Return the leader's result for a renewal; None if it takes an ordinary write."""
+        self._node.check_serving()
+        renewed = self._node.forwarding.renewals.renew(command, deadline)
+        if renewed is not None:
+            self._requests.writes.add(time.monotonic() - deadline + timeout_seconds)
+        return renewed
 
     def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
         """Have serialized commands applied as one entry, in their order; the last one's revision.
@@ -126,6 +142,8 @@ class Serving:
             if node.space.refuses:
                 for command in commands:
                     node.space.check(command)
+            if node.apply_stall.reason:
+                raise StalledWrite(node.apply_stall.reason)
             add(waiter)
             node.attend()
             result = waiter.wait()
@@ -155,6 +173,8 @@ class Serving:
         if consistency is not Consistency.STALE and not (
             consistency is Consistency.LEASE and self.lease_covers_now()
         ):
+            if self._node.apply_stall.reason:
+                raise Stalled(self._node.apply_stall.reason)
             waiter = Waiter(time.monotonic() + timeout_seconds)
             self._replica.read(waiter, lease=consistency is Consistency.LEASE)
             if not waiter.is_decided:

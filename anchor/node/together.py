@@ -80,7 +80,9 @@ class Together:
         """Whether nothing but the usual is to be said to clients."""
         node = self._node
         space = node.space
-        return not (space.is_behind or space.refuses or self._alone.reason or not node.is_serving)
+        return node.is_serving and not (
+            space.is_behind or space.refuses or self._alone.reason or node.apply_stall.reason
+        )
 
     def write(
         self,

@@ -43,6 +43,7 @@ class FakeNode:
         )
         transport = cast("Transport", self.transport)
         self.vitals = Vitals(self.replica, transport, self.events, 1.0)
+        self.apply_stall = SimpleNamespace(reason="")
         self.timeouts = SimpleNamespace(advice="")
         self.space = SimpleNamespace(
             is_full=False,

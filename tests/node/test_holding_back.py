@@ -45,6 +45,7 @@ def test_who_is_held_back_is_told_at_once_that_the_node_stops() -> None:
         space=space,
         watches=waiters,
         replica=replica,
+        forwarding=SimpleNamespace(renewals=SimpleNamespace(abandon=lambda: None)),
         raft=SimpleNamespace(is_removed=False),
         _stopping=False,
         _dead=False,

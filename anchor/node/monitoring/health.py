@@ -54,6 +54,8 @@ def _leader(node: Node) -> Check:
 
 
 def _pursuit(node: Node) -> Check:
+    if node.apply_stall.reason:
+        return Check("caught_up", False, node.apply_stall.reason)
     keeps_up, applied = node.vitals.pursuit.keeps_up, node.applied_index
     if not keeps_up and not node.vitals.leader_commit_index:
         return Check("caught_up", False, "no leader has said yet what is committed")
