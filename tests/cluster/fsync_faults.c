@@ -1,6 +1,7 @@
 /* What fsync and fdatasync do is in the file named by FSYNC_FAULT, while there is one:
  *   fail      they fail with EIO
  *   slow 300  they take 300 ms more
+ *   hang      they wait until the file says something else, or is gone
  *   lie       they do nothing, and say that all went well
  * Meanwhile the kernel's own syncs in the background (io_submit) are refused: so they are asked. */
 #define _GNU_SOURCE
@@ -31,7 +32,8 @@ static int with_fault(const char *name, int file)
 {
     sync_function *next = (sync_function *)dlsym(RTLD_NEXT, name);
     char fault[32];
-    read_fault(fault);
+    for (read_fault(fault); strncmp(fault, "hang", 4) == 0; read_fault(fault))
+        usleep(20000);
     if (strncmp(fault, "lie", 3) == 0)
         return 0;
     if (strncmp(fault, "fail", 4) == 0) {

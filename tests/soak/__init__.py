@@ -36,4 +36,6 @@ have to have forgotten it.
 
 What goes wrong is kept: logs, histories, the faults with their times, and a page that shows what
 contradicts what. ``test_faults.py`` is a slice of it, fault by fault.
+
+``--profile heavy`` runs large values, large reads and bursts instead: see :mod:`.heavy`.
 """

@@ -1,9 +1,11 @@
 """Break real clusters for hours: ``python -m tests.soak --hours 8``.
 
     python -m tests.soak --faults kill=500,power=100,partition=200,pause=200,disk=50 --clusters 2
+    python -m tests.soak --profile heavy --hours 1
 
 It ends when the time is up, or when each fault has happened as often as asked for; Ctrl-C ends it
-after the present round. See :mod:`tests.soak` for what is done and what is looked at.
+after the present round. See :mod:`tests.soak` for what is done and what is looked at, and
+:mod:`tests.soak.heavy` for the heavy profile.
 """
 
 from __future__ import annotations
@@ -24,6 +26,8 @@ from pathlib import Path
 from tests.soak.agenda import Agenda, shares
 from tests.soak.clusters import Totals, soak
 from tests.soak.faults import BY_NAME, KINDS, possible_lanes
+from tests.soak.heavy import profile as heavy
+from tests.soak.heavy.steps import STEPS
 
 
 def main() -> int:
@@ -33,9 +37,12 @@ def main() -> int:
         arguments.directory.mkdir(parents=True, exist_ok=True)
     directory = Path(tempfile.mkdtemp(prefix="soak-", dir=arguments.directory))
     print(f"seed {arguments.seed}; what goes wrong will be in {directory}", flush=True)
+    seconds = arguments.hours * 3600 if arguments.minutes is None else arguments.minutes * 60
+    if arguments.profile == "heavy":
+        return heavy.main(directory, arguments.seed, seconds, arguments.steps)
     wanted = arguments.faults and without_impossible(arguments.faults)
     agendas = [
-        Agenda(share, arguments.hours * 3600, f"{arguments.seed}/{number}")
+        Agenda(share, seconds, f"{arguments.seed}/{number}")
         for number, share in enumerate(shares(wanted, arguments.clusters))
     ]
 
@@ -71,13 +78,29 @@ def parse() -> argparse.Namespace:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    parser.add_argument("--hours", type=float, default=math.inf)
+    parser.add_argument("--profile", choices=("faults", "heavy"), default="faults")
+    duration = parser.add_mutually_exclusive_group()
+    duration.add_argument("--hours", type=float, default=math.inf)
+    duration.add_argument("--minutes", type=float)
+    parser.add_argument(
+        "--steps",
+        nargs="+",
+        choices=STEPS,
+        default=list(STEPS),
+        metavar="STEP",
+        help=f"of the heavy profile, only these: {', '.join(STEPS)}",
+    )
     parser.add_argument("--faults", type=numbers_of, help=f"how many of {', '.join(KINDS)}")
     parser.add_argument("--clusters", type=int, default=1, help="at the same time")
     parser.add_argument("--nodes", type=int, default=3, help="of each cluster")
     parser.add_argument("--seed", type=int, default=random.SystemRandom().randrange(10**6))
     parser.add_argument("--directory", type=Path, help="where to keep what went wrong")
-    return parser.parse_args()
+    arguments = parser.parse_args()
+    if arguments.profile == "heavy" and (
+        arguments.faults or arguments.clusters != 1 or arguments.nodes != 3
+    ):
+        parser.error("the heavy profile runs one cluster of three nodes, and takes no --faults")
+    return arguments
 
 
 def numbers_of(text: str) -> dict[str, int]:

@@ -59,6 +59,8 @@ class Line:
     def ask(self, method: str, path: str, body: bytes, headers: Mapping[str, str]) -> Reply:
         """Send a request and wait for the answer; without one the line is closed."""
         fate = Fate.NOTHING_DONE
+        if self.node.token:
+            headers = {"Authorization": f"Bearer {self.node.token}", **headers}
         try:
             if self._connection.sock is None:
                 self._connection.connect()

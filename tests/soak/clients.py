@@ -103,6 +103,8 @@ class Client(threading.Thread):
     ``wrong`` is what it was told that nobody may be told.
     """
 
+    pause_seconds = PAUSE_SECONDS
+
     def __init__(
         self,
         name: str,
@@ -136,7 +138,7 @@ class Client(threading.Thread):
     def run(self) -> None:
         """Go on until told to end."""
         try:
-            while not self._ended.wait(PAUSE_SECONDS):
+            while not self._ended.wait(self.pause_seconds):
                 self._act()
         except Exception as error:  # noqa: BLE001 - a client that dies must not be overlooked
             self.wrong.append(f"{self.name}: {error!r}")
@@ -278,7 +280,7 @@ class Client(threading.Thread):
         reply = self._line.do(asked, headers)
         if reply.fate is not Fate.DECIDED:
             self._line.close()
-            time.sleep(PAUSE_SECONDS)  # nobody may listen there: do not spin
+            time.sleep(self.pause_seconds)  # nobody may listen there: do not spin
         return reply
 
     def _record(

@@ -10,6 +10,11 @@ from tests.linearizability.page import page_of
 from tests.linearizability.recording import write_history
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+    from pathlib import Path
+
+    from tests.linearizability import Operation
+    from tests.linearizability.checker import Violation
     from tests.soak.hosts import Hosts
     from tests.soak.rounds import Round
 
@@ -20,20 +25,34 @@ def keep(finished: Round, hosts: Hosts) -> None:
     The nodes are killed for that.
     """
     directory = hosts.directory
-    (directory / "faults.log").write_text(
-        "".join(f"{at:.3f} {what}\n" for at, what in finished.diary)
-    )
     said = [*map(str, finished.violations), *finished.wrong]
-    (directory / "wrong.txt").write_text("\n\n".join(said) + "\n")
-    write_history(directory / "history.jsonl", finished.history)
+    keep_findings(directory, finished.diary, said, finished.history, finished.violations)
     write_history(directory / "watchers.jsonl", finished.told)
     hosts.holders.resource.keep(directory / "locks.jsonl")
-    if finished.violations:
-        (directory / "violations.html").write_text(page_of(finished.violations))
+    keep_disks(hosts, directory)
+    print("\n\n".join(said[:5]))
+    print(f"{directory} has logs, histories, faults, and what was on the disks", flush=True)
+
+
+def keep_findings(
+    directory: Path,
+    diary: Iterable[tuple[float, str]],
+    findings: Iterable[str],
+    history: Iterable[Operation],
+    violations: Sequence[Violation],
+) -> None:
+    """Write the faults, the findings, the history, and a page that shows its violations."""
+    (directory / "faults.log").write_text("".join(f"{at:.3f} {what}\n" for at, what in diary))
+    (directory / "wrong.txt").write_text("\n\n".join(findings) + "\n")
+    write_history(directory / "history.jsonl", history)
+    if violations:
+        (directory / "violations.html").write_text(page_of(violations))
+
+
+def keep_disks(hosts: Hosts, directory: Path) -> None:
+    """Kill the nodes and copy their data directories."""
     hosts.kill_all()
     for host in hosts.all:
         with suppress(OSError):  # it may be without power
             copy = directory / f"{host.node_id}.data"
             shutil.copytree(host.directory, copy, ignore=shutil.ignore_patterns("ballast"))
-    print("\n\n".join(said[:5]))
-    print(f"{directory} has logs, histories, faults, and what was on the disks", flush=True)

@@ -39,15 +39,22 @@ class Host(NodeProcess):
     """One node, and what is its host's."""
 
     hears_ctrl_c = False  # its round is to be ended first
+    disk_mib = DISK_MIB
 
     def __init__(
-        self, ports: tuple[int, int], directory: Path, peers: list[str], address: str, fronts: int
+        self,
+        ports: tuple[int, int],
+        directory: Path,
+        peers: list[str],
+        address: str,
+        fronts: int,
+        flags: tuple[str, ...] = FLAGS,
     ) -> None:
         # All have the same command line, whether they found the cluster or join it.
-        flags = (*FLAGS, "--bootstrap-expect", str(len(peers)), "--workers", str(fronts))
+        flags = (*flags, "--bootstrap-expect", str(len(peers)), "--workers", str(fronts))
         super().__init__(directory.name, ports, directory, peers, *flags, host=address)
         self.fronts = fronts
-        self.disk = None if obstacle() else Disk(directory, DISK_MIB)
+        self.disk = None if obstacle() else Disk(directory, self.disk_mib)
         self.clock = HostClock(directory.with_suffix(".clock"), 0)
         self._is_new = False  # on its disk, for all that was seen
         self._fsync_fault = directory.with_suffix(".fsync")
@@ -150,21 +157,28 @@ class Hosts:
             addresses = [self.network.address(number + 1) for number in range(self._count)]
             peers = [f"{address}:{port}" for address in addresses]
             for number, address in enumerate(addresses):
-                directory = self.directory / f"node{number + 1}"
-                fronts = FRONTS[number % len(FRONTS)]
-                host = Host((port, http_port), directory, peers, address, fronts)
+                host = self._new_host(number, (port, http_port), peers, address)
                 if host.disk is not None:
                     resources.callback(host.disk.remove)
                 self.all.append(host)
             self.cluster.nodes += self.all
             resources.callback(self.kill_all)
             resources.callback(self.holders.kill)
-            self.cluster.start(PATIENCE_SECONDS)
+            self._start()
             self._resources = resources.pop_all()
         return self
 
     def __exit__(self, *_: object) -> None:
         self._resources.close()
+
+    def _new_host(
+        self, number: int, ports: tuple[int, int], peers: list[str], address: str
+    ) -> Host:
+        directory = self.directory / f"node{number + 1}"
+        return Host(ports, directory, peers, address, FRONTS[number % len(FRONTS)])
+
+    def _start(self) -> None:
+        self.cluster.start(PATIENCE_SECONDS)
 
     def kill_all(self) -> None:
         """Also those that ended by themselves: whoever looks for them has done so."""

@@ -1,0 +1,72 @@
+"""Modest clients of every node, which neither the workload nor the fault may harm."""
+
+from __future__ import annotations
+
+import itertools
+import threading
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+from tests.soak.heavy.checks import check_lease
+from tests.soak.heavy.client import APIS
+from tests.soak.heavy.watchers import Watchers
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Sequence
+
+    from tests.soak.heavy.scene import Scene
+    from tests.soak.hosts import Host
+
+LEASE_TTL_SECONDS = 10
+WRITE_INTERVAL_SECONDS = 0.25
+VALUE_BYTES = 101
+
+
+class Lease:
+    """A lease that clientv3 keeps alive. With one node, it shares the workload's connection."""
+
+    def __init__(self, scene: Scene, nodes: Sequence[Host]) -> None:
+        self._scene = scene
+        self._nodes = [node.node_id for node in nodes]
+        self._key = f"leases/{scene.revision}/{'-'.join(self._nodes)}"
+        self.job = scene.client.start("lease", "grpc", nodes, key=self._key, ttl=LEASE_TTL_SECONDS)
+
+    def check(self, leader: Host) -> list[str]:
+        has_key = leader.request("GET", f"/kv/{self._key}")[0] != 404
+        impact = self._scene.impact
+        return check_lease(self._key, self._nodes, self.job.reports, impact, has_key=has_key)
+
+
+@contextmanager
+def bystanders(scene: Scene) -> Iterator[None]:
+    """Watch, write and renew leases through every node; add the violations to the scene."""
+    hosts = scene.hosts
+    routes = list(itertools.product(APIS, hosts.all))
+    watchers = Watchers(scene, "watched/")
+    for api, node in routes:
+        watchers.add(api, node)
+    leases = [
+        Lease(scene, nodes) for node in hosts.all for nodes in ([node], hosts.starting_at(node))
+    ]
+    for lease in leases:
+        lease.job.result()
+    stopped = threading.Event()
+
+    def write() -> None:
+        for api, node in itertools.cycle(routes):
+            watchers.write(api, node, VALUE_BYTES)
+            if stopped.wait(WRITE_INTERVAL_SECONDS):
+                return
+
+    writer = threading.Thread(target=write, daemon=True)
+    writer.start()
+    try:
+        yield
+    finally:
+        stopped.set()
+        writer.join()
+    scene.violations += watchers.check()
+    leader_id = hosts.settle()["node_id"]
+    leader = next(host for host in hosts.all if host.node_id == leader_id)
+    for lease in leases:
+        scene.violations += lease.check(leader)

@@ -1,0 +1,100 @@
+"""Three nodes with default timeouts, large disks and a raised scheduling priority."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from tests.cluster.processes import command, eventually
+from tests.cluster.secure import make_secure
+from tests.soak.hosts import PATIENCE_SECONDS, Host, Hosts
+
+NICENESS = -10
+FLAGS = ("--history-bytes", "128MiB")  # bounds the disk use
+
+
+class Variant(NamedTuple):
+    """How the nodes of a cluster are configured. ``workers`` has a number for each node."""
+
+    name: str
+    workers: tuple[int, int, int] = (0, 0, 0)
+    tls: bool = False
+
+
+VARIANTS = (
+    Variant("plain"),
+    Variant("TLS and workers", (2, 2, 2), tls=True),
+    Variant("workers", (2, 2, 2)),
+    Variant("TLS", tls=True),
+)
+
+
+def prioritize(process_id: int) -> None:
+    """Raise the priority of a new session leader and its future children, if that is permitted."""
+    with suppress(OSError):
+        os.setpriority(os.PRIO_PROCESS, process_id, NICENESS)
+        # With autogroups, the niceness of a process only counts within its own session.
+        Path(f"/proc/{process_id}/autogroup").write_text(str(NICENESS))
+
+
+class HeavyHost(Host):
+    """A host whose node gets the CPU before the other programs on the machine."""
+
+    disk_mib = 3072  # the image is sparse
+
+    def start(self, **environment: str) -> None:
+        super().start(**environment)
+        assert self.process is not None
+        prioritize(self.process.pid)
+
+
+class HeavyHosts(Hosts):
+    """Entering the context prepares the hosts; :mod:`.bootstrap` starts the nodes."""
+
+    def __init__(self, directory: Path, variant: Variant) -> None:
+        super().__init__(directory)
+        self.variant = variant
+        self.credentials: list[Path] = []  # with TLS, the CA certificate and a token
+
+    def _new_host(
+        self, number: int, ports: tuple[int, int], peers: list[str], address: str
+    ) -> Host:
+        directory = self.directory / f"node{number + 1}"
+        return HeavyHost(ports, directory, peers, address, self.variant.workers[number], FLAGS)
+
+    def _start(self) -> None:
+        if not self.variant.tls:
+            return
+        secure = self.directory / "secure"
+        nodes = [f"--node={host.node_id}={host.host}" for host in self.all]
+        subprocess.run(
+            [*command(), "secure", "new", secure, *nodes], check=True, capture_output=True
+        )
+        for host in self.all:
+            make_secure(host, secure)
+        self.credentials = [secure / "ca.crt", secure / "admin.token"]
+
+    def settle(self) -> dict[str, Any]:
+        """Wait until all nodes vote and have applied the same entries; return the leader's status.
+
+        Raises AssertionError if a node has exited or the cluster does not recover.
+        """
+
+        def is_whole() -> bool:
+            for host in self.all:
+                if host.has_ended:
+                    last_lines = host.log_path.read_text(errors="replace")[-600:]
+                    raise AssertionError(f"{host.node_id} has exited: {last_lines}")
+            return self.cluster.is_whole()
+
+        eventually("all nodes follow one leader", is_whole, PATIENCE_SECONDS)
+        self.cluster.wait_until_caught_up(PATIENCE_SECONDS)
+        return eventually("the leader responds", lambda: self.cluster.leader().status())
+
+    def starting_at(self, first: Host) -> list[Host]:
+        """Return all hosts in the order in which a client of ``first`` fails over."""
+        index = self.all.index(first)
+        return self.all[index:] + self.all[:index]

@@ -1,0 +1,96 @@
+"""Hung disks, slow disks and power cuts. Each returns when the fault is over."""
+
+from __future__ import annotations
+
+import os
+import threading
+import time
+from contextlib import ExitStack, suppress
+from enum import Enum, auto
+from typing import TYPE_CHECKING, NamedTuple
+
+from tests.soak.heavy.checks import Impact
+
+if TYPE_CHECKING:
+    import random
+    from collections.abc import Callable, Sequence
+    from pathlib import Path
+
+    from tests.soak.hosts import Host
+
+HANG_SECONDS = 14.0  # longer than a lease's TTL and than the longest permitted delay of an event
+SLOW_SECONDS = 10.0
+SLOW_SYNC_MS = 500
+LOAD_SECONDS = (1.0, 2.0)  # before a power cut
+
+
+class Victims(Enum):
+    """Which nodes a fault hits."""
+
+    FOLLOWER = auto()
+    LEADER = auto()
+    ALL = auto()
+
+    def choose(self, hosts: Sequence[Host], leader: Host, chance: random.Random) -> list[Host]:
+        if self is Victims.FOLLOWER:
+            return [chance.choice([host for host in hosts if host is not leader])]
+        return [leader] if self is Victims.LEADER else list(hosts)
+
+
+class Fault(NamedTuple):
+    """A function that injects a fault, and its victims."""
+
+    inject: Callable[[Sequence[Host], random.Random], None]
+    victims: Victims
+
+    def impact(self, victims: Sequence[Host]) -> Impact:
+        return Impact(
+            frozenset(host.node_id for host in victims),
+            includes_leader=self.victims is not Victims.FOLLOWER,
+            stops_victims=self.inject is not slow_disk,
+            includes_all=self.victims is Victims.ALL,
+        )
+
+
+def hung_disk(victims: Sequence[Host], _: random.Random) -> None:
+    """No sync returns for HANG_SECONDS."""
+    _change_syncs(victims, "hang", HANG_SECONDS)
+
+
+def slow_disk(victims: Sequence[Host], _: random.Random) -> None:
+    """Every sync takes SLOW_SYNC_MS longer."""
+    _change_syncs(victims, f"slow {SLOW_SYNC_MS}", SLOW_SECONDS)
+
+
+def _change_syncs(victims: Sequence[Host], behaviour: str, seconds: float) -> None:
+    with ExitStack() as stack:
+        for host in victims:
+            stack.enter_context(host.fsync_does(behaviour))
+        time.sleep(seconds)
+
+
+def power_cut(victims: Sequence[Host], chance: random.Random) -> None:
+    """Cut the power while another program syncs a file on the same file system, and restart.
+
+    The other program's syncs commit the ext4 journal, and with it the size of a log file whose
+    data has not reached the disk yet.
+    """
+    paths = [host.directory / "neighbour" for host in victims]
+    writers = [threading.Thread(target=_sync_until_cut, args=[path], daemon=True) for path in paths]
+    for writer in writers:
+        writer.start()
+    time.sleep(chance.uniform(*LOAD_SECONDS))
+    for host in victims:
+        host.cut_power()
+    for host, writer, path in zip(victims, writers, paths, strict=True):
+        writer.join()
+        host.restore_power()
+        path.unlink(missing_ok=True)
+        host.start()
+
+
+def _sync_until_cut(path: Path) -> None:
+    with suppress(OSError), path.open("wb", buffering=0) as file:
+        while True:
+            file.write(b"x" * 512)
+            os.fsync(file.fileno())

@@ -1,0 +1,50 @@
+"""Clients with small reads and writes that record a history for the linearizability checker."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from tests.soak.clients import Client, Style
+from tests.soak.etcd.clients import EtcdClient
+from tests.soak.etcd.lines import Door
+from tests.soak.etcd.numbering import etags_of, with_etags
+from tests.soak.keys import Keys
+from tests.soak.rounds import CONSISTENCIES
+
+if TYPE_CHECKING:
+    from tests.linearizability import Operation
+    from tests.soak.heavy.cluster import HeavyHosts
+
+PAUSE_SECONDS = 0.25
+
+
+class Recorders:
+    """Clients of the ordinary soak test, at a slower pace. They start at once."""
+
+    def __init__(self, hosts: HeavyHosts, name: str) -> None:
+        keys = Keys(name)
+        self._native = [
+            Client(f"{name}/{style.value}", hosts.all, keys, style, CONSISTENCIES)
+            for style in Style
+        ]
+        doors = () if hosts.variant.tls else tuple(Door)  # these clients do not support TLS
+        self._etcd = [
+            EtcdClient(f"{name}/{door.value}", hosts.all, keys, door, CONSISTENCIES)
+            for door in doors
+        ]
+        self._all = [*self._native, *self._etcd]
+        for client in self._all:
+            client.pause_seconds = PAUSE_SECONDS
+            client.start()
+
+    def finish(self) -> tuple[list[Operation], list[str]]:
+        """Stop the clients; return their history and the invalid responses that they received."""
+        for client in self._all:
+            client.end()
+        for client in self._all:
+            client.join()
+        history = [operation for client in self._native for operation in client.history]
+        etags = etags_of(history, ())
+        for client in self._etcd:
+            history += with_etags(client.history, etags)
+        return history, [f"response: {wrong}" for client in self._all for wrong in client.wrong]

@@ -1,0 +1,40 @@
+"""The steps of a round, by name."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+from tests.soak.heavy import workloads
+from tests.soak.heavy.faults import Fault, Victims, hung_disk, power_cut, slow_disk
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from tests.soak.heavy.scene import Scene
+
+
+class Step(NamedTuple):
+    """A workload, and the fault that happens while it runs."""
+
+    workload: Callable[[Scene], None]
+    fault: Fault | None = None
+
+
+FILL = Step(workloads.fill)
+STEPS = {
+    "bursts": Step(workloads.bursts),
+    "largest-values": Step(workloads.largest_values),
+    "full-listings": Step(workloads.full_listings),
+    "concurrent-listings": Step(workloads.concurrent_listings),
+    "repeated-gets": Step(workloads.repeated_gets),
+    "stalled-watchers": Step(workloads.stalled_watchers),
+    "fan-out": Step(workloads.fan_out),
+    "many-streams": Step(workloads.many_streams),
+    "hung-follower": Step(workloads.steady_writes, Fault(hung_disk, Victims.FOLLOWER)),
+    "hung-leader": Step(workloads.steady_writes, Fault(hung_disk, Victims.LEADER)),
+    "slow-follower": Step(workloads.steady_writes, Fault(slow_disk, Victims.FOLLOWER)),
+    "slow-leader": Step(workloads.steady_writes, Fault(slow_disk, Victims.LEADER)),
+    "power-cut-follower": Step(workloads.continuous_writes, Fault(power_cut, Victims.FOLLOWER)),
+    "power-cut-leader": Step(workloads.continuous_writes, Fault(power_cut, Victims.LEADER)),
+    "power-cut-all": Step(workloads.continuous_writes, Fault(power_cut, Victims.ALL)),
+}
