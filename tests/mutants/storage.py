@@ -43,6 +43,28 @@ STORAGE = (
         ),
     ),
     Mutant(
+        "torn-tail-is-refused",
+        "a node stays down after a power cut left a zero-filled page in an unsynced record",
+        "storage/rocksdb_files/unwritten.py",
+        "if content.count(0, start, stop) == stop - start:",
+        "if content.count(0, start) == len(content) - start:",
+        Tested(
+            "tests/storage/test_torn_tails.py::test_a_hole_in_any_unsynced_page_is_discarded",
+            "CorruptionError",
+        ),
+    ),
+    Mutant(
+        "hole-in-synced-data-is-discarded",
+        "a node discards acknowledged writes behind a hole when the sync mark is stale",
+        "storage/inspection.py",
+        "max([synced, *database.receipts_in(log)])",
+        "min([synced, *database.receipts_in(log)])",
+        Tested(
+            "tests/storage/test_torn_tails.py::test_a_hole_in_any_synced_page_is_refused",
+            "DID NOT RAISE",
+        ),
+    ),
+    Mutant(
         "damaged-snapshot-is-installed",
         "a member takes a snapshot in that is not what was sent",
         "storage/snapshots.py",

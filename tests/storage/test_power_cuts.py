@@ -1,0 +1,70 @@
+"""A real power cut on ext4, while another writer syncs its own file on the same file system."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import pytest
+
+from anchor.storage import DataDirectory, StorageError
+from anchor.system.durable import sync_file
+from tests.cluster import power
+from tests.storage.building import NODE_ID, configuration, opened
+from tests.storage.test_torn_tails import PAGE_BYTES, append, newest_log
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+WRITE_AND_WAIT = 7  # SYNC_FILE_RANGE_WAIT_BEFORE, _WRITE and _WAIT_AFTER
+
+
+@pytest.fixture
+def disk(tmp_path: Path) -> Iterator[power.Disk]:
+    """Mount an ext4 file system that does not commit its journal by itself during the test."""
+    if (obstacle := power.obstacle()) is not None:
+        pytest.skip(obstacle)
+    disk = power.Disk(tmp_path / "disk", 64, commit_seconds=300)
+    yield disk
+    disk.remove()
+
+
+def write_back(path: Path, start: int) -> None:
+    """Write the pages from ``start`` on to the disk, as the kernel may do at any time."""
+    sync_file_range = ctypes.CDLL(None).sync_file_range
+    sync_file_range.argtypes = (ctypes.c_int, ctypes.c_int64, ctypes.c_int64, ctypes.c_uint)
+    with path.open("rb") as file:
+        assert sync_file_range(file.fileno(), start, 0, WRITE_AND_WAIT) == 0
+
+
+def test_synced_entries_survive_when_only_later_unsynced_pages_reach_the_disk(
+    disk: power.Disk,
+) -> None:
+    """The other writer's fsync commits the new size of the log, and the holes with it."""
+    path = disk.path / "node"
+    directory = DataDirectory.open(path, NODE_ID)
+    try:
+        directory.bootstrap("c", configuration())
+        synced = [append(directory, 30_000) for _ in range(3)]
+        directory.log.sync()
+        for _ in range(3):
+            append(directory, 1 << 18)
+        log = newest_log(path)
+        write_back(log, log.stat().st_size - PAGE_BYTES)
+        (disk.path / "other").write_bytes(os.urandom(PAGE_BYTES))
+        sync_file(disk.path / "other")
+        disk.cut_power()
+    finally:
+        with suppress(StorageError):
+            directory.close()
+    disk.unmount()
+    disk.mount()
+    has_hole = bytes(PAGE_BYTES) in log.read_bytes()
+    with opened(path) as directory:
+        assert directory.log.entries(2, synced[-1].index, 1 << 30) == synced
+        if not has_hole:
+            pytest.skip("this kernel wrote the pages in order")
+        assert any(line.startswith(f"{log}: discarded") for line in directory.warnings)
