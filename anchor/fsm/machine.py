@@ -80,6 +80,10 @@ class StateMachine:
 
     def __init__(self, store: StateStore, entries_a_write: int = 1) -> None:
         self._entries_a_write = entries_a_write
+        # The bytes of payloads and of replaced or compacted records that ``apply`` has processed.
+        self.work_bytes = 0
+        # ``apply`` stops after the entry with which it has replaced or compacted more than this.
+        self.max_apply_bytes = float("inf")
         self.load(store)
 
     def load(self, store: StateStore) -> None:
@@ -291,7 +295,7 @@ class StateMachine:
             if 2 * (self.applied_index - self._stored_index) >= self._entries_a_write:
                 self.write_out()  # or one of the next would have to, while clients wait for it
             self._prepared = self._draft()
-            self._prepared.extend(entries)
+            self._extend(self._prepared, entries)
         except Exception:  # noqa: BLE001 - the same will come up again, if it ever matters
             self._put_back()
 
@@ -299,7 +303,8 @@ class StateMachine:
         """Apply ``entries``, which follow the last applied one, as one change.
 
         Gives an outcome for each command entry and None for the others. Raises FsmError when an
-        entry cannot be applied, and whatever the store raises; nothing has changed then.
+        entry cannot be applied, and whatever the store raises; nothing has changed then. Entries
+        beyond ``max_apply_bytes`` are not applied and have no outcome.
         """
         if not entries:
             return []
@@ -308,7 +313,7 @@ class StateMachine:
         draft, self._prepared = self._prepared or self._draft(), None
         try:
             if unseen := entries[len(draft.entries) :]:
-                draft.extend(unseen)
+                self._extend(draft, unseen)
             applied = draft.applied
             # What is replaced goes into the store once more.
             size_bytes = applied.written_bytes - self._applied.written_bytes + draft.payload_bytes
@@ -317,7 +322,14 @@ class StateMachine:
             self._sessions.undo()
             raise
         self._accept(draft, applied)
+        self.work_bytes += draft.payload_bytes + draft.history.work_bytes
         return draft.outcomes
+
+    def _extend(self, draft: Draft, entries: Sequence[AppliedEntry]) -> None:
+        for entry in entries:
+            if draft.history.work_bytes > self.max_apply_bytes:
+                return
+            draft.extend((entry,))
 
     def _draft(self) -> Draft:
         ends = self._keys, self._line, self.has_more_to_end
