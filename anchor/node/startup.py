@@ -6,7 +6,6 @@ import logging
 import os
 import random
 import secrets
-import uuid
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -16,6 +15,7 @@ from anchor.fsm import Compact
 from anchor.node.backups.options import BackupOptions
 from anchor.node.listener import Listener
 from anchor.node.membership import old_copy
+from anchor.node.membership.founding import cluster_id_of
 from anchor.node.membership.joining import JoinOptions
 from anchor.node.membership.versions import why_too_old
 from anchor.node.monitoring.events import Events
@@ -27,6 +27,7 @@ from anchor.node.snapshots.receiving import SnapshotReceptions
 from anchor.raft import Member, Options, Raft
 from anchor.replica.forgetting import REVISIONS_KEPT
 from anchor.storage import DataDirectory, StorageError
+from anchor.storage.recovery import configuration_in_force
 from anchor.transport import LocalMember, Transport, TransportOptions
 
 if TYPE_CHECKING:
@@ -169,9 +170,9 @@ def _joining(settings: Settings) -> JoinOptions:
 
 def _finish_founding(directory: DataDirectory, events: Events) -> None:
     """Go on where the node was stopped amid founding: see anchor.node.membership.founding."""
-    cluster_id = uuid.uuid4().hex
+    cluster_id = cluster_id_of(configuration_in_force(directory.log)[0])
     directory.set_cluster_id(cluster_id)
-    events.say("membership", f"founded cluster {cluster_id}, begun before the last stop")
+    events.say("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")
 
 
 def _options(settings: Settings) -> Options:

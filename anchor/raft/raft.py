@@ -83,6 +83,7 @@ class Raft:
         self.is_reachable = True
         self.is_eager = False
         self.is_sparing = False
+        self.rejects_proposals = False  # set by the caller; configuration changes still pass
         self._was_member = False
         self.is_told_removed = False
         self._configurations = self._load_configurations(storage)
@@ -236,9 +237,12 @@ class Raft:
     def propose(self, payloads: Sequence[bytes], *, takes_space: bool = True) -> Proposed:
         """Append commands, each an entry. ``takes_space``: what they store stays, or may.
 
-        Raises NotLeader, TransferInProgress, NoRoom, Overloaded.
+        Raises NotLeader, NotReady, TransferInProgress, NoRoom, Overloaded.
         """
-        return self._lead().propose(payloads, Room.PLENTY if takes_space else Room.LITTLE)
+        leadership = self._lead()
+        if self.rejects_proposals:
+            raise NotReady("the cluster does not have its initial voters yet")
+        return leadership.propose(payloads, Room.PLENTY if takes_space else Room.LITTLE)
 
     def propose_configuration(self, target: Configuration) -> Proposed:
         """Change the membership to ``target``, through a joint configuration where needed.
@@ -287,6 +291,7 @@ class Raft:
         self.become_follower(1, None)
         self.log.append([Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())])
         self.put_into_force(1, configuration)
+        self._elections.start_timer()
         return Proposed(1, 1, 1)
 
     def told_removed(self) -> None:

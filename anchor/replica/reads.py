@@ -37,6 +37,7 @@ class ReadQueue:
 
     def __init__(self, pace: Pace | None = None, lease_pace: Pace | None = None) -> None:
         self.max_rounds = 1  # questions that may be open at once, of either kind
+        self.waits_for = ""  # what the bootstrap waits for: the error of reads that time out
         self._paces: dict[bool, Pace] = {False: pace or AtOnce(), True: lease_pace or AtOnce()}
         self._gathering: dict[bool, list[Pending]] = {False: [], True: []}  # by lease
         self._open: dict[int, Question] = {}
@@ -121,8 +122,9 @@ class ReadQueue:
         # One that is never answered must not keep the next ones from being asked.
         self._open = {n: question for n, question in self._open.items() if question.waiters}
 
-    @staticmethod
-    def _too_late(leader_known: Callable[[], bool]) -> NodeError:
+    def _too_late(self, leader_known: Callable[[], bool]) -> NodeError:
+        if self.waits_for and not leader_known():
+            return NoLeader(f"{self.waits_for}; nothing was read")
         if leader_known():
             return RequestTimeout("the leader did not confirm the read in time")
         return NoLeader("no leader was known in time; nothing was read")

@@ -179,4 +179,25 @@ MEMBERSHIP = (
             "::test_it_waits_until_the_others_have_what_the_lost_disk_helped_to_commit"
         ),
     ),
+    Mutant(
+        "founder-votes-alone",
+        "the founder is the only voter at first, so it acknowledges writes that no other node has",
+        "node/membership/founding.py",
+        "Configuration(members, frozenset(members), protocol_version=protocol)",
+        "Configuration({parts.itself.id: parts.itself}, frozenset({parts.itself.id}))",
+        Tested(
+            "tests/node/membership/test_founding.py::test_one_name_that_means_all_nodes_is_enough"
+        ),
+    ),
+    Mutant(
+        "restored-node-writes-alone",
+        "a restored node acknowledges writes before the expected members vote",
+        "node/membership/bootstrap.py",
+        "self._directory.identity.restored or configuration.is_joint",
+        "configuration.is_joint",
+        Tested(
+            "tests/node/membership/test_bootstrap.py"
+            "::test_a_restored_node_rejects_writes_until_all_expected_members_vote"
+        ),
+    ),
 )

@@ -71,6 +71,7 @@ class FakeNode:
             alone=SimpleNamespace(reason=""),
             addresses=SimpleNamespace(reason=""),
             joiner=SimpleNamespace(reason=""),
+            bootstrap=SimpleNamespace(reason=""),
             dead=SimpleNamespace(removed=0),
         )
         self.keep_up()

@@ -159,3 +159,16 @@ def test_a_learner_that_hears_nothing_forgets_who_led() -> None:
     cluster.isolate("n4")
     cluster.tick(2 * cluster.options.election_timeout_ticks, only=("n4",))
     assert learner.raft.leader_id is None
+
+
+def test_a_leader_that_rejects_proposals_still_changes_the_configuration() -> None:
+    """A restored node adds its voters in this state."""
+    raft = fresh()
+    raft.found(configuration(["n1"]))
+    raft.campaign()
+    persist(raft)
+    raft.rejects_proposals = True
+    last_index = raft.last_log_index
+    with pytest.raises(NotReady):
+        raft.propose([b"write"])
+    assert raft.propose_configuration(configuration(["n1", "n2"])).last_index == last_index + 1

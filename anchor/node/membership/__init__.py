@@ -13,6 +13,7 @@
 ``leadership.py``   hands leadership over
 ``joining.py``      a new node asks its peers to be added
 ``founding.py``     ``--bootstrap-expect``: nodes that were started alike found one cluster
+``bootstrap.py``    what a new cluster waits for; a restored node waits for all expected voters
 ``alone.py``        a node without peers founds a cluster, unless it is missed in another one
 ``departure.py``    a node finds out that it was removed while it was down
 ``addresses.py``    members whose address is not what the configuration says

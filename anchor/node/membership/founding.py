@@ -6,15 +6,18 @@ The protocol
 Every node is given the others' addresses, or a name that resolves to all. While it is in no
 cluster it asks all of them, again and again, who they are (``Identify``).
 
-1. If any of them is in a cluster, there is one: ask to be let in, and found nothing.
+1. If any of them is in a cluster, there is one: join it, and found nothing.
 2. If every address has answered, none of them is in a cluster, and with itself they are at least N
    nodes of different names, then these are its *view*: the sorted names. Otherwise it has none.
    What a node's view is, is part of its own answer.
-3. The node whose name is the first of its view founds the cluster, alone, as its only member,
-   once every other node of the view has told exactly the same view. All others wait until they
-   see that it is in a cluster, and then 1. holds.
+3. The node whose name is the first of its view founds the cluster, once every other node of the
+   view has told exactly the same view and answers at its advertised address. It writes log entry 1,
+   the initial configuration, in which every node of the view is a voter.
+4. The other nodes find that configuration in the response of any node that has it, and write the
+   same entry 1. The founder has no special role from then on.
 
-A cluster grows from one member through Raft alone, so there are as many clusters as founders.
+No configuration with fewer than N voters ever exists, so the first leader and the first write need
+a majority of N, like all later ones. There are as many clusters as founders.
 
 Why there is one
 ================
@@ -31,26 +34,32 @@ Take two founders F and G with the views V and W, F having founded first.
   between: different command lines, or a name that resolves to some of the nodes only, among more
   than N. Do not do that.
 
-A founder's crash is safe at each step. Before the first entry is durable, nothing has happened.
-After that, and before the cluster's id is, nobody could have been let in yet: the next start goes
-on with the same single member. After that it is a cluster like any other. A node that waits and
-restarts has lost nothing: nothing it said was a promise.
+Crashes and lost disks
+======================
+
+Every node first makes entry 1 durable and then the cluster id. The id is a hash of the entry, so a
+node that crashes between the two steps computes the same id at its next start. Until it has the id,
+a node neither votes nor passes the entry on.
+
+If the founder loses its disk before another node has entry 1, the bootstrap starts over. If any
+node loses its disk later, the others copy the entry from each other and elect a leader, provided
+they are a majority. The lost disk is then replaced as in any running cluster.
 
 It takes all N at once to begin. Afterwards any majority does.
 """
 
 from __future__ import annotations
 
+import hashlib
 import logging
 import socket
 import time
-import uuid
 from typing import TYPE_CHECKING
 
 import gevent
 
 from anchor.frozen import frozen
-from anchor.raft import Configuration
+from anchor.raft import Configuration, Member
 from anchor.settings import join_address, split_address
 from anchor.transport import TransportError
 
@@ -58,7 +67,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from anchor.node.parts import Parts
-    from anchor.raft import Member
     from anchor.transport import Identification
 
 _log = logging.getLogger("anchor.membership")
@@ -66,6 +74,7 @@ _log = logging.getLogger("anchor.membership")
 CALL_SECONDS = 1.0
 LASTING_SECONDS = 5.0  # who starts together is there by then
 PERSISTED_SECONDS = 0.01  # between two looks at whether the first entry is durable
+JOINED_POLL_SECONDS = 0.02
 
 
 @frozen
@@ -139,14 +148,66 @@ class Founding:
         answers = self._ask(list(resolved.values()))
         outlook = look(self._parts.itself, self._expect, answers)
         self.view, self.others = outlook.view, outlook.others
+        others = [found for address in outlook.others if (found := answers[address]) is not None]
         if outlook.in_cluster:
+            self._copy_initial_configuration(others)
             return True
-        self._wait_for(nameless(resolved) or outlook.missing)
+        missing = nameless(resolved) or outlook.missing
         if outlook.founds:
-            others = ", ".join(self.view[1:]) or "nobody yet"
-            newest = [answer.newest_protocol for answer in answers.values() if answer is not None]
-            found(self._parts, f"lets in {others}", newest)
-        return outlook.founds
+            missing = self._check_advertised_addresses(others)
+            if not missing:
+                self._found_with(others)
+                return True
+        self._wait_for(missing)
+        return False
+
+    def _check_advertised_addresses(self, others: Sequence[Identification]) -> str:
+        """Return an error if a node cannot be reached at the address that it advertises."""
+        answers = self._ask([[[other.address for other in others]]])
+        for other in others:
+            found = answers[other.address]
+            if found is None or found.incarnation != other.incarnation:
+                return (
+                    f"{other.member_id} does not answer at its advertised address {other.address}; "
+                    "check its --host and --advertise"
+                )
+        return ""
+
+    def _found_with(self, others: Sequence[Identification]) -> None:
+        """Create the cluster with all these nodes as voters, and start its first election."""
+        parts = self._parts
+        members = {parts.itself.id: parts.itself} | {
+            each.member_id: Member(
+                each.member_id, each.address, each.http_address, each.incarnation
+            )
+            for each in others
+        }
+        protocol = min([parts.stays_at_protocol, *(each.newest_protocol for each in others)])
+        initial = Configuration(members, frozenset(members), protocol_version=protocol)
+        cluster_id = write_initial_configuration(parts, initial)
+        voters = ", ".join(sorted(members))
+        parts.events.say("membership", f"founded cluster {cluster_id}; its voters are {voters}")
+        # Nodes reject vote requests until they have the cluster id. If one takes longer than this,
+        # the election timers take over.
+        deadline = self._clock() + parts.election_timeout_seconds
+        addresses = [other.address for other in others]
+        while parts.raft.term == 1 and self._clock() < deadline:
+            answers = self._ask([[addresses]]).values()
+            if all(found is not None and found.cluster_id for found in answers):
+                break
+            gevent.sleep(JOINED_POLL_SECONDS)
+        if parts.raft.term == 1:
+            parts.raft.campaign()
+
+    def _copy_initial_configuration(self, others: Iterable[Identification]) -> None:
+        """Enter the cluster if another node reports an initial configuration with this node."""
+        parts = self._parts
+        for other in others:
+            initial = initial_configuration_of(other)
+            if initial is not None and initial.has_disk(parts.itself.id, parts.itself.incarnation):
+                cluster_id = write_initial_configuration(parts, initial)
+                parts.events.say("membership", f"joined cluster {cluster_id} as an initial voter")
+                return
 
     def _wait_for(self, missing: str) -> None:
         """Say what is missing: at once at first, and later on only what lasts, and once each."""
@@ -173,25 +234,45 @@ class Founding:
             return None
 
 
-def found(parts: Parts, how: str, newest: Iterable[int] = ()) -> None:
-    """Become the only member of a new cluster: the first entry, then the cluster's id.
-
-    ``newest`` are the protocols that those speak who are about to join.
-    """
+def found(parts: Parts, how: str) -> None:
+    """Become the only member of a new cluster."""
     itself = parts.itself
     only = Configuration(
         members={itself.id: itself},
         voters=frozenset({itself.id}),
-        protocol_version=min([parts.stays_at_protocol, *newest]),
+        protocol_version=parts.stays_at_protocol,
     )
-    last_index = parts.raft.found(only).last_index
+    cluster_id = write_initial_configuration(parts, only)
     parts.raft.campaign()
-    while parts.raft.commit_index < last_index:
+    parts.events.say("membership", f"founded cluster {cluster_id}; {how}")
+
+
+def write_initial_configuration(parts: Parts, initial: Configuration) -> str:
+    """Make log entry 1 durable and then the cluster id, which is returned."""
+    last_index = parts.raft.found(initial).last_index
+    while parts.raft.log.persisted_index < last_index:
         gevent.sleep(PERSISTED_SECONDS)
-    cluster_id = uuid.uuid4().hex
+    cluster_id = cluster_id_of(initial)
     gevent.get_hub().threadpool.apply(parts.directory.set_cluster_id, (cluster_id,))
     parts.transport.set_cluster_id(cluster_id)
-    parts.events.say("membership", f"founded cluster {cluster_id}; {how}")
+    return cluster_id
+
+
+def cluster_id_of(initial: Configuration) -> str:
+    """Return the id of the cluster that starts with this configuration.
+
+    The members' random incarnations make it unique.
+    """
+    return hashlib.sha256(initial.encode()).hexdigest()[:32]
+
+
+def initial_configuration_of(node: Identification) -> Configuration | None:
+    """Return the node's configuration if it is the one that the node's cluster started with."""
+    try:
+        configuration = Configuration.decode(node.configuration)
+    except ValueError:
+        return None
+    return configuration if cluster_id_of(configuration) == node.cluster_id else None
 
 
 def used(

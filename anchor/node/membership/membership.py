@@ -7,6 +7,7 @@ The package says which file deals with which.
 from __future__ import annotations
 
 import time
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,7 @@ import gevent
 from anchor.node.membership.addresses import Addresses
 from anchor.node.membership.admission import Admission
 from anchor.node.membership.alone import Alone
+from anchor.node.membership.bootstrap import Bootstrap
 from anchor.node.membership.change import Changes, answer_of
 from anchor.node.membership.dead_members import DeadMembers
 from anchor.node.membership.departure import Departure
@@ -23,13 +25,12 @@ from anchor.node.membership.leadership import LOOK_SECONDS, Leadership
 from anchor.node.membership.lost_disk import LostDisk
 from anchor.node.membership.members import leader_of, members_of
 from anchor.node.membership.old_copy import say_who_denies
-from anchor.node.membership.promotion import promote
 from anchor.node.membership.removal import Removal
 from anchor.node.membership.replacement import Replacement
 from anchor.node.membership.versions import Protocols
 from anchor.node.monitoring.digests import Digests
 from anchor.raft import Configuration, Member, Role
-from anchor.replica.errors import NOT_A_MEMBER, MembershipError, NodeError, Removed
+from anchor.replica.errors import NOT_A_MEMBER, MembershipError, NodeError, NoLeader, Removed
 from anchor.settings import OLDEST_PROTOCOL, VERSION
 from anchor.system import beat
 from anchor.transport import (
@@ -71,6 +72,7 @@ class Membership:
             parts.raft, parts.transport, parts.events, parts.stays_at_protocol
         )
         self.joiner = Joiner(parts)
+        self.bootstrap = Bootstrap(parts, self.joiner)
         self.alone = Alone(parts)
         self.departure = Departure(
             parts.raft,
@@ -152,6 +154,7 @@ class Membership:
 
     def configuration_changed(self, configuration: Configuration) -> None:
         before, self._configuration = self._configuration, configuration
+        self.bootstrap.configuration_changed()
         self._admission.configuration_changed(before, configuration)
         self.dead.configuration_changed()
         gone = {i: m for i, m in before.members.items() if i not in configuration.members}
@@ -293,6 +296,11 @@ class Membership:
         # So that the reason why it was not done in time is still heard.
         deadline = time.monotonic() + PASSED_ON_SHARE * timeout_seconds
         try:
+            if self._raft.leader_id is None and self._is_voter(request):
+                # An initial voter may need only the cluster id, and the election may need its vote.
+                with suppress(NoLeader):
+                    self._see_whether_it_moved(request, deadline)
+                return JoinResponse(cluster_id=self.cluster_id, leader_id=self._raft.id)
             self._see_whether_it_moved(request, deadline)
             member = self._admission.admit(request, deadline)
         except NodeError as error:
@@ -301,6 +309,16 @@ class Membership:
             cluster_id=self.cluster_id,
             leader_id=self._raft.leader_id or "",
             promoted=not member.promote,
+        )
+
+    def _is_voter(self, request: JoinRequest) -> bool:
+        """Return whether the request comes directly from a voter of this node's cluster."""
+        configuration = self._raft.configuration
+        return (
+            bool(self.cluster_id and request.incarnation)
+            and not request.forwarded
+            and request.member_id in configuration.voters
+            and configuration.has_disk(request.member_id, request.incarnation)
         )
 
     def _see_whether_it_moved(self, request: JoinRequest, deadline: float) -> None:
@@ -346,12 +364,14 @@ class Membership:
         while True:
             gevent.sleep(beat.until(STEWARD_SECONDS))
             self.alone.look()
+            replica = self._node.replica
+            replica.writes.waits_for = replica.reads.waits_for = self.bootstrap.reason
             if self._departing:
                 self._tell_transport()
             if self._raft.role is not Role.LEADER:
                 continue
             say_who_denies(self._raft, self._events)
-            if promote(self._raft):
+            if self.bootstrap.promote():
                 self._node.wake()
             if self._protocols.agree():
                 self._node.wake()

@@ -8,6 +8,8 @@ from typing import TYPE_CHECKING
 from anchor.raft import Refused
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from anchor.raft import Raft
 
 CAUGHT_UP_ENTRIES = 64  # a learner this close to the commit index can vote
@@ -30,20 +32,34 @@ def is_caught_up(raft: Raft, member_id: str) -> bool:
 
 def promote(raft: Raft) -> bool:
     """As leader: give one learner its vote that shall have it and has caught up; True if so."""
+    learners = promotable(raft)
+    return bool(learners) and promote_together(raft, learners[:1])
+
+
+def promotable(raft: Raft) -> list[str]:
+    """As leader, return the learners that are marked for promotion and have caught up."""
     configuration = raft.configuration
+    learners = []
     for learner in sorted(configuration.learners):
         member = configuration.members[learner]
         if not member.promote or not is_caught_up(raft, learner):
             continue
-        promoted = replace(
-            configuration,
-            members={**configuration.members, learner: replace(member, promote=False)},
-            voters=configuration.voters | {learner},
-            learners=configuration.learners - {learner},
-        )
-        try:
-            raft.propose_configuration(promoted)
-        except Refused:
-            return False  # tried again soon
-        return True
-    return False
+        learners.append(learner)
+    return learners
+
+
+def promote_together(raft: Raft, learners: Sequence[str]) -> bool:
+    """As leader, propose one change that makes these learners voters; return whether it could."""
+    configuration = raft.configuration
+    voters = {i: replace(configuration.members[i], promote=False) for i in learners}
+    promoted = replace(
+        configuration,
+        members={**configuration.members, **voters},
+        voters=configuration.voters.union(learners),
+        learners=configuration.learners.difference(learners),
+    )
+    try:
+        raft.propose_configuration(promoted)
+    except Refused:
+        return False  # tried again soon
+    return True

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.node.membership.bootstrap import not_in_cluster
 from anchor.node.membership.members import role_of
 from anchor.replica.errors import WrongCluster
 
@@ -34,8 +35,9 @@ def _membership(node: Node) -> Check:
     if reason := node.membership.alone.reason:
         return Check("membership", False, reason, WrongCluster.code)
     if role == "joining":
-        why = f": {node.membership.joiner.reason}" if node.membership.joiner.reason else ""
-        return Check("membership", False, f"this node is not in a cluster yet{why}")
+        return Check("membership", False, not_in_cluster(node.membership.joiner))
+    if reason := node.membership.bootstrap.reason:
+        return Check("membership", False, reason)
     if role == "learner":
         return Check("membership", False, "this node has no vote: it is a learner")
     return Check("membership", True, "this node is a voter")

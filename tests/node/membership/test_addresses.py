@@ -57,7 +57,9 @@ class Neighbourhood:
         """Start a member there."""
         itself = Member(member_id, address, http or f"{member_id}:80", INCARNATIONS[member_id])
         replica = self.world.replicas[member_id]
-        identity = SimpleNamespace(cluster_id="c", succeeds="", incarnation=itself.incarnation)
+        identity = SimpleNamespace(
+            cluster_id="c", succeeds="", incarnation=itself.incarnation, restored=False
+        )
         parts: Any = SimpleNamespace(
             raft=replica.raft,
             machine=replica.machine,

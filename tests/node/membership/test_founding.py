@@ -16,13 +16,14 @@ from anchor.node.membership.founding import (
     Founding,
     Outlook,
     addresses_of,
+    cluster_id_of,
     look,
     used,
 )
 from anchor.node.membership.joining import JoinOptions
 from anchor.node.monitoring.events import Events
 from anchor.node.startup import _finish_founding
-from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
+from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory, MemoryLog
 from anchor.transport import Identification, Unreachable
@@ -108,7 +109,7 @@ def test_a_founding_that_was_cut_short_goes_on_at_the_next_start(tmp_path: Path)
         assert directory.is_new
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         _finish_founding(directory, Events())
-        assert directory.identity.cluster_id
+        assert directory.identity.cluster_id == cluster_id_of(only)  # as on the other members
         assert directory.log.entries(1, 1, 1 << 20) == [entry]
         assert directory.log.last_index() == 1
 
@@ -231,7 +232,7 @@ class Disk:
 
     def set_cluster_id(self, cluster_id: str) -> None:
         """Only once the first entry is durable: else a crash left a cluster without a member."""
-        assert self._raft.commit_index >= 1
+        assert self._raft.log.persisted_index >= 1
         self.cluster_id = cluster_id
 
 
@@ -251,6 +252,7 @@ def founding_of(network: Network) -> tuple[Founding, Raft, Disk]:
         joining=JoinOptions(bootstrap_expect=3),
         events=Events(),
         stays_at_protocol=NEWEST_PROTOCOL,
+        election_timeout_seconds=0.0,
     )
     return Founding(parts, lambda _peer: NAME), raft, disk  # type: ignore[arg-type]
 
@@ -264,7 +266,7 @@ def keep_durable(raft: Raft) -> None:
 
 
 def test_one_name_that_means_all_nodes_is_enough(caplog: pytest.LogCaptureFixture) -> None:
-    """It finds itself there, waits for the others, then founds; they are those to be let in."""
+    """It finds itself there, waits for the others, then founds with all of them as voters."""
     addresses = NAME[0]
     network = Network({addresses[0]: node("n1"), addresses[1]: node("n2")})
     founding, raft, disk = founding_of(network)
@@ -280,12 +282,17 @@ def test_one_name_that_means_all_nodes_is_enough(caplog: pytest.LogCaptureFixtur
         address: replace(node(i, *ALL), newest_protocol=newest)
         for address, i, newest in zip(addresses, ALL, (NEWEST_PROTOCOL, 2, 3), strict=True)
     }
+    assert not founding.look_around()
+    assert "n2 does not answer at its advertised address n2:1" in founding.reason
+    assert raft.last_log_index == 0
+    network.answers |= {f"{i}:1": node(i) for i in ALL}
     running = gevent.spawn(keep_durable, raft)
     assert founding.look_around()
     running.kill()
     assert disk.cluster_id == network.cluster_id != ""
-    assert raft.committed_configuration.voters == {"n1"}
-    assert raft.committed_configuration.protocol_version == 2  # or n2 could not be let in
+    assert raft.configuration.voters == set(ALL)
+    assert (raft.role, raft.commit_index) == (Role.PRE_CANDIDATE, 0)  # it needs another vote
+    assert raft.configuration.protocol_version == 2  # or n2 could not take part
     assert founding.others == tuple(addresses[1:])
 
 
@@ -315,3 +322,22 @@ def test_where_there_is_a_cluster_none_is_founded() -> None:
     founding, raft, disk = founding_of(Network(answers))
     assert founding.look_around()
     assert (raft.last_log_index, disk.cluster_id, founding.view) == (0, "", ())
+
+
+@pytest.mark.parametrize(
+    ("incarnation", "is_initial", "copies"), [(1, True, True), (2, True, False), (1, False, False)]
+)
+def test_a_node_copies_only_an_initial_configuration_that_names_its_disk(
+    incarnation: int, *, is_initial: bool, copies: bool
+) -> None:
+    """Any member can supply the entry, also when the founder is gone."""
+    members = {i: Member(i, f"{i}:1", incarnation=incarnation) for i in ALL}
+    configuration = Configuration(members, frozenset(ALL))
+    cluster_id = cluster_id_of(configuration) if is_initial else "c"
+    member = replace(node("n3", cluster=cluster_id), configuration=configuration.encode())
+    founding, raft, disk = founding_of(Network({NAME[0][2]: member}))
+    running = gevent.spawn(keep_durable, raft)
+    assert founding.look_around()
+    running.kill()
+    expected = (cluster_id, configuration) if copies else ("", Configuration())
+    assert (disk.cluster_id, raft.configuration) == expected

@@ -82,7 +82,7 @@ def membership_of(world: World, member_id: str) -> Membership:
         raft=replica.raft,
         machine=replica.machine,
         transport=FakeTransport(world),
-        directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c")),
+        directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", restored=False)),
         peers=(),
         itself=Member(member_id),
         joining=JoinOptions(),
@@ -249,3 +249,11 @@ def test_a_newcomer_is_no_voter_before_it_has_the_configuration_that_says_so() -
     assert (raft.role, role_of(raft, "n1")) == (Role.FOLLOWER, "joining")
     raft.found(Configuration({"n1": Member("n1"), "n2": Member("n2")}, frozenset({"n1", "n2"})))
     assert (raft.role, role_of(raft, "n1")) == (Role.FOLLOWER, "follower")
+
+
+def test_a_voter_gets_the_cluster_id_while_there_is_no_leader() -> None:
+    """An initial voter cannot vote without the id, and the election may need that vote."""
+    membership = membership_of(World(), "n1")
+    address = membership._raft.configuration.members["n2"].address
+    assert membership.on_join(JoinRequest("n2", address, "", 22), 0).cluster_id == "c"
+    assert membership.on_join(JoinRequest("n4", "host:4", "", 44), 0).error_code == "no_leader"
