@@ -86,7 +86,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - what the worker has made already
     traffic = traffic or Traffic()
     key_values = key_values or KeyValues(store, limits)
     # Falcon takes any object with these two methods, but its annotations say CompiledRouter.
-    places = Places(limits.max_watches)
+    places = traffic.places = Places(limits.max_watches)
     queries = KeyQueries(store, limits, key_values, places)
     router = cast("CompiledRouter", RawRouter(Keys(key_values, queries, limits)))
     judge = store.judge if isinstance(store, JudgedStore) else None

@@ -79,14 +79,3 @@ class GrpcLine:
 
     def took_in(self, size_bytes: int) -> None:
         self._connections.bodies.give_back(size_bytes)
-
-    def give_out(self, size_bytes: int) -> bool:
-        """Count it among all large answers."""
-        try:
-            self._connections.answers.take(size_bytes)
-        except Problem:
-            return False
-        return True
-
-    def gave_out(self, size_bytes: int) -> None:
-        self._connections.answers.give_back(size_bytes)

@@ -9,13 +9,13 @@ class Places:
     """A number of places. Use ``with`` to take one; it raises a Problem if all are taken."""
 
     def __init__(self, most: int) -> None:
-        self._most = most
+        self.limit = most
         self.taken = 0
 
     def check(self) -> None:
         """Raise a Problem if all are taken."""
-        if self.taken >= self._most:
-            detail = f"{self._most} follow changes here already"
+        if self.taken >= self.limit:
+            detail = f"{self.limit} follow changes here already"
             raise Problem(503, "overloaded", detail, retryable=True)
 
     def __enter__(self) -> None:

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
     from anchor.api.connections import Connections
     from anchor.api.front.board import Board
+    from anchor.api.places import Places
     from anchor.etcd.door import Door
 
 NO_ROUTE = "none"  # nothing is there, or not for this method, or the request made no sense
@@ -31,6 +32,7 @@ class Traffic:
         self._others: Counter[tuple[str, int]] = Counter()
         self.connections: Connections | None = None
         self.door: Door | None = None
+        self.places: Places | None = None  # counts the watch streams of all APIs
         self.board: Board | None = None  # where front processes count theirs
 
     def answered(self, route: str, status: int) -> None:

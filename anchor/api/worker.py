@@ -81,7 +81,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         admit = None if judge is None else partial(admit_to_call, judge)
         others = self._among_others()
         self.door = self.app.traffic.door = Door(
-            self.app.etcd, self.app.store, admit, self._single_keys(others)
+            self.app.etcd, self.app.store, admit, self._single_keys(others), self.app.traffic.places
         )
         served = self._conversations()
         self.conversations = served(self, connections, self.door, self.app.guards.entrance)

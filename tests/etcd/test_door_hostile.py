@@ -157,8 +157,8 @@ def _numbers(*numbers: int) -> bytes:
 def test_ten_thousand_streams_end_their_connection(server: DoorServer, raw: Raw) -> None:
     """Those there is no room for are refused first; memory stays bounded."""
     before = memory_of(server)
-    block = raw.block(WATCH)
-    again = raw.block(WATCH)
+    block = raw.block()
+    again = raw.block()
     raw.say(frame(HEADERS, END_HEADERS, 1, block))
     raw.say(b"".join(frame(HEADERS, END_HEADERS, 2 * i + 3, again) for i in range(10_000)))
     assert raw.why_it_ended() == CALM

@@ -35,7 +35,6 @@ from tests.etcd.raw import (
     REFUSED,
     RESET,
     SETTINGS,
-    WATCH,
     WINDOW,
     Raw,
     frame,
@@ -92,7 +91,7 @@ OPEN = begin()
 ASKED = OPEN + frame(DATA, END_STREAM, 1, message(b"sleep-1"))  # and not answered yet
 ANSWERED = begin(path="/nowhere", flags=END_STREAM)
 CUT = frame(HEADERS, 0, 1, fields())
-FULL = message(b"x" * 65_526)  # as much as a stream may be sent
+PADDING = frame(DATA, PADDED, 1, b"\xff" + bytes(255))  # uses 256 bytes of the window
 
 RULES = [
     # RFC 9113
@@ -114,7 +113,7 @@ RULES = [
     ("5.1.1", begin(number=0), ends(PROTOCOL)),
     ("5.1.1", begin(number=5) + begin(number=3), ends(PROTOCOL)),
     ("5.1.1", ANSWERED + begin(), ends(PROTOCOL)),
-    ("5.1.2", b"".join(begin(number=2 * i + 1, path=WATCH) for i in range(1001)), resets(REFUSED)),
+    ("5.1.2", b"".join(begin(number=2 * i + 1) for i in range(1001)), resets(REFUSED)),
     ("5.5", CUT + frame(0x77, 0, 0), ends(PROTOCOL)),
     ("6.1", frame(DATA, 0, 0, b"x"), ends(PROTOCOL)),
     ("6.1", OPEN + frame(DATA, PADDED, 1, b"\x02x"), ends(PROTOCOL)),
@@ -138,13 +137,8 @@ RULES = [
     ("6.9", frame(WINDOW, 0, 0, b"x"), ends(FRAME_SIZE)),
     ("6.9.1", frame(WINDOW, 0, 0, numbers(2**31 - 1)), ends(FLOW_CONTROL)),
     ("6.9.1", OPEN + frame(WINDOW, 0, 1, numbers(2**31 - 1)), resets(FLOW_CONTROL)),
-    (
-        "6.9.1",
-        OPEN
-        + b"".join(frame(DATA, 0, 1, FULL[at : at + 16_384]) for at in range(0, 65_535, 16_384))
-        + frame(DATA, 0, 1, b"x"),
-        ends(FLOW_CONTROL),
-    ),
+    ("6.9.1", OPEN + PADDING * 255 + frame(DATA, PADDED, 1, b"\xfe" + bytes(254)), GOES_ON),
+    ("6.9.1", OPEN + PADDING * 256, ends(FLOW_CONTROL)),
     ("6.10", frame(CONTINUATION, 0, 1, b"\x83"), ends(PROTOCOL)),
     ("6.10", OPEN + frame(CONTINUATION, END_HEADERS, 1, b"\x83"), ends(PROTOCOL)),
     ("8.1", OPEN + begin(), ends(PROTOCOL)),

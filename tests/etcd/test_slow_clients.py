@@ -1,81 +1,246 @@
-"""Clients that do not read what they are answered."""
+"""Responses to clients that read slowly or not at all. The tests move the server's clock."""
 
 from __future__ import annotations
 
 import struct
+from contextlib import ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 from unittest.mock import Mock
 
 import gevent
+import pytest
 from gevent import socket
-from hpack import Encoder
+from hpack import Decoder, Encoder
 
-from anchor.etcd.door import telling as under_test
-from anchor.etcd.door.call import NEVER, Call, Handler
-from anchor.etcd.door.connection import Connection
-from anchor.etcd.door.frames import frame
-from anchor.transport.rpc import http2
+from anchor.etcd.chunked import ChunkedMessage
+from anchor.etcd.door import Door, intake, telling
+from anchor.etcd.errors import Code, failed
+from tests.etcd.raw import (
+    DATA,
+    END_HEADERS,
+    END_STREAM,
+    HEADERS,
+    PING,
+    PREFACE,
+    RESET,
+    SETTINGS,
+    WINDOW,
+    Raw,
+    frame,
+    message,
+)
 
 if TYPE_CHECKING:
-    import pytest
+    from collections.abc import Callable, Iterator
+
+    from anchor.etcd import etcd_pb2 as pb
+
+MIB = 1 << 20
+CHUNK = b"x" * (64 << 10)
 
 
-def test_who_does_not_read_in_time_is_told_that_the_node_is_unavailable(
-    monkeypatch: pytest.MonkeyPatch,
+class Service:
+    """Returns ``chunks-N`` as N chunks, and any other key N as a message of N bytes."""
+
+    def __init__(self) -> None:
+        self.pulled = self.closed = self.executed = 0
+
+    def range(self, request: pb.RangeRequest) -> ChunkedMessage | bytes:
+        self.executed += 1
+        kind, _, count = request.key.rpartition(b"-")
+        if not kind:
+            return bytes(int(count))
+        return ChunkedMessage(int(count) * len(CHUNK), self._chunks(kind, int(count)), self._close)
+
+    def delete_range(self, request: pb.RangeRequest) -> ChunkedMessage | bytes:
+        return self.range(request)
+
+    def _chunks(self, kind: bytes, count: int) -> Iterator[bytes]:
+        for _ in range(count):
+            self.pulled += 1
+            yield CHUNK
+            if kind == b"fails":
+                raise failed(Code.OUT_OF_RANGE, "compacted")
+            if kind == b"short":
+                return
+
+    def _close(self) -> None:
+        self.closed += 1
+
+
+class Client(Raw):
+    """A raw client on one end of a socket pair."""
+
+    def __init__(self, sock: Any, window: int) -> None:  # noqa: ANN401 - a gevent socket
+        self.sock, self._heard = sock, b""
+        self.encoder, self.decoder = Encoder(), Decoder()
+        self.say(PREFACE + frame(SETTINGS, 0, 0, struct.pack(">HL", 4, window)))
+        self.widen(0, 1 << 30)
+
+    def widen(self, number: int, size: int) -> None:
+        self.say(frame(WINDOW, 0, number, struct.pack(">L", size)))
+
+    def ping(self) -> int:
+        """Return the number of DATA bytes that arrive before the acknowledgement of a PING."""
+        self.say(frame(PING, 0, 0, bytes(8)))
+        received = 0
+        for kind, _, _, content in self.frames():
+            if kind == PING:
+                break
+            received += len(content) if kind == DATA else 0
+        return received
+
+
+class Server:
+    """A door whose clock stands still."""
+
+    def __init__(self) -> None:
+        self.service = Service()
+        service: Any = self.service
+        self.door = Door(service, Mock())
+
+    @contextmanager
+    def client(self, window: int) -> Iterator[Client]:
+        """Connect a client with this initial stream window."""
+        ours, theirs = socket.socketpair()
+        below: Any = ours  # its inner socket does not block
+        line = Mock(socket=below._sock, send=ours.sendall, flush_soon=lambda each: each.flush())
+        with ours:
+            with theirs:
+                client = Client(theirs, window)
+                life = gevent.spawn(self.door.converse, line, ours.recv(1000))
+                yield client
+            life.get()
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    """Return a server, and check afterwards that it has released all memory."""
+    server = Server()
+    with gevent.Timeout(30):
+        yield server
+        resources = server.door.resources
+        until(lambda: resources.responses.used_bytes == resources.unreserved_request_bytes == 0)
+
+
+def until(condition: Callable[[], bool]) -> None:
+    """Run the event loop until the condition holds."""
+    while not condition():
+        gevent.sleep(0.001)
+
+
+def test_a_chunk_is_pulled_only_after_the_previous_one_was_sent(server: Server) -> None:
+    """The response is complete once the client opens its window."""
+    with server.client(window=100_000) as client:
+        client.say(client.ask(1, b"chunks-50"))
+        received = 0
+        while received < 100_000:
+            received += client.ping()
+        assert (server.service.pulled, server.service.closed) == (2, 0)
+        client.widen(1, 1 << 30)
+        headers, data = client.outcome(1)
+        assert (headers["grpc-status"], received + len(data)) == ("0", 5 + 50 * len(CHUNK))
+        assert server.service.closed == 1
+
+
+def test_pings_and_small_calls_overtake_a_large_response(server: Server) -> None:
+    """The windows of this client never limit the response; only the socket does."""
+    with server.client(window=1 << 30) as client:
+        client.say(client.ask(1, b"chunks-10000"))
+        until(lambda: server.service.pulled > 0)
+        client.ping()
+        client.say(client.ask(3, b"10"))
+        assert client.outcome(3)[0]["grpc-status"] == "0"
+        assert server.service.pulled < 1000
+    until(lambda: server.service.closed == 1)
+
+
+@pytest.mark.parametrize(("key", "status"), [(b"fails-2", "11"), (b"short-2", "14")])
+def test_a_failing_chunked_response_is_closed(server: Server, key: bytes, status: str) -> None:
+    """Its status follows the incomplete message."""
+    with server.client(window=MIB) as client:
+        client.say(client.ask(1, key))
+        assert client.outcome(1)[0]["grpc-status"] == status
+        assert server.service.closed == 1
+
+
+def test_a_cancelled_chunked_response_is_closed(server: Server) -> None:
+    """No further chunk is pulled."""
+    with server.client(window=0) as client:
+        client.say(client.ask(1, b"chunks-9"))
+        until(lambda: server.service.pulled == 1)
+        client.say(frame(RESET, 0, 1, struct.pack(">L", 8)))
+        until(lambda: server.service.closed == 1)
+        assert server.service.pulled == 1
+
+
+@pytest.mark.parametrize("key", [b"10", b"1000000", b"chunks-9"])
+def test_a_call_that_is_not_read_ends_with_unavailable(server: Server, key: bytes) -> None:
+    """After CANCELLED, etcd's clients would give a watch up and send a write again."""
+    with server.client(window=0) as client:
+        client.say(client.ask(1, key))
+        client.ping()
+        server.door.sweep(telling.RESPONSE_LAG_SECONDS + 1)
+        assert client.outcome(1)[0]["grpc-status"] == "14"
+
+
+def test_a_slow_reader_is_not_disconnected(server: Server) -> None:
+    """It takes several times the timeout, but reads at more than the slowest rate."""
+    with server.client(window=0) as client:
+        client.say(client.ask(1, b"chunks-64"))
+        for _ in range(8):
+            client.widen(1, MIB // 2)
+            received = 0
+            while received < MIB // 2:
+                received += client.ping()
+            server.door.sweep(telling.RESPONSE_LAG_SECONDS / 2)
+        client.widen(1, 5)
+        assert client.outcome(1)[0]["grpc-status"] == "0"
+
+
+def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Server) -> None:
+    """Twelve clients ask for 360 MB and read nothing. A healthy client is still served."""
+    budget = server.door.resources.responses
+    with ExitStack() as stack:
+        for _ in range(12):
+            stalled = stack.enter_context(server.client(window=0))
+            stalled.say(b"".join(stalled.ask(2 * i + 1, b"1500000") for i in range(20)))
+        until(lambda: server.service.executed == 240)
+        healthy = stack.enter_context(server.client(window=1 << 30))
+        healthy.say(healthy.ask(1, b"1500000") + healthy.ask(3, b"20000"))
+        assert healthy.outcome(3)[0]["grpc-status"] == "0"
+        assert budget.used_bytes <= budget.limit_bytes + 20_000
+        server.door.sweep(telling.CONTENDED_LAG_SECONDS + 1)
+        headers, data = healthy.outcome(1)
+        assert (headers["grpc-status"], len(data)) == ("0", 1_500_005)
+
+
+def test_a_write_is_never_executed_twice(server: Server) -> None:
+    """Its response overdraws the budget up to a limit instead of waiting."""
+    budget = server.door.resources.responses
+    with server.client(window=0) as client:
+        for number in range(1, 100, 2):
+            block = client.block("/etcdserverpb.KV/DeleteRange")
+            client.say(frame(HEADERS, END_HEADERS, number, block))
+            client.say(frame(DATA, END_STREAM, number, message(b"1500000")))
+        assert client.outcome(99)[0]["grpc-status"] == "14"
+        assert budget.limit_bytes < budget.used_bytes <= 2 * budget.limit_bytes
+        client.widen(79, 2 * MIB)
+        assert client.outcome(79)[0]["grpc-status"] == "0"
+        assert server.service.executed == 50
+
+
+def test_incomplete_requests_are_bounded_and_do_not_block_others(
+    server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """After CANCELLED etcd's clients would give a watch up, and send a write again."""
-    monkeypatch.setattr(under_test, "_READING_SECONDS", 0.0)
-    ours, theirs = socket.socketpair()
-    with ours, theirs:
-        connection = Connection(Mock(), Mock(socket=ours))
-        call = Call(1, _handler(), 0, NEVER)
-        connection.add(call)
-        with gevent.Timeout(5):
-            assert not connection.send(call, b"an answer")
-        connection.end()
-        kinds = _frames(theirs.recv(10_000))
-    assert (http2.HEADERS, http2.END_HEADERS | http2.END_STREAM) in [each[:2] for each in kinds]
-    resets = [struct.unpack(">I", each[2])[0] for each in kinds if each[0] == http2.RST_STREAM]
-    assert resets == [http2.NO_ERROR]
-
-
-def test_who_has_much_to_read_is_not_heard_before() -> None:
-    """Else each of its questions would be worked on, though it takes no answers."""
-    ours, theirs = socket.socketpair()
-    below: Any = ours  # which does not wait
-    line, door = Mock(socket=below._sock), Mock(begin=Mock(return_value=None))
-    line.send = ours.sendall
-    line.flush_soon = lambda speaker: speaker.flush()
-    with ours, theirs, gevent.Timeout(10):
-        connection = Connection(door, line)
-        call = Call(1, _handler(), 1 << 30, NEVER)
-        connection.room = 1 << 30
-        connection.add(call)
-        life = gevent.spawn(connection.converse, http2.PREFACE + frame(http2.SETTINGS, 0, 0))
-        answer = gevent.spawn(connection.send, call, bytes(4 << 20))
-        while not connection.is_late:
-            gevent.sleep()
-        headers = {":method": "POST", ":scheme": "http", ":path": "/", "te": "trailers"}
-        block = Encoder().encode((headers | {"content-type": "application/grpc"}).items())
-        theirs.sendall(frame(http2.HEADERS, http2.END_HEADERS, 3, block))
-        gevent.sleep(0.05)
-        door.begin.assert_not_called()
-        while not door.begin.called:
-            assert theirs.recv(1 << 20)
-        connection.end()
-        answer.get()
-        life.get()
-
-
-def _handler() -> Handler:
-    return Handler(Mock(), Mock(), streams=False, name="range", ended=[0] * 17)
-
-
-def _frames(said: bytes) -> list[tuple[int, int, bytes]]:
-    """Give the kind, the flags and the content of each."""
-    found = []
-    while said:
-        size = int.from_bytes(said[:3], "big")
-        found.append((said[3], said[4], said[9 : 9 + size]))
-        said = said[9 + size :]
-    return found
+    """Only the connection that holds the memory has calls rejected."""
+    monkeypatch.setattr(intake, "NODE_UNRESERVED_BYTES", 2 * MIB)
+    with server.client(window=MIB) as greedy, server.client(window=MIB) as other:
+        for number in range(1, 400, 2):
+            greedy.say(frame(HEADERS, END_HEADERS, number, greedy.block()))
+            greedy.say(frame(DATA, 0, number, message(bytes(16_000))[:-1]))
+        headers, _ = greedy.outcome(399)
+        assert (headers["grpc-status"], headers["grpc-message"]) == ("8", intake.TOO_MANY)
+        assert server.door.resources.unreserved_request_bytes < 2 * MIB + 20_000
+        other.say(other.ask(1, b"0" * 4000 + b"1"))
+        assert other.outcome(1)[0]["grpc-status"] == "0"

@@ -25,6 +25,8 @@ have one of their own, which is killed when their client is gone.
 :mod:`.streaming`   one that streams: its requests and answers
 :mod:`.telling`     what a client is told, and who waits for it to read
 :mod:`.intake`      how much it may say before it is dealt with
+:mod:`.responses`   the memory of responses that clients have not read yet
+:mod:`.budget`      memory budgets, and what all connections share
 :mod:`.connection`  one client: its frames, and the calls that they are about
 :mod:`.line`        what whoever accepts connections does for us
 :mod:`.door`        who does the calls, and when they have to be over

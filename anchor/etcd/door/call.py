@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from anchor.etcd.door.streaming import Requests
 
 NEVER = math.inf
+NOTHING = memoryview(b"")
 MAX_REQUEST_BYTES = 3 << 19  # 1.5 MiB, as etcd has it
 MAX_MESSAGE_BYTES = 2 << 20
 
@@ -42,6 +43,10 @@ class Call:
         "has_begun",
         "heard_all",
         "held_bytes",
+        "is_ready",
+        "is_running",
+        "is_small",
+        "lag_seconds",
         "large_bytes",
         "message",
         "message_due",
@@ -50,9 +55,12 @@ class Call:
         "over",
         "pieces",
         "requests",
+        "response_bytes",
         "room",
-        "room_came",
+        "sent",
+        "sent_bytes",
         "token",
+        "unsent",
     )
 
     def __init__(self, number: int, handler: Handler, room: int, due: float) -> None:
@@ -67,13 +75,20 @@ class Call:
         self.over = False
         self.has_begun = False  # to answer
         self.heard_all = False
-        self.held_bytes = 0  # came, and are not dealt with
+        self.held_bytes = 0  # received without a reservation, and not processed yet
         self.awaits_place = False  # for a large message
         self.large_bytes = 0  # of that place
         self.pieces: Messages | None = None
-        self.message: bytes | None = None  # whole, but the client might go on
+        self.message: bytes | None = None  # the complete request of a unary call
         self.requests: Requests | None = None  # of one that streams
-        self.room_came: Event | None = None  # who sends waits for it
+        self.is_running = False  # a handler has its request, and releases that memory
+        self.response_bytes = 0  # reserved for its response
+        self.unsent = NOTHING  # of the chunk that is being sent
+        self.sent: Event | None = None  # set when that chunk is sent, or the call is over
+        self.is_small = False  # the message that is being sent
+        self.is_ready = False  # it is queued for sending
+        self.sent_bytes = 0  # since the last sweep
+        self.lag_seconds = 0.0  # how far its client is behind the slowest allowed rate
 
     def feed(self, piece: bytes) -> list[bytes]:
         """Take a part of what it says; the messages that are whole now. Raises CallFailed."""

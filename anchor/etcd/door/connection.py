@@ -3,12 +3,12 @@
 What a client may cost
 ======================
 
-- Of what it says, :data:`CONNECTION_WINDOW` bytes may lie here without being dealt with. A large
-  request asks for a place first, which it shares with all large ones of all clients.
-- Of what it is told, what the socket does not take stays here. Then its calls wait before they say
-  more, and beyond :data:`_PATIENT_BYTES` it is not heard either until it has read.
-- It has at most :data:`MAX_STREAMS` calls at once, those it has given up among them. More are
-  refused; who goes on like that is cut off.
+- :mod:`.intake` bounds the memory of its requests, and :mod:`.responses` that of its responses.
+- While the socket is full, its calls wait before they send more. If it provokes more than
+  :data:`_PATIENT_BYTES` of control frames meanwhile, the node stops reading from it.
+- It may have about :data:`MAX_STREAMS` unary calls at once, including those it has cancelled.
+  Streaming calls raise that limit, because they would occupy their streams indefinitely. Further
+  calls are refused, and a client that keeps sending them is disconnected.
 
 Frames are heard on the hub, so nothing here may wait but what says so.
 """
@@ -25,9 +25,10 @@ from gevent.event import Event
 
 from anchor.etcd.door import frames
 from anchor.etcd.door.call import MAX_REQUEST_BYTES, NEVER, Call
-from anchor.etcd.door.frames import FRAME_BYTES, HEAD, MAX_STREAMS, STREAM_WINDOW
+from anchor.etcd.door.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS, STREAM_WINDOW
 from anchor.etcd.door.headers import HeaderReader
 from anchor.etcd.door.intake import HALF_WINDOW, TOO_LARGE, Intake
+from anchor.etcd.door.responses import ResponseMemory
 from anchor.etcd.errors import Code
 from anchor.system.turns import SHORTEST_SECONDS, TURN_SECONDS
 from anchor.transport.rpc import http2
@@ -46,21 +47,28 @@ _READ = 1  # of the loop's events
 _RECEIVE_BYTES = 64 << 10
 # A client that does not read is not heard either, beyond so much that it has not read.
 _PATIENT_BYTES = 256 << 10
-_PATIENT_CALLS = 16
+_MIN_UNARY_STREAMS = MAX_STREAMS * 9 // 10
+# A client uses the default stream window until it has received our SETTINGS.
+_MIN_WINDOW = STREAM_WINDOW - DEFAULT_WINDOW
+_UNCOUNTED_BYTES = 1 << 10  # a request of this size takes less memory than its call
 _MAX_HEADER_BYTES = 16 << 10
 _MAX_HEADER_FRAMES = 8
 _MAX_REFUSALS = 1_000
 _LARGEST_NUMBER = 2**31 - 1
 STREAM_CLOSED = 5
+_SECOND_REQUEST = "more than one request in a call that takes one"
 
 
 class Connection(Intake):
     """Hears and tells one client. ``converse`` is its whole life."""
 
     def __init__(self, door: Door, line: Line) -> None:
-        super().__init__(line)
+        super().__init__(line, door.resources)
         self.calls: dict[int, Call] = {}
         self.running = 0  # calls that somebody does, also if their client has given up
+        self.responses = ResponseMemory(door.resources)
+        self._max_streams = MAX_STREAMS
+        self._streaming_calls = 0
         self._door = door
         self._headers = HeaderReader()
         self._preface = http2.PREFACE  # what of it has not come yet
@@ -72,7 +80,7 @@ class Connection(Intake):
         self._is_greeted = False
         self._is_leaving = False  # one side has said goodbye
         self._ended = Event()
-        self._first_room = STREAM_WINDOW  # so much may be sent on a new stream
+        self._first_room = DEFAULT_WINDOW  # so much may be sent on a new stream
         loop = get_hub().loop
         self._readable = loop.io(line.socket.fileno(), _READ)
         self._next_turn = loop.timer(SHORTEST_SECONDS)
@@ -137,22 +145,24 @@ class Connection(Intake):
         """Have nothing more to do with it."""
         call.over = True
         self.calls.pop(call.number, None)
-        if call.held_bytes or call.large_bytes:
-            self.dealt_with(call)
-        if call.room_came is not None:
-            call.room_came.set()
-        if call.requests is not None:
-            self._door.kill(call)
+        if call.pieces is not None:
+            call.pieces = None
+            self.requests_budget.cancel(call)
+        if call.is_running:
+            self.responses.cancel(call)
+        elif call.held_bytes or call.large_bytes:
+            self.release_request(call)
+        if call.sent is not None:
+            self.stop_sending(call)
+        if call.requests is not None and self._door.kill(call):
+            self._streaming_calls -= 1
         if not (self.calls or self.said or self.is_late):
             self.has_said_all()
 
     # ----------------------------------------------------------------- hearing
 
     def _has_much_to_read(self) -> bool:
-        return self.is_late and (
-            len(self.blocked) > _PATIENT_CALLS
-            or self.large_bytes + sum(map(len, self.said)) > _PATIENT_BYTES
-        )
+        return self.is_late and sum(map(len, self.said)) > _PATIENT_BYTES
 
     def _hear_on(self) -> None:
         """Hear the rest of what has come, then what comes."""
@@ -239,6 +249,8 @@ class Connection(Intake):
     def _hear_data(self, flags: int, number: int, content: bytes) -> None:
         size = len(content)
         self.allowed -= size
+        if self.allowed < HALF_WINDOW:
+            self.refill_window()
         call = self.calls.get(number)
         if call is None:
             self._check_has_begun(number)  # then it was under way when the stream ended
@@ -246,7 +258,7 @@ class Connection(Intake):
             raise ProtocolError(STREAM_CLOSED, "data after the end")
         else:
             call.allowed -= size
-            if call.allowed < 0 or self.allowed < 0:
+            if call.allowed < _MIN_WINDOW:
                 raise ProtocolError(http2.FLOW_CONTROL_ERROR, "more data than there was room for")
             if (
                 flags == http2.END_STREAM
@@ -257,18 +269,21 @@ class Connection(Intake):
             ):  # a whole call, and not compressed: as nearly all come
                 call.heard_all = True
                 call.message_due = NEVER
-                self._door.do(self, call, content[5:])
+                if size <= _UNCOUNTED_BYTES or self.accept_bytes(call, size):
+                    self._door.do(self, call, content[5:])
             else:
                 self._gather(call, flags, content)
-        if self.allowed < HALF_WINDOW:
-            self.give_room()
 
     def _gather(self, call: Call, flags: int, content: bytes) -> None:
         """Take a part of a message, or several messages."""
-        call.held_bytes += len(content)
-        self.held_bytes += len(content)
+        content = http2.without_padding(flags, content)
+        if content and call.message is not None:
+            self.finish(call, Code.INTERNAL, _SECOND_REQUEST)
+            return
+        if not self.accept_bytes(call, len(content)):
+            return
         try:
-            messages = call.feed(http2.without_padding(flags, content))
+            messages = call.feed(content)
         except CallFailed as failure:
             text = str(failure)
             self.finish(call, failure.status, text)
@@ -286,7 +301,7 @@ class Connection(Intake):
         elif call.requests is not None:
             call.requests.add(message)
         elif call.message is not None:
-            self.finish(call, Code.INTERNAL, "more than one request in a call that takes one")
+            self.finish(call, Code.INTERNAL, _SECOND_REQUEST)
         else:
             call.message = message
 
@@ -338,7 +353,7 @@ class Connection(Intake):
         if self._is_leaving:
             return  # it was told so, and calls somebody else
         self._newest = number
-        if len(self.calls) >= MAX_STREAMS or self.running >= MAX_STREAMS:
+        if len(self.calls) >= self._max_streams or self.running >= self._max_streams:
             self._refuse(number, http2.REFUSED_STREAM)
             return
         if head.is_malformed:
@@ -360,6 +375,13 @@ class Connection(Intake):
         self.calls[call.number] = call
         if self._refusals:  # who mostly behaves may be refused now and then, for years
             self._refusals -= 1
+
+    def add_streaming_call(self) -> None:
+        """Count a streaming call, and raise the stream limit if few streams would remain."""
+        self._streaming_calls += 1
+        if self._max_streams - self._streaming_calls < _MIN_UNARY_STREAMS:
+            self._max_streams = self._streaming_calls + MAX_STREAMS
+            self.say(frames.stream_limit(self._max_streams))
 
     def _hear_trailers(self, number: int, flags: int, block: bytes) -> None:
         """§8.1: after the last data. They say nothing to us, but change what later blocks mean."""
@@ -404,7 +426,8 @@ class Connection(Intake):
             if setting == http2.WINDOW:
                 self._set_first_room(wanted)
         self.say(frames.frame(http2.SETTINGS, http2.ACK, 0))
-        self.go_on()
+        for call in list(self.blocked):
+            self.window_opened(call)
 
     def _set_first_room(self, wanted: int) -> None:
         """§6.9.2: it holds for streams that have begun, too, and may leave them less than none."""
@@ -445,8 +468,8 @@ class Connection(Intake):
         if not more or call.room > _LARGEST_NUMBER:
             self.say(frames.reset(number, code))
             self.forget(call)
-        elif call.room_came is not None:
-            call.room_came.set()
+        else:
+            self.window_opened(call)
 
     _hearers: ClassVar[dict[int, Callable[[Connection, int, int, bytes], None]]] = {
         http2.DATA: _hear_data,

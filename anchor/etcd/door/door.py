@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any
 
 import gevent
 from gevent import Greenlet, GreenletExit, get_hub, getcurrent
 
-from anchor.etcd.calls import AUTH_CALLS, CALLS
+from anchor.etcd.calls import AUTH_CALLS, CALLS, handler_of
+from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.door import frames
+from anchor.etcd.door.budget import NodeResources
 from anchor.etcd.door.call import NEVER, Call, Handler
 from anchor.etcd.door.connection import Connection
+from anchor.etcd.door.responses import is_read_only
 from anchor.etcd.door.streaming import Requests, parsed
 from anchor.etcd.errors import Code, EtcdError, failed
 from anchor.etcd.leadership import check_leader, needing_leader
 from anchor.etcd.ranges import serialized
 from anchor.system import beat
+from anchor.transport.rpc.http2 import NO_ERROR
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -28,7 +33,7 @@ if TYPE_CHECKING:
 
     from anchor.etcd.calls import Service
     from anchor.etcd.door.headers import Head
-    from anchor.etcd.door.line import Line
+    from anchor.etcd.door.line import Line, WatchLimit
     from anchor.etcd.single_keys import SingleKeys
     from anchor.etcd.store import Store
 
@@ -42,6 +47,7 @@ _log = logging.getLogger("anchor.etcd")
 
 SWEEP_SECONDS = 0.4
 _HEARING_SECONDS = 10.0  # for a request to arrive
+_WATCH = "watch"
 _MAX_IDLE = 256  # greenlets that wait for a call
 # Such as is switched to at once; gevent's own waits for its turn.
 _bare: type[greenlet] = Greenlet.__mro__[1]
@@ -56,8 +62,16 @@ class Door:
         store: Store,
         admit: Admit | None = None,
         single_keys: SingleKeys | None = None,
+        watch_limit: WatchLimit | None = None,
     ) -> None:
-        """``single_keys`` does what is about one, for many at a time, where nobody is judged."""
+        """``single_keys`` does what is about one, for many at a time, where nobody is judged.
+
+        ``watch_limit`` counts the watch streams. Its limit also applies, separately, to the
+        streams of every other streaming call.
+        """
+        self.resources = NodeResources()
+        self._watch_limit = watch_limit
+        self._open_streams: Counter[str] = Counter()  # by the name of the call
         self.now = 0.0  # seconds; moved by each sweep
         self._store = store
         self._admit = admit
@@ -72,7 +86,7 @@ class Door:
         self._handlers = {
             path.encode(): Handler(
                 call.request.FromString,
-                getattr(service, call.name),
+                handler_of(service, call.name),
                 call.streams,
                 call.name,
                 [0] * len(Code),
@@ -124,17 +138,41 @@ class Door:
             self._unknown += 1
             connection.say(_ending(number, Code.UNIMPLEMENTED, _unknown(head.path)))
             return None
+        if handler.streams and (why := self._too_many_streams(handler.name)):
+            handler.ended[Code.RESOURCE_EXHAUSTED] += 1
+            connection.say(_ending(number, Code.RESOURCE_EXHAUSTED, why))
+            connection.say(frames.reset(number, NO_ERROR))
+            return None
         # Its client knows best when to give up: the clock here is up to one sweep behind.
         due = NEVER if seconds is None else self.now + seconds + 2 * SWEEP_SECONDS
         call = Call(number, handler, room, due)
         call.needs_leader, call.token = head.needs_leader, head.token
         connection.add(call)
         if handler.streams:
-            call.requests = Requests(handler.parse, lambda: connection.dealt_with(call))
+            call.requests = Requests(handler.parse, lambda: connection.request_taken(call))
+            self._count_stream(handler.name, 1)
+            connection.add_streaming_call()
             self._streams[call] = gevent.spawn(self._stream, connection, call, call.requests)
         else:
             call.message_due = self.now + _HEARING_SECONDS
         return call
+
+    def _too_many_streams(self, name: str) -> str:
+        """Return the error for a streaming call that exceeds the node's limit, or ""."""
+        watches = self._watch_limit
+        if watches is None:
+            return ""
+        if (watches.taken if name == _WATCH else self._open_streams[name]) < watches.limit:
+            return ""
+        return (
+            f"etcdserver: too many {name} streams: this node allows {watches.limit}; "
+            "close some, share one stream, or use another node"
+        )
+
+    def _count_stream(self, name: str, change: int) -> None:
+        self._open_streams[name] += change
+        if name == _WATCH and self._watch_limit is not None:
+            self._watch_limit.taken += change
 
     def do(self, connection: Connection, call: Call, message: bytes) -> None:
         """Have a call done whose request is here. On the hub, and back there once it waits."""
@@ -151,39 +189,73 @@ class Door:
 
     def do_alone(self, connection: Connection, call: Call, message: bytes) -> None:
         """Have a greenlet do it, which may wait."""
+        call.message, call.is_running = message, True
         worker = self._idle.pop() if self._idle else _bare(self._work, get_hub())
-        worker.switch(connection, call, message)
+        worker.switch(connection, call)
 
-    def _work(self, connection: Connection, call: Call, message: bytes) -> None:
+    def _work(self, connection: Connection, call: Call) -> None:
         """Do one call after the other: to begin a greenlet costs more than most of them."""
         hub: Any = get_hub()
         while True:
             try:
-                self._do(connection, call, message)
+                self._do(connection, call)
             finally:
                 connection.running -= 1
+                if call.held_bytes or call.large_bytes:
+                    connection.release_request(call)
+                if call.response_bytes:
+                    connection.responses.release(call)
             if len(self._idle) >= _MAX_IDLE:
                 return
-            del connection, call, message  # who rests holds nothing
+            call.message = None  # the arguments of the greenlet keep its first call alive
+            del connection, call  # who rests holds nothing
             self._idle.append(getcurrent())
-            connection, call, message = hub.switch()
+            connection, call = hub.switch()
 
-    def _do(self, connection: Connection, call: Call, message: bytes) -> None:
-        handler = call.handler
+    def _do(self, connection: Connection, call: Call) -> None:
         try:
             if self._admit is not None:
-                self._admit(call.token, connection.line, handler.name)
+                self._admit(call.token, connection.line, call.handler.name)
             if call.needs_leader:
                 check_leader(self._store)
-            connection.answer(call, serialized(handler.do(parsed(handler.parse, message))))
+            response = self._execute(connection, call)
+            if response is not None:
+                call.message = None
+                connection.release_request(call)
+                if connection.send(call, response):
+                    connection.finish(call)
         except EtcdError as error:
             connection.finish(call, error.code, error.text)
         except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - one call harms no other
             self._broke(connection, call, error)
 
+    def _execute(self, connection: Connection, call: Call) -> bytes | ChunkedMessage | None:
+        """Run a unary call and reserve memory for its response. Return None if the call is over."""
+        handler, memory = call.handler, connection.responses
+        while True:
+            response: bytes | ChunkedMessage = _encoded(
+                handler.do(parsed(handler.parse, call.message or b""))
+            )
+            if isinstance(response, ChunkedMessage):
+                memory.release(call)  # its producer has a budget of its own
+                return response
+            if connection.answer_at_once(call, response):
+                return None
+            size = len(response)
+            if memory.try_reserve(call, size):
+                return response
+            if not is_read_only(handler.parse(call.message or b"")):
+                if memory.try_overdraw(call, size):
+                    return response
+                raise failed(Code.UNAVAILABLE, "request timed out")
+            del response
+            if not memory.reserve(call, size):
+                return None
+            self.resources.sending_time.wait()
+
     def _stream(self, connection: Connection, call: Call, requests: Requests) -> None:
-        def send(answer: Message) -> None:
-            if not connection.send(call, answer.SerializeToString()):
+        def send(answer: Message | bytes | ChunkedMessage) -> None:
+            if not connection.send(call, _encoded(answer)):
                 raise GreenletExit
 
         try:
@@ -202,11 +274,15 @@ class Door:
         _log.error("a call of etcd's API failed unexpectedly: %r", error, exc_info=error)
         connection.finish(call, Code.UNAVAILABLE, "etcdserver: request timed out")
 
-    def kill(self, call: Call) -> None:
-        """End what does a call that streams, wherever it waits: it is over."""
+    def kill(self, call: Call) -> bool:
+        """End the greenlet of a streaming call. Return False if that was done before."""
         stream = self._streams.pop(call, None)
-        if stream is not None and stream is not getcurrent():
+        if stream is None:
+            return False
+        self._count_stream(call.handler.name, -1)
+        if stream is not getcurrent():
             stream.kill(block=False)
+        return True
 
     # ----------------------------------------------------------------- time
 
@@ -223,6 +299,7 @@ class Door:
             for call in list(connection.calls.values()):
                 if min(call.due, call.message_due) <= self.now:
                     connection.finish(call, *_too_late(call))
+            connection.end_stalled_calls(seconds)
 
 
 class _AmongOthers:
@@ -238,8 +315,15 @@ class _AmongOthers:
     def answer(self, answer: bytes) -> None:
         """Pass it on, or have somebody wait until the client has room for it."""
         if not self._connection.answer_at_once(self._call, answer):
-            gevent.spawn(self._connection.answer, self._call, answer)
+            gevent.spawn(self._send, answer)
         self._connection.running -= 1
+
+    def _send(self, answer: bytes) -> None:
+        connection, call = self._connection, self._call
+        connection.responses.try_reserve(call, len(answer))  # small responses always succeed
+        if connection.send(call, answer):
+            connection.finish(call)
+        connection.responses.release(call)
 
     def refuse(self, error: EtcdError) -> None:
         """Pass it on."""
@@ -249,6 +333,10 @@ class _AmongOthers:
     def ask_alone(self, request: bytes) -> None:
         """Have it done as all others are."""
         self._door.do_alone(self._connection, self._call, request)
+
+
+def _encoded(response: Message | bytes | ChunkedMessage) -> bytes | ChunkedMessage:
+    return response if isinstance(response, (bytes, ChunkedMessage)) else serialized(response)
 
 
 def _too_late(call: Call) -> tuple[Code, str]:

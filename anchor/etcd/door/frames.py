@@ -25,14 +25,15 @@ from anchor.transport.rpc.status import Status
 HEAD = struct.Struct(">HBBBL")  # length in three bytes, kind, flags, stream
 FRAME_BYTES = 16_384  # the largest that everybody takes; we ask for no larger ones
 PREFIX_BYTES = 5  # of a message: whether it is compressed, and its length
-MAX_STREAMS = 1_000  # of a connection
-CONNECTION_WINDOW = 1 << 20  # of what has come and is not dealt with yet
-STREAM_WINDOW = 65_535  # as it is if nobody says otherwise
+MAX_STREAMS = 1_000  # of a connection at first; the limit rises with its streaming calls
+CONNECTION_WINDOW = 1 << 20  # the receive window of a connection
+STREAM_WINDOW = FRAME_BYTES  # the initial receive window of a stream
+DEFAULT_WINDOW = 65_535  # applies until SETTINGS or WINDOW_UPDATE change it (RFC 9113 §6.9.2)
 _MAX_HEADERS_BYTES = 16 << 10
 _LONGEST_TEXT = 1_000
 
 
-def frame(kind: int, flags: int, number: int, content: bytes = b"") -> bytes:
+def frame(kind: int, flags: int, number: int, content: bytes | memoryview = b"") -> bytes:
     """Any frame."""
     size = len(content)
     return HEAD.pack(size >> 8, size & 0xFF, kind, flags, number) + content
@@ -46,6 +47,11 @@ def reset(number: int, code: int) -> bytes:
 def widen(number: int, size_bytes: int) -> bytes:
     """Let so much more come, on a stream, or (0) on the connection."""
     return frame(WINDOW_UPDATE, 0, number, size_bytes.to_bytes(4, "big"))
+
+
+def stream_limit(streams: int) -> bytes:
+    """Announce a new SETTINGS_MAX_CONCURRENT_STREAMS."""
+    return frame(SETTINGS, 0, 0, struct.pack(">HL", 3, streams))
 
 
 def goodbye(newest: int, code: int) -> bytes:
@@ -70,8 +76,8 @@ GREETING = frame(
     SETTINGS,
     0,
     0,
-    struct.pack(">HLHL", 3, MAX_STREAMS, 6, _MAX_HEADERS_BYTES),
-) + widen(0, CONNECTION_WINDOW - 65_535)
+    struct.pack(">HLHLHL", 3, MAX_STREAMS, 4, STREAM_WINDOW, 6, _MAX_HEADERS_BYTES),
+) + widen(0, CONNECTION_WINDOW - DEFAULT_WINDOW)
 
 # The status and the second name are in everybody's table (RFC 7541, appendix A).
 _RESPONSE = b"\x88\x0f\x10" + _string(b"application/grpc")

@@ -45,8 +45,12 @@ class Line(Protocol):
     def took_in(self, size_bytes: int) -> None:
         """Give it back."""
 
-    def give_out(self, size_bytes: int) -> bool:
-        """Ask for memory for a large answer; False if there is none."""
 
-    def gave_out(self, size_bytes: int) -> None:
-        """Give it back."""
+class WatchLimit(Protocol):
+    """The node's count of watch streams, which all APIs share."""
+
+    taken: int
+
+    @property
+    def limit(self) -> int:
+        """The maximum number of watch streams."""

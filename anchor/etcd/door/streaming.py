@@ -29,6 +29,11 @@ class Requests:
         self._heard_all = False
         self._news = Event()
 
+    @property
+    def has_unread(self) -> bool:
+        """Whether a complete message waits for the handler."""
+        return bool(self._heard)
+
     def add(self, message: bytes) -> None:
         self._heard.append(message)
         self._news.set()

@@ -1,45 +1,60 @@
-"""What a client is told: all that is said leaves together, and who says much waits for it.
+"""Sends responses at the speed at which the client reads them.
 
-Messages go through two windows, their stream's and the connection's (RFC 9113 §5.2). An answer that
-fits both and a frame, as nearly all do, is one piece of prepared bytes.
+Messages go through two windows, their stream's and the connection's (RFC 9113 §5.2). A message that
+fits both windows and one frame, as nearly all do, is queued at once. Any other message is sent
+without being copied first: its greenlet sets ``call.unsent`` and waits, while ``go_on`` takes
+frames from all such calls in turn, small messages first. It stops as soon as the socket is full, so
+PING acknowledgements and keepalives wait behind one batch at most.
 """
 
 from __future__ import annotations
 
-import time
+from collections import deque
 from typing import TYPE_CHECKING
 
 import gevent
 from gevent.event import Event
 
+from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.door import frames
-from anchor.etcd.door.frames import FRAME_BYTES, PREFIX_BYTES, STREAM_WINDOW
+from anchor.etcd.door.call import NOTHING
+from anchor.etcd.door.frames import DEFAULT_WINDOW, FRAME_BYTES, PREFIX_BYTES
 from anchor.etcd.errors import Code
 from anchor.system.turns import give_way
 from anchor.transport.rpc import http2
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from anchor.etcd.door.budget import NodeResources
     from anchor.etcd.door.call import Call
     from anchor.etcd.door.line import Line
 
-_STALL_SECONDS = 600.0  # of a client that reads a stream at its own pace
-_READING_SECONDS = 30.0  # and one that has to read an answer
 SLOWEST_BYTES_PER_SECOND = 16 << 10
-_TURN_BYTES = 64 << 10  # that one connection may be told in a turn, small messages counting more
+# How far a client may fall behind that rate before its call is ended:
+STREAM_LAG_SECONDS = 600.0
+RESPONSE_LAG_SECONDS = 30.0
+CONTENDED_LAG_SECONDS = 2.0  # while other calls wait for the memory that its response holds
+_BATCH_BYTES = 64 << 10
 
 
 class Telling:
-    """The half of a connection that speaks."""
+    """The sending half of a connection."""
 
-    def __init__(self, line: Line) -> None:
+    def __init__(self, line: Line, resources: NodeResources) -> None:
         self.line = line
+        self.resources = resources
         self.said: list[bytes] = [frames.GREETING]
         self.is_hearing = False  # then what is said leaves at the end of it
         self.is_late = False  # there is more than the socket took
         self.is_over = False
-        self.room = STREAM_WINDOW  # so much may be sent, on all streams together
-        self.blocked: set[Call] = set()  # those that wait for room
-        self.large_bytes = 0  # of large answers that it has yet to take
+        self.room = DEFAULT_WINDOW  # so much may be sent, on all streams together
+        self.blocked: set[Call] = set()  # the calls that have unsent bytes
+        # Those of them whose stream window is open, in the order in which they are served.
+        self._ready_small: deque[Call] = deque()
+        self._ready_large: deque[Call] = deque()
+        self._is_scheduled = False
+        self._sent_bytes = 0  # by go_on, since the last sweep
         self._told_bytes = 0  # in this turn
 
     def end(self) -> None:
@@ -100,13 +115,8 @@ class Telling:
             self.go_on()
             self.has_caught_up()
 
-    def answer(self, call: Call, message: bytes) -> None:
-        """Answer a call that has one answer. Waits if it is a large one."""
-        if not self.answer_at_once(call, message) and self.send(call, message):
-            self.finish(call)
-
     def answer_at_once(self, call: Call, message: bytes) -> bool:
-        """Do the same if there is no need to wait; else nothing, and False."""
+        """Send a unary response if that needs no waiting. Otherwise return False."""
         if call.over:
             return True
         if not self._fits(call, len(message)):
@@ -129,7 +139,7 @@ class Telling:
     def _share_turns(self, size: int) -> None:
         """Let others have a turn after so much: who tells much and never waits would have all."""
         self._told_bytes += size + FRAME_BYTES // 64
-        if self._told_bytes > _TURN_BYTES:
+        if self._told_bytes > _BATCH_BYTES:
             self._told_bytes = 0
             self.flush()
             give_way()
@@ -145,66 +155,135 @@ class Telling:
         self.say(said)
         self.forget(call)
 
-    def send(self, call: Call, message: bytes) -> bool:
-        """Send one message, as the client takes it; False if it will not have it all."""
+    def send(self, call: Call, message: bytes | ChunkedMessage) -> bool:
+        """Send one message as the client reads it. Return False if the call ends first.
+
+        A chunked message is always closed. Errors of its iterator are passed on.
+        """
+        if isinstance(message, ChunkedMessage):
+            try:
+                return self._send_chunks(call, message.length, message.chunks)
+            finally:
+                message.close()
         if call.over:
             return False
         size = len(message)
-        if self._fits(call, size):
-            self.say(frames.message(call.number, message, is_first=not call.has_begun))
-            call.has_begun = True
-            self._share_turns(size)
-            return True
-        if size <= FRAME_BYTES:
-            streams = call.requests is not None  # then it is read at the client's own pace
-            return self._send(call, message, _STALL_SECONDS if streams else _READING_SECONDS)
-        if not self.line.give_out(size):
-            self.finish(call, Code.UNAVAILABLE, "etcdserver: request timed out")
-            return False
-        self.large_bytes += size
-        try:
-            return self._send(call, message, _READING_SECONDS + size / SLOWEST_BYTES_PER_SECOND)
-        finally:
-            self.large_bytes -= size
-            self.line.gave_out(size)
+        if not self._fits(call, size):
+            return self._send_chunks(call, size, (message,))
+        self.say(frames.message(call.number, message, is_first=not call.has_begun))
+        call.has_begun = True
+        self._share_turns(size)
+        return True
 
-    def _send(self, call: Call, message: bytes, patience_seconds: float) -> bool:
+    def _send_chunks(self, call: Call, length: int, chunks: Iterable[bytes]) -> bool:
+        if call.over:
+            return False
         if not call.has_begun:
             call.has_begun = True
             self.say(frames.response(call.number))
-        unsent, at = memoryview(b"\0" + len(message).to_bytes(4, "big") + message), 0
-        until = time.monotonic() + patience_seconds
-        while at < len(unsent):
-            room = min(call.room, self.room, FRAME_BYTES)
-            if room <= 0 or self.is_late:
-                if not self._await_room(call, until):
-                    return False
-                continue
-            piece = bytes(unsent[at : at + room])
-            at += len(piece)
-            call.room -= len(piece)
-            self.room -= len(piece)
-            self.say(frames.frame(http2.DATA, 0, call.number, piece))
-            self._share_turns(len(piece))
-            if call.over:
+        call.lag_seconds = 0.0
+        call.is_small = length <= FRAME_BYTES
+        prefix, remaining = b"\0" + length.to_bytes(4, "big"), length
+        for chunk in chunks:
+            remaining -= len(chunk)
+            if remaining < 0:
+                break
+            # The prefix shares a frame with the first chunk, unless that needs a large copy.
+            parts = (prefix + chunk,) if len(chunk) <= _BATCH_BYTES else (prefix, chunk)
+            if not all(self._write(call, part) for part in parts):
                 return False
-        return True
+            prefix = b""
+        if remaining:
+            raise RuntimeError(f"the chunks of a response do not add up to its {length} bytes")
+        return self._write(call, prefix)
 
-    def _await_room(self, call: Call, until: float) -> bool:
-        """Wait until there may be room; False if the call is over."""
-        call.room_came = call.room_came or Event()
-        call.room_came.clear()
-        self.blocked.add(call)
-        try:
-            came = call.room_came.wait(max(0.0, until - time.monotonic()))
-        finally:
-            self.blocked.discard(call)
-        if not came:  # a reset would be CANCELLED: then watches are given up, and writes repeated
-            self.finish(call, Code.UNAVAILABLE, "etcdserver: request timed out")
+    def _write(self, call: Call, data: bytes) -> bool:
+        """Wait until the socket has taken these bytes. Return False if the call ends first."""
+        if data and not call.over:
+            sent = call.sent = call.sent or Event()
+            sent.clear()
+            call.unsent = memoryview(data)
+            self.blocked.add(call)
+            self.window_opened(call)
+            sent.wait()
         return not call.over
 
+    def stop_sending(self, call: Call) -> None:
+        """Drop the unsent bytes of a call, and wake its greenlet."""
+        call.unsent = NOTHING
+        self.blocked.discard(call)
+        if call.is_ready:
+            call.is_ready = False
+            self._queue_of(call).remove(call)
+        if call.sent is not None:
+            call.sent.set()
+
+    def _queue_of(self, call: Call) -> deque[Call]:
+        return self._ready_small if call.is_small else self._ready_large
+
+    def window_opened(self, call: Call) -> None:
+        """Continue sending on a stream, if it has unsent bytes and its window allows that."""
+        if call.unsent and call.room > 0 and not call.is_ready:
+            call.is_ready = True
+            self._queue_of(call).append(call)
+            self.go_on()
+
     def go_on(self) -> None:
-        """Wake all that wait for room."""
-        for call in self.blocked:
-            if call.room_came is not None:
-                call.room_came.set()
+        """Send what the windows and the socket allow, within the node's time slice."""
+        while self._can_send() and not self._is_scheduled:
+            if self.resources.sending_time.has_time:
+                self._send_batch()
+            else:
+                self._is_scheduled = True
+                self.resources.sending_time.call_later(self._resume)
+
+    def _resume(self) -> None:
+        self._is_scheduled = False
+        self._send_batch()
+        self.go_on()
+
+    def _can_send(self) -> bool:
+        has_data = bool(self._ready_small or self._ready_large)
+        return has_data and self.room > 0 and not (self.is_late or self.is_over)
+
+    def _send_batch(self) -> None:
+        """Send one frame of each ready call in turn, until a batch is full."""
+        batch_bytes = 0
+        while batch_bytes < _BATCH_BYTES and self._can_send():
+            queue = self._ready_small or self._ready_large
+            call = queue.popleft()
+            size = min(call.room, self.room, FRAME_BYTES, len(call.unsent))
+            if size > 0:  # a change of SETTINGS can make a window negative
+                self.said.append(frames.frame(http2.DATA, 0, call.number, call.unsent[:size]))
+                call.unsent = call.unsent[size:]
+                call.room -= size
+                self.room -= size
+                call.sent_bytes += size
+                self._sent_bytes += size
+                batch_bytes += size + FRAME_BYTES // 64
+            call.is_ready = bool(call.unsent) and call.room > 0
+            if call.is_ready:
+                queue.append(call)
+            elif not call.unsent:
+                self.stop_sending(call)
+        self.flush()
+
+    def end_stalled_calls(self, seconds: float) -> None:
+        """End the calls that the client has stopped reading. ``seconds`` have passed."""
+        is_contended = self.resources.responses.is_exhausted
+        connection_bytes, self._sent_bytes = self._sent_bytes, 0
+        for call in list(self.blocked):
+            # A call with an open window only waits for its turn on the connection.
+            progress = connection_bytes if call.room > 0 else call.sent_bytes
+            call.sent_bytes = 0
+            lag = call.lag_seconds + seconds - progress / SLOWEST_BYTES_PER_SECOND
+            call.lag_seconds = max(0.0, lag)
+            if call.requests is not None:
+                limit = STREAM_LAG_SECONDS
+            elif is_contended and call.response_bytes:
+                limit = CONTENDED_LAG_SECONDS
+            else:
+                limit = RESPONSE_LAG_SECONDS
+            # RST_STREAM would mean CANCELLED: clients would give up watches and repeat writes.
+            if lag > limit:
+                self.finish(call, Code.UNAVAILABLE, "etcdserver: request timed out")
