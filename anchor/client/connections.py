@@ -294,6 +294,8 @@ def reason(error: Exception) -> str:
     """Say in a few words what went wrong on a connection."""
     if isinstance(error, http.client.RemoteDisconnected):
         return "it closed the connection without an answer"
+    if isinstance(error, ssl.SSLError) and "EOF" in str(error):  # the class varies with Python
+        return "it closed the connection without ending TLS"
     if isinstance(error, ssl.SSLError) and error.reason:
         return error.reason.replace("_", " ").lower()
     if isinstance(error, OSError) and error.strerror:

@@ -92,6 +92,8 @@ class Credentials:
         except (ssl.SSLError, OSError) as error:
             raise _bad(self._authority, error, "is no certificate in PEM") from None
         context.minimum_version = ssl.TLSVersion.TLSv1_2
+        # Debian 12's Python sets this, and a truncated response would look complete.
+        context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes do, and curl
         context.set_alpn_protocols(["http/1.1"])
         certificate, key = self._pair

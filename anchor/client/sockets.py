@@ -35,7 +35,9 @@ class TimedSocket:
         """Shake hands; raises OSError, and the connection is closed then."""
         try:
             self.limit()
-            self._sock = context.wrap_socket(self._sock, server_hostname=host)
+            self._sock = context.wrap_socket(
+                self._sock, server_hostname=host, suppress_ragged_eofs=False
+            )
         except BaseException:
             self._sock.close()
             raise

@@ -172,6 +172,8 @@ def _context(
     # A session that is taken up again would go on with a certificate that has ended since. Python
     # cannot forbid it where TLS 1.2 does so without a ticket: the handshake looks at that.
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
+    # Debian 12's Python sets this, and a truncated stream would look complete.
+    context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0
     else:

@@ -37,7 +37,10 @@ class TimedSocket:
         loop = asyncio.get_running_loop()
         try:
             self._sock = secured = context.wrap_socket(
-                self._sock, server_hostname=host, do_handshake_on_connect=False
+                self._sock,
+                server_hostname=host,
+                do_handshake_on_connect=False,
+                suppress_ragged_eofs=False,
             )
             while True:
                 try:
