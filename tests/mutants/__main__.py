@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.mutants.judging import judge, pytest_of, try_runs
+from tests.mutants.judging import Verdict, judge, pytest_of, try_runs
 from tests.mutants.mutant import Mutant, Tested
 from tests.mutants.sources import ROOT, copy_sources
 from tests.mutants.table import MUTANTS
@@ -43,14 +43,15 @@ def main() -> int:
         for mutant in mutants:
             print(f"{mutant.name:{WIDTH}}  {mutant.breaks}")
         return 0
-    look: Callable[[Mutant], bool] = look_at
+    look: Callable[[Mutant], Verdict] = look_at
     if arguments.random:
         look = partial(look_at_random, runs=arguments.random)
     elif not check_tests(mutants):
         return 1
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        caught = list(pool.map(look, mutants))
-    print(f"{sum(caught)} of {len(caught)} seen")
+        verdicts = list(pool.map(look, mutants))
+    caught = [verdict.is_caught for verdict in verdicts if not verdict.is_skipped]
+    print(f"{sum(caught)} of {len(caught)} seen, {len(verdicts) - len(caught)} skipped")
     return 0 if all(caught) or arguments.random else 1
 
 
@@ -63,24 +64,25 @@ def check_tests(mutants: Sequence[Mutant]) -> bool:
     return finished.returncode == 0
 
 
-def look_at(mutant: Mutant) -> bool:
+def look_at(mutant: Mutant) -> Verdict:
     """Judge one, and say so in a line."""
     began = time.monotonic()
     verdict = judge(mutant)
-    said = verdict.said if verdict.is_caught else f"NOT SEEN: {verdict.said}"
+    outcome = "SKIPPED" if verdict.is_skipped else "NOT SEEN"
+    said = verdict.said if verdict.is_caught else f"{outcome}: {verdict.said}"
     took_seconds = time.monotonic() - began
     print(f"{mutant.name:{WIDTH}} {took_seconds:5.1f} s  {said}", flush=True)
-    return verdict.is_caught
+    return verdict
 
 
-def look_at_random(mutant: Mutant, runs: int) -> bool:
+def look_at_random(mutant: Mutant, runs: int) -> Verdict:
     """Let random simulations look at one, and say in a line what they saw."""
     with tempfile.TemporaryDirectory(prefix="anchor-mutant-") as name:
         copy_sources(Path(name), mutant)
         tries = try_runs(mutant.name, runs, Path(name), random=True)
     said = "not seen" if tries.seed is None else f"run {tries.runs}: {tries.failure}"
     print(f"{mutant.name:{WIDTH}}  {textwrap.shorten(said, 120)}", flush=True)
-    return tries.seed is not None
+    return Verdict(is_caught=tries.seed is not None, said=said)
 
 
 if __name__ == "__main__":

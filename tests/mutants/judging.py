@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -20,13 +21,18 @@ if TYPE_CHECKING:
 
 RUNS_MAX = 40  # of the simulation; most mutants are seen in the first one
 LIMIT_SECONDS = 600  # on a machine with much else to do; a few are usual
+_SKIPPED = re.compile(r"^SKIPPED \[\d+\] \S+ (.*)$", re.MULTILINE)  # in the summary of ``-ra``
 
 
 class Verdict(NamedTuple):
-    """Whether a mutant was seen for the right reason; what was seen, or why that is not it."""
+    """Whether a mutant was seen for the right reason; what was seen, or why that is not it.
+
+    ``is_skipped`` means that its tests could not all run here; ``said`` is the reason then.
+    """
 
     is_caught: bool
     said: str
+    is_skipped: bool = False
 
 
 def judge(mutant: Mutant) -> Verdict:
@@ -67,6 +73,8 @@ def try_runs(name: str, runs: int, directory: Path, *, random: bool = False) -> 
 def _test(check: Tested, directory: Path) -> Verdict:
     finished = _run(pytest_of([check.test]), directory)
     if finished.returncode == 0:
+        if skipped := _SKIPPED.search(finished.stdout):
+            return Verdict(is_caught=False, said=skipped[1], is_skipped=True)
         return Verdict(is_caught=False, said=f"{check.test} does not see it")
     errors = [line for line in finished.stdout.splitlines() if line.startswith("E ")]
     if finished.returncode != 1 or not any(check.claim in line for line in errors):

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import subprocess
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.mutants import mutant
-from tests.mutants.judging import judge
+from tests.mutants.judging import Verdict, judge
 from tests.mutants.mutant import Mutant
 from tests.mutants.sources import PACKAGE, ROOT, mutated
 from tests.mutants.table import ALL, MUTANTS
+
+if TYPE_CHECKING:
+    from pathlib import Path
 
 HARMLESS = Mutant(
     "harmless",
@@ -40,12 +44,23 @@ def in_turn() -> list[str]:
 def test_a_mutant_is_seen(name: str) -> None:
     """For the right reason; and the same check finds nothing wrong with the code as it is."""
     verdict = judge(MUTANTS[name])
+    if verdict.is_skipped:
+        pytest.skip(verdict.said)
     assert verdict.is_caught, f"{MUTANTS[name].breaks}: {verdict.said}"
 
 
 def test_what_breaks_nothing_is_not_seen() -> None:
     """Else a check that always fails would see every mutant."""
     assert "does not see it" in judge(HARMLESS).said
+
+
+def test_a_mutant_whose_test_is_skipped_is_reported_as_skipped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Without a compiler, the test that detects a missing fsync cannot run."""
+    monkeypatch.setenv("PATH", str(tmp_path))
+    verdict = judge(MUTANTS["sync-without-fsync"])
+    assert verdict == Verdict(is_caught=False, said="there is no C compiler", is_skipped=True)
 
 
 def test_a_mutant_that_does_not_apply_says_so() -> None:

@@ -36,7 +36,7 @@ def test_a_place_is_durable_with_all_the_directories_above_it(
     device = tmp_path.stat().st_dev
     above = [str(parent) for parent in place.parents if parent.stat().st_dev == device]
     durable.sync_place(tmp_path / "link")
-    assert synced == above
+    assert synced == [parent for parent in above if os.access(parent, os.W_OK)]
     assert synced[:3] == [str(tmp_path / "a" / "b"), str(tmp_path / "a"), str(tmp_path)]
 
 
