@@ -11,6 +11,8 @@ if TYPE_CHECKING:
 
     import falcon
 
+    from anchor.node.reads.stream import ResponseStream
+
 # RFC 9110's names; Python's depend on its version.
 TITLES = {status.value: status.phrase for status in HTTPStatus} | {
     413: "Content Too Large",
@@ -30,6 +32,14 @@ class Answer(NamedTuple):
     status: int
     headers: bytes
     body: bytes
+
+
+class StreamedAnswer(NamedTuple):
+    """A successful response whose body is produced in chunks. The sender closes ``body``."""
+
+    headers: bytes
+    body: ResponseStream
+    status: int = 200
 
 
 class Problem(Exception):  # noqa: N818 - RFC 9457's own word
@@ -125,10 +135,23 @@ def on_the_wire(answer: Answer, date_line: bytes, *, without_body: bool, close: 
     )
 
 
-def send(answer: Answer, resp: falcon.Response) -> None:
+def chunked_head(answer: StreamedAnswer, date_line: bytes, *, close: bool) -> bytes:
+    """Return the head of an HTTP/1.1 response with a chunked body."""
+    return b"%s%s%sTransfer-Encoding: chunked\r\n%s\r\n" % (
+        _STATUS_LINES[answer.status],
+        date_line,
+        answer.headers,
+        b"Connection: close\r\n" if close else b"",
+    )
+
+
+def send(answer: Answer | StreamedAnswer, resp: falcon.Response) -> None:
     """Hand an answer to Falcon."""
     resp.status = f"{answer.status} {TITLES[answer.status]}"  # Falcon has names of its own
     for line in answer.headers.decode("latin-1").splitlines():
         name, _, value = line.partition(": ")
         resp.set_header(name, value)
-    resp.data = answer.body
+    if isinstance(answer, StreamedAnswer):
+        resp.stream = answer.body
+    else:
+        resp.data = answer.body

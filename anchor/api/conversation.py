@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import logging
 import time
+from contextlib import closing
 from email.utils import formatdate
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import unquote
@@ -19,13 +20,14 @@ import gevent
 from gunicorn.http import errors as refused
 from gunicorn.http.parser import RequestParser
 
-from anchor.api.answers import Answer, Problem, on_the_wire
+from anchor.api.answers import Answer, Problem, StreamedAnswer, chunked_head, on_the_wire
 from anchor.api.bodies import whole
 from anchor.api.connections import NEVER, RECEIVE_BYTES, Connection, Connections, place
 from anchor.api.endless import TakenOver, head_of
 from anchor.api.environ import CERTIFIED
 from anchor.api.grpc_line import HTTP2_BEGINS, GrpcLine
 from anchor.api.guarded import GuardedBody, Source, what_was_refused
+from anchor.api.pacing import Paced
 from anchor.api.plain import (
     CALL_PREFIX,
     CALL_ROUTE,
@@ -220,7 +222,9 @@ class Conversations:
                 continue
         return buffer, None
 
-    def _serve_plain(self, connection: Connection, buffer: bytes, plain: Plain) -> bytes | None:
+    def _serve_plain(  # noqa: C901 - every small request comes by here, and calls cost time
+        self, connection: Connection, buffer: bytes, plain: Plain
+    ) -> bytes | None:
         method, target, asked, body_bytes, head_bytes, close, token = plain
         connection.deadline = NEVER
         end = head_bytes + body_bytes
@@ -242,6 +246,7 @@ class Conversations:
             ):
                 what = f"{method.decode()} {unquote(target.decode())}"
                 refusal = self._refusal(judge, connection, token, what, is_call=is_call)
+        answer: Answer | StreamedAnswer
         if refusal is not None:
             answer = refusal
         elif is_call:
@@ -255,6 +260,9 @@ class Conversations:
         if connection.held_bytes:
             connection.let_go()
         close = close or len(buffer) < end or not self._worker.alive
+        if isinstance(answer, StreamedAnswer):
+            self._stream(connection, answer, close=close)
+            return None if close else buffer[end:]
         payload = on_the_wire(answer, self._date_line, without_body=method == b"HEAD", close=close)
         if close or len(buffer) > end or len(payload) > TOGETHER_BYTES:
             self._send(connection, payload, is_call=is_call)
@@ -285,6 +293,15 @@ class Conversations:
             if is_call:
                 raise self._calls.untold() from None
             raise
+
+    def _stream(self, connection: Connection, answer: StreamedAnswer, *, close: bool) -> None:
+        """Send a response in chunks, as fast as the client takes them. Raises OSError."""
+        with closing(Paced(answer.body, connection)) as chunks:
+            head = chunked_head(answer, self._date_line, close=close)
+            for chunk in chunks:
+                connection.sock.sendall(b"%b%x\r\n%b\r\n" % (head, len(chunk), chunk))
+                head = b""
+            connection.sock.sendall(b"0\r\n\r\n")
 
     def _await_body(self, connection: Connection, buffer: bytes, end: int) -> bytes:
         connection.awaited = "the body"

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
-from anchor.api.answers import Answer, Problem, send
+from anchor.api.answers import Answer, Problem, StreamedAnswer, send
 from anchor.api.endless import TakenOver
 from anchor.api.environ import body_of
 from anchor.api.judge import refusal_of_call
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.calls import handler_of
 from anchor.etcd.errors import Code, EtcdError, failed
 from anchor.etcd.gateway import (
     MAX_BODY_BYTES,
@@ -29,8 +30,10 @@ from anchor.etcd.gateway import (
     request_of,
     requests_of,
     result_of,
+    stream_of,
     too_large,
 )
+from anchor.etcd.large_responses import LargeResponse
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
 from anchor.system.on_behalf import spawn_on_behalf
 
@@ -70,11 +73,13 @@ class Calls:
         self._service = service
         self._refuse = refuse
 
-    def handle(self, path: str, read_body: Callable[[], bytes]) -> Answer:
+    def handle(self, path: str, read_body: Callable[[], bytes]) -> Answer | StreamedAnswer:
         """Answer a request for a path below ``/v3/``; never raises."""
         try:
             kind, name, _ = PATHS[path]
-            answer = getattr(self._service, name)(request_of(kind, read_body()))
+            answer = handler_of(self._service, name)(request_of(kind, read_body()))
+            if isinstance(answer, LargeResponse):
+                return StreamedAnswer(_JSON_LINES, stream_of(answer))
             return Answer(200, _JSON_LINES, answer_of(answer))
         except EtcdError as error:
             return self._refuse(Refused(error, refusal_of))

@@ -45,7 +45,7 @@ from anchor.security.rights import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
     from typing import TypeVar
 
     from anchor.api.certified import Certificate
@@ -66,6 +66,7 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.events import Events
     from anchor.node.monitoring.figures import Family
     from anchor.node.monitoring.health import Check
+    from anchor.node.reads.context import ReadContext
     from anchor.security.gate import AccessRecords, Policy
 
     _T = TypeVar("_T")
@@ -169,10 +170,10 @@ class JudgedStore:
         return self._store.get_first(prefix)
 
     def between(
-        self, span: Span, revision: int, *, answers_write: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
+        self, span: Span, revision: int, context: ReadContext
+    ) -> Iterable[tuple[bytes, bytes]]:
         self._judge.check_reads(span)
-        return self._store.between(span, revision, answers_write=answers_write)
+        return self._store.between(span, revision, context)
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         """Say what a change has replaced: the values only to who may read them."""

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Answer, Problem, bad_request, json_answer, send
+from anchor.api.answers import Answer, Problem, StreamedAnswer, bad_request, json_answer, send
 from anchor.api.bodies import parse, parse_object
-from anchor.api.changes import fields_of
 from anchor.api.conditions import REPLAYED_LINE, refusal_on, write_conditions_of
 from anchor.api.documents import named, text_of
 from anchor.api.ending import why_not
 from anchor.api.environ import asked_of, body_of, json_body_of
 from anchor.api.history import check_history, revision_line
 from anchor.api.judged import JudgedStore
+from anchor.api.transaction_gets import LargeGet, result_of_get, stream_of
 from anchor.api.transaction_text import Reading
 from anchor.fsm import (
     MOST_KEYS,
@@ -34,6 +34,7 @@ from anchor.fsm import (
 from anchor.fsm import (
     Store as StoreValue,
 )
+from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
 
 if TYPE_CHECKING:
@@ -68,12 +69,15 @@ class Transactions:
         check_history(self._store, self._limits.request_timeout)
         conditions = asked_of(req.env).conditions
         result = transact(self._store, transaction, conditions, self._limits.request_timeout)
-        content = {
-            "succeeded": result.existed,
-            "revision": result.revision,
-            "results": results_of(self._store, transaction, result),
-        }
-        send(_answer(content, result), resp)
+        with ReadContext(after_write=any(decode_counts(result.counts))) as context:
+            results = results_of(self._store, transaction, result, context)
+            content = {"succeeded": result.existed, "revision": result.revision}
+            if any(isinstance(each, LargeGet) for each in results):
+                body = stream_of(content, results, context)
+                send(StreamedAnswer(_answer(content, result).headers, body), resp)
+            else:
+                context.close()
+                send(_answer({**content, "results": results}, result), resp)
 
 
 class Deletions:
@@ -184,8 +188,13 @@ def _impossible(transaction: Transaction, result: Result, store: Store) -> Excep
     return Problem(400, "transaction_too_large", detail)
 
 
-def results_of(store: Store, transaction: Transaction, result: Result) -> list[dict[str, object]]:
-    """Say what each operation did, and read what was asked for, as of the transaction."""
+def results_of(
+    store: Store, transaction: Transaction, result: Result, context: ReadContext | None = None
+) -> list[dict[str, object]]:
+    """Say what each operation did, and read what was asked for, as of the transaction.
+
+    With a context, the result of a get that would make the response large is a ``LargeGet``.
+    """
     done = transaction.success if result.existed else transaction.failure
     counts = decode_counts(result.counts)
     # One that changed nothing has made no revision.
@@ -196,10 +205,11 @@ def results_of(store: Store, transaction: Transaction, result: Result) -> list[d
             # It sees what came before it, and not what comes behind.
             comes_first = not _writes(done[:place], operation.key)
             as_of = before if comes_first else result.revision
-            if as_of < store.compacted and (result.replayed or not store.remembers(as_of)):
+            is_readable = store.remembers(as_of) or (context and context.snapshot)
+            if as_of < store.compacted and (result.replayed or not is_readable):
                 raise Problem(409, "sequence_forgotten", _FORGOTTEN)  # clients: it was done
             try:
-                results.append(_read(store, operation, as_of))
+                results.append(result_of_get(store, operation.key, as_of, context))
             except NodeError:  # as where the right was taken back since
                 if not any(counts):
                     raise
@@ -217,12 +227,6 @@ def _done(store: Store, operation: Operation, count: int) -> dict[str, object]:
         return {**done, "version": count}
     assert isinstance(operation, DeleteRange)  # noqa: S101 - no other is read from JSON
     return {**named("delete", "key_encoding", operation.key), "deleted": count}
-
-
-def _read(store: Store, operation: Range, revision: int) -> dict[str, object]:
-    found = store.get_as_of(operation.key, revision)
-    fields = {"value": None} if found is None else fields_of(found)
-    return {**named("get", "key_encoding", operation.key), **fields}
 
 
 def _writes(operations: tuple[Operation, ...], key: bytes) -> bool:

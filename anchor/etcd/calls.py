@@ -114,5 +114,5 @@ def handler_of(service: Service, name: str) -> Callable[..., Any]:
     A call whose response can be large has a ``streamed_`` variant. That variant returns a message
     or a :class:`~anchor.etcd.large_responses.LargeResponse`, which the server sends in chunks.
     """
-    handler: Callable[..., Any] = getattr(service, f"streamed_{name}", getattr(service, name))
+    handler: Callable[..., Any] = vars(service).get(f"streamed_{name}") or getattr(service, name)
     return handler

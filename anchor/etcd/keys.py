@@ -6,15 +6,19 @@ one moment all the same: a revision names it.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, TypeVar
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, failed
 from anchor.etcd.events import asked_by
+from anchor.etcd.key_values import key_value_of
+from anchor.etcd.large_responses import response_of, with_records
 from anchor.etcd.leases import ends_by
-from anchor.etcd.ranges import answer_range, check_range, key_value_of
+from anchor.etcd.previous import Replaced, replaced_at
+from anchor.etcd.ranges import answer_range, check_range
 from anchor.etcd.refusals import refusal_of
-from anchor.etcd.results import Results, replaced_at
+from anchor.etcd.results import Results
 from anchor.etcd.transactions import (
     check_put,
     delete_of,
@@ -32,7 +36,6 @@ from anchor.fsm import (
     Status,
     Transaction,
     decode_counts,
-    decode_value,
     encode_command,
     encode_delete,
     encode_ends,
@@ -41,17 +44,25 @@ from anchor.fsm import (
     span_of,
 )
 from anchor.node.consistency import Consistency
+from anchor.node.reads.context import INLINE_BYTES, ReadContext
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
 from anchor.system.turns import line_up
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from google.protobuf.message import Message
+
+    from anchor.etcd.key_values import Record
+    from anchor.etcd.large_responses import LargeResponse, PartialMessage
     from anchor.etcd.member import Member
-    from anchor.fsm import SessionResult
+    from anchor.etcd.previous import Part
+    from anchor.fsm import SessionResult, Span
 
 MOST_BYTES = 3 << 19
 """1.5 MiB of a request, as with etcd."""
 
-_LARGE_BYTES = 64 << 10
+_M = TypeVar("_M", bound="Message")
 
 _IMPOSSIBLE = {
     Impossible.NO_VALUE: (Code.INVALID_ARGUMENT, "key not found"),
@@ -75,32 +86,50 @@ class Keys:
         self._store = member.store
         self._timeout = member.timeout_seconds
 
-    def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
+    def range(self, request: pb.RangeRequest) -> pb.RangeResponse | LargeResponse:
         """Read keys, as they are or as they were."""
         check_range(request)
         self._member.count_revisions()
         consistency = Consistency.STALE if request.serializable else Consistency.LINEARIZABLE
         try:
-            if _is_plain(request):
-                return self._get(request, consistency)
-            revision = self._await_revision(request.revision, consistency)
-            header = self._member.header()
-            records = self._store.between(span_of(request.key, request.range_end), revision)
-            return answer_range(request, header, records)
+            if not _is_plain(request):
+                revision = self._await_revision(request.revision, consistency)
+            elif (answer := self._get(request.key, consistency)) is not None:
+                return answer
+            else:
+                line_up()  # Many reads of a large value may have waited for the same read index.
+                revision = self._store.revision
+            with ReadContext() as context:
+                return response_of(self._range(request, revision, context), context)
         except NodeError as error:
             raise refusal_of(error) from None
 
-    def _get(self, request: pb.RangeRequest, consistency: Consistency) -> pb.RangeResponse:
-        key = request.key
+    def _get(self, key: bytes, consistency: Consistency) -> pb.RangeResponse | None:
+        """Read one key, or return None if its value is large."""
         found = self._store.read(key, consistency, self._timeout)
-        if found is not None and len(found.value) > _LARGE_BYTES:
-            del found  # many such reads may have waited for the same moment
-            line_up()
-            found = self._store.read(key, Consistency.STALE, self._timeout)
         header = self._member.header()
         if found is None:
             return pb.RangeResponse(header=header)
+        if len(found.value) > INLINE_BYTES:
+            return None
         return pb.RangeResponse(header=header, kvs=(key_value_of(key, found),), count=1)
+
+    def _range(
+        self, request: pb.RangeRequest, revision: int, context: ReadContext
+    ) -> pb.RangeResponse | PartialMessage:
+        def source(span: Span) -> Iterable[Record]:
+            return self._store.between(span, revision, context)
+
+        span = span_of(request.key, request.range_end)
+        records = source(span)
+        if context.snapshot is None:
+            return answer_range(request, self._member.header(), records, source, context)
+        newest = context.snapshot.revision
+        if request.revision <= 0 and revision != newest:
+            # The request has waited, and the newest state is cheaper to read than the history.
+            revision = newest
+            records = source(span)
+        return answer_range(request, self._member.header(newest), records, source, context)
 
     def _await_revision(self, revision: int, consistency: Consistency) -> int:
         """Wait until it can be read here; 0, or less, is the newest. Raises a NodeError."""
@@ -114,7 +143,7 @@ class Keys:
             raise Compacted(store.compacted)
         return revision if revision > 0 else store.revision
 
-    def put(self, request: pb.PutRequest) -> pb.PutResponse:
+    def put(self, request: pb.PutRequest) -> pb.PutResponse | LargeResponse:
         """Write a key."""
         check_put(request)
         key, value, lease = request.key, request.value, request.lease
@@ -134,15 +163,21 @@ class Keys:
                 result = _done(self._store.write(command, key, self._timeout))
             answer = pb.PutResponse(header=self._member.header(result.revision))
             if request.prev_kv:
-                self._add_previous(answer, result.revision)
+                return self._with_previous(answer, "prev_kv", [(result.revision, 0, 1)])
         except NodeError as error:
             raise refusal_of(error) from None
         return answer
 
-    def _add_previous(self, answer: pb.PutResponse, revision: int) -> None:
-        ((key, before),) = replaced_at(self._store, revision)
-        if before is not None:
-            answer.prev_kv.CopyFrom(key_value_of(key, decode_value(before)))
+    def _with_previous(
+        self, answer: _M, field: str, parts: list[Part], replaced: Replaced | None = None
+    ) -> _M | LargeResponse:
+        """Add the records that a write replaced. No error may claim that it had no effect."""
+        replaced = replaced or Replaced(self._store, ReadContext(after_write=True))
+        try:
+            with replaced.context as context:
+                return response_of(with_records(answer, field, replaced.collect(parts)), context)
+        except NodeError:
+            raise failed(Code.UNAVAILABLE, "request timed out") from None
 
     def _check_previous(self, request: pb.PutRequest | pb.DeleteRangeRequest) -> None:
         """Raise a NodeError for who may not know what was there: a watch would tell the same."""
@@ -151,7 +186,9 @@ class Keys:
         if asked is not None:
             self._store.watches.check_may_follow(*asked)
 
-    def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+    def delete_range(
+        self, request: pb.DeleteRangeRequest
+    ) -> pb.DeleteRangeResponse | LargeResponse:
         """Delete keys: all at once, unless they are more than one command may delete."""
         doomed = delete_of(request)
         _check_size(request.ByteSize())
@@ -172,20 +209,21 @@ class Keys:
 
     def _deleted(
         self, request: pb.DeleteRangeRequest, result: Result, count: int
-    ) -> pb.DeleteRangeResponse:
+    ) -> pb.DeleteRangeResponse | LargeResponse:
         answer = pb.DeleteRangeResponse(header=self._member.header(result.revision), deleted=count)
         if count and request.prev_kv:
-            for key, before in replaced_at(self._store, result.revision):
-                if before is not None:
-                    answer.prev_kvs.append(key_value_of(key, decode_value(before)))
+            return self._with_previous(answer, "prev_kvs", [(result.revision, 0, count)])
         return answer
 
-    def _delete_in_parts(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+    def _delete_in_parts(
+        self, request: pb.DeleteRangeRequest
+    ) -> pb.DeleteRangeResponse | LargeResponse:
         """Delete them from the first to the last, each part with a revision of its own.
 
         What fails on the way leaves some: nobody may take that for nothing.
         """
-        answer = pb.DeleteRangeResponse()
+        replaced = Replaced(self._store, ReadContext(after_write=True))
+        parts: list[Part] = []
         start, count, deleted = request.key, 1, 0
         while count:
             part = DeleteRange(start, request.range_end, MOST_KEYS)
@@ -195,13 +233,17 @@ class Keys:
                 raise failed(Code.UNAVAILABLE, "request timed out") from None
             (count,) = decode_counts(result.counts)
             deleted += count
-            answer.MergeFrom(self._deleted(request, result, count))
             if count:
-                start = replaced_at(self._store, result.revision)[-1][0] + b"\0"
-        answer.deleted = deleted
+                parts.append((result.revision, 0, count))
+                read = replaced.at if request.prev_kv else partial(replaced_at, self._store)
+                start = read(result.revision)[-1][0] + b"\0"
+        header = self._member.header(result.revision)
+        answer = pb.DeleteRangeResponse(header=header, deleted=deleted)
+        if request.prev_kv:
+            return self._with_previous(answer, "prev_kvs", parts, replaced)
         return answer
 
-    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
+    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | LargeResponse:
         """Do one of two lists of operations: all of it, or nothing."""
         transaction = transaction_of(request)
         size_bytes = request.ByteSize()

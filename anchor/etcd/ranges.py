@@ -1,34 +1,29 @@
-"""Answers ranges from the keys that they are about: filtered, then sorted, then cut."""
+"""Builds the response to a range request: the keys are filtered, then sorted, then limited."""
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.leases import lease_of
-from anchor.fsm import decode_value
-from anchor.system.turns import Turns
+from anchor.etcd.large_responses import collect, serialized, with_records
+from anchor.etcd.sorting import rank_of, sorted_keys
+from anchor.fsm import span_of
+from anchor.fsm.records import header_bytes, unpack_header
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Iterator
 
-    from google.protobuf.message import Message
+    from anchor.etcd.key_values import Record
+    from anchor.etcd.large_responses import PartialMessage, Position
+    from anchor.etcd.sorting import Rank
+    from anchor.fsm import Span
+    from anchor.node.reads.context import ReadContext
 
-    from anchor.fsm import KeyValue
+__all__ = ["answer_range", "check_range", "serialized"]
 
-Found: TypeAlias = "tuple[bytes, KeyValue]"
-
-KEYS_A_PART = 500
-"""So many of an answer are written at once."""
-
-_SORTED_BY: dict[int, Callable[[Found], Any]] = {
-    pb.RangeRequest.KEY: lambda found: found[0],
-    pb.RangeRequest.VERSION: lambda found: found[1].version,
-    pb.RangeRequest.CREATE: lambda found: found[1].create_revision,
-    pb.RangeRequest.MOD: lambda found: found[1].mod_revision,
-    pb.RangeRequest.VALUE: lambda found: found[1].value,
-}
+Source: TypeAlias = "Callable[[Span], Iterable[Record]]"
+"""Reads any key range at one fixed revision. It returns a list if the range is short."""
 
 
 def check_range(request: pb.RangeRequest) -> None:
@@ -37,84 +32,123 @@ def check_range(request: pb.RangeRequest) -> None:
         raise failed(Code.INVALID_ARGUMENT, "key is not provided")
 
 
-def key_value_of(key: bytes, found: KeyValue, *, keys_only: bool = False) -> pb.KeyValue:
-    """Give a key as clients see it."""
-    value, _, _, version, create_revision, mod_revision, ending = found
-    return pb.KeyValue(
-        key=key,
-        create_revision=create_revision,
-        mod_revision=mod_revision,
-        version=version,
-        value=b"" if keys_only else value,
-        lease=lease_of(ending) if ending else 0,
-    )
-
-
 def answer_range(
-    request: pb.RangeRequest, header: pb.ResponseHeader, records: Iterable[tuple[bytes, bytes]]
-) -> pb.RangeResponse:
-    """Answer from all keys of the range, in order, with their records.
+    request: pb.RangeRequest,
+    header: pb.ResponseHeader,
+    records: Iterable[Record],
+    source: Source,
+    context: ReadContext,
+) -> pb.RangeResponse | PartialMessage:
+    """Build the response from all records of the range, which ``source`` can read again.
 
-    ``count`` is of all of them, whatever the filters and the limit leave.
+    ``count`` covers all of them, whatever the filters and the limit leave.
     """
     if request.count_only:
         return pb.RangeResponse(header=header, count=sum(1 for _ in records))
-    limit = max(0, request.limit)
-    descends = request.sort_order == pb.RangeRequest.DESCEND
-    is_sorted = (descends or request.sort_target) and request.sort_target in _SORTED_BY
-    most = limit + 1 if limit and not is_sorted else None
-    passes = _filter_of(request)
-    count = 0
-    chosen: list[Found] = []
-    for key, record in records:
-        count += 1
-        if most is None or len(chosen) < most:
-            found = decode_value(record)
-            if passes is None or passes(found):
-                chosen.append((key, found))
-    if is_sorted:
-        chosen.sort(key=_SORTED_BY[request.sort_target], reverse=descends)
-    answer = pb.RangeResponse(header=header, count=count)
-    if 0 < limit < len(chosen):
-        answer.more = True
-        del chosen[limit:]
-    _add(answer, chosen, keys_only=request.keys_only)
-    return answer
-
-
-def serialized(answer: Message) -> bytes:
-    """Write an answer as protobuf has it; others have turns while it is a range of many keys.
-
-    A message is the sum of its parts: whoever reads them together gets all that they hold.
-    """
-    if not isinstance(answer, pb.RangeResponse) or len(answer.kvs) <= KEYS_A_PART:
-        return answer.SerializeToString()
-    head = pb.RangeResponse(header=answer.header, more=answer.more, count=answer.count)
-    parts, turns = [head.SerializeToString()], Turns()
-    for start in range(0, len(answer.kvs), KEYS_A_PART):
-        part = pb.RangeResponse(kvs=answer.kvs[start : start + KEYS_A_PART])
-        parts.append(part.SerializeToString())
-        turns.take_turns()
-    return b"".join(parts)
-
-
-def _add(answer: pb.RangeResponse, chosen: list[Found], *, keys_only: bool) -> None:
-    """Add what was chosen; others have turns meanwhile."""
-    turns = Turns()
-    for key, found in chosen:
-        answer.kvs.append(key_value_of(key, found, keys_only=keys_only))
-        turns.take_turns()
-
-
-def _filter_of(request: pb.RangeRequest) -> Callable[[KeyValue], bool] | None:
-    """Give what says whether a key is wanted; None if all are."""
-    least_mod, most_mod = request.min_mod_revision, request.max_mod_revision
-    least_create, most_create = request.min_create_revision, request.max_create_revision
-    if not (least_mod or most_mod or least_create or most_create):
-        return None
-    return lambda found: (
-        (not least_mod or found.mod_revision >= least_mod)
-        and (not most_mod or found.mod_revision <= most_mod)
-        and (not least_create or found.create_revision >= least_create)
-        and (not most_create or found.create_revision <= most_create)
+    selection = _Selection(request, source)
+    limit, rank = selection.limit, selection.rank
+    in_order = True
+    if rank is None:
+        chosen: Iterable[Record] = selection.counted(records, limit)
+    elif isinstance(records, list):
+        ranked = sorted(selection.counted(records), key=lambda each: rank(*each))
+        chosen = ranked[: limit or None]
+    elif limit:
+        counted = selection.counted(records)
+        chosen = selection.in_sorted_order(rank, limit, first_pass=counted)
+    else:  # The size of the response does not depend on the order.
+        chosen, in_order = selection.counted(records), False
+    found = collect(context, selection.trimmed(chosen), selection.reread, in_order=in_order)
+    more = 0 < limit < selection.matches
+    return with_records(
+        pb.RangeResponse(header=header, count=selection.count, more=more), "kvs", found
     )
+
+
+class _Selection:
+    """The records that a request selects from its range."""
+
+    __slots__ = ("_passes", "_request", "_source", "count", "limit", "matches", "rank")
+
+    def __init__(self, request: pb.RangeRequest, source: Source) -> None:
+        self._request = request
+        self._source = source
+        self._passes = _filter_of(request)
+        self.rank = rank_of(request)
+        self.limit = max(0, request.limit)
+        self.count = self.matches = 0  # of all keys, and of those that pass the filters
+
+    def counted(self, records: Iterable[Record], limit: int = 0) -> Iterable[Record]:
+        """Return the first records that pass the filters. Consuming them counts all records."""
+        if self._passes is None and isinstance(records, list):
+            self.count = self.matches = len(records)
+            return records[:limit] if limit else records
+        return self._counted(records, limit)
+
+    def _counted(self, records: Iterable[Record], limit: int) -> Iterator[Record]:
+        passes, count, matches = self._passes, 0, 0
+        for each in records:
+            count += 1
+            if passes is None or passes(each):
+                matches += 1
+                if not limit or matches <= limit:
+                    yield each
+        self.count, self.matches = count, matches
+
+    def trimmed(self, records: Iterable[Record]) -> Iterable[Record]:
+        """Remove the values if the request asks for keys only."""
+        if not self._request.keys_only:
+            return records
+        return ((key, record[: header_bytes(record)]) for key, record in records)
+
+    def reread(self, position: Position) -> Iterable[Record]:
+        """Read the selected records again, from a position in the response on."""
+        sent, key = position
+        if self.rank is None:
+            return self.trimmed(self._scan(key + b"\0" if sent else self._request.key))
+        limit = self.limit and self.limit - sent
+        return self.trimmed(self.in_sorted_order(self.rank, limit, key if sent else None))
+
+    def in_sorted_order(
+        self,
+        rank: Rank,
+        limit: int,
+        after: bytes | None = None,
+        first_pass: Iterable[Record] | None = None,
+    ) -> Iterator[Record]:
+        """Yield the records that follow the key ``after`` in the requested order."""
+        passes = [] if first_pass is None else [first_pass]
+
+        def scan() -> Iterable[Record]:
+            return passes.pop() if passes else self._scan(self._request.key)
+
+        for key in sorted_keys(scan, rank, limit, None if after is None else self._get(after)):
+            yield self._get(key)
+
+    def _get(self, key: bytes) -> Record:
+        (found,) = self._source(span_of(key, b""))
+        return found
+
+    def _scan(self, start: bytes) -> Iterable[Record]:
+        _, end = span_of(self._request.key, self._request.range_end)
+        records = self._source((start, end))
+        return records if self._passes is None else filter(self._passes, records)
+
+
+def _filter_of(request: pb.RangeRequest) -> Callable[[Record], bool] | None:
+    """Return the predicate for the request's revision filters, or None if it has none."""
+    min_mod, max_mod = request.min_mod_revision, request.max_mod_revision
+    min_create, max_create = request.min_create_revision, request.max_create_revision
+    if not (min_mod or max_mod or min_create or max_create):
+        return None
+
+    def passes(found: Record) -> bool:
+        _, _, _, created, modified = unpack_header(found[1])
+        return (
+            (not min_mod or modified >= min_mod)
+            and (not max_mod or modified <= max_mod)
+            and (not min_create or created >= min_create)
+            and (not max_create or created <= max_create)
+        )
+
+    return passes

@@ -11,15 +11,23 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.ranges import answer_range, key_value_of
-from anchor.fsm import decode_counts, decode_value, overlaid, span_of
-from anchor.replica.errors import NodeError
+from anchor.etcd.large_responses import PartialMessage, response_of, with_records
+from anchor.etcd.previous import Replaced
+from anchor.etcd.ranges import answer_range
+from anchor.fsm import decode_counts, overlaid, span_of
+from anchor.fsm.machine import MOST_AT_ONCE
+from anchor.node.reads.context import ReadContext
+from anchor.node.reads.snapshot import is_single_key
+from anchor.replica.errors import Compacted, NodeError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
+    from google.protobuf.message import Message
+
+    from anchor.etcd.key_values import Record
+    from anchor.etcd.large_responses import LargeResponse, Records
     from anchor.etcd.member import Member
-    from anchor.etcd.store import Store
     from anchor.fsm import Result, Span
 
 
@@ -35,90 +43,97 @@ class Results:
         self._counts = iter(counts)
         self._changes = _count_changes(request, iter(counts), succeeded=result.existed)
         self._done = 0  # so many of these came from the operations that were gone through
-        self._replaced: list[tuple[bytes, bytes | None]] | None = None
+        self._context = ReadContext(after_write=self._changes > 0)
+        self._replaced = Replaced(member.store, self._context)
 
-    def answer(self) -> pb.TxnResponse:
+    def answer(self) -> pb.TxnResponse | LargeResponse:
         """Say it all; raises a NodeError, or an EtcdError if it is forgotten by now.
 
         A NodeError says that nothing was done, and some make clients do it again: so none is raised
         where something was, as when a right has been taken back since.
         """
+        header = self._member.header(self._revision)
         try:
-            answer = self._answer(self._request, succeeded=self._succeeded)
-        except NodeError:
-            if not self._changes:
+            with self._context as context:
+                answer = self._answer(self._request, header, succeeded=self._succeeded)
+                return response_of(answer, context)
+        except NodeError as error:
+            if not self._changes and not isinstance(error, Compacted):
                 raise
             raise failed(Code.UNAVAILABLE, "request timed out") from None
-        answer.header.CopyFrom(self._member.header(self._revision))
-        return answer
 
-    def _answer(self, request: pb.TxnRequest, *, succeeded: bool) -> pb.TxnResponse:
-        answer = pb.TxnResponse(header=pb.ResponseHeader(), succeeded=succeeded)
+    def _answer(
+        self, request: pb.TxnRequest, header: pb.ResponseHeader, *, succeeded: bool
+    ) -> pb.TxnResponse | PartialMessage:
+        responses: list[Message | PartialMessage] = []
+        is_partial = False
         for each in request.success if succeeded else request.failure:
-            self._add(answer.responses.add(), each, next(self._counts))
+            if responses:
+                self._context.checkpoint()
+            field, response = self._operation(each, next(self._counts))
+            if isinstance(response, PartialMessage):
+                responses.append(PartialMessage(pb.ResponseOp(), field, [response]))
+                is_partial = True
+            else:
+                responses.append(pb.ResponseOp(**{field: response}))  # type: ignore[arg-type]
+        answer = pb.TxnResponse(header=header, succeeded=succeeded)
+        if is_partial:
+            return PartialMessage(answer, "responses", responses)
+        answer.responses.extend(responses)  # type: ignore[arg-type]
         return answer
 
-    def _add(self, response: pb.ResponseOp, request: pb.RequestOp, count: int) -> None:
+    def _operation(self, request: pb.RequestOp, count: int) -> tuple[str, Message | PartialMessage]:
+        """Return the response to an operation, and its field in a ``ResponseOp``."""
         kind = request.WhichOneof("request")
         if kind == "request_put":
-            response.response_put.CopyFrom(self._put(request.request_put))
-        elif kind == "request_range":
-            response.response_range.CopyFrom(self._range(request.request_range))
-        elif kind == "request_delete_range":
-            deleted = self._delete(request.request_delete_range, count)
-            response.response_delete_range.CopyFrom(deleted)
-        else:
-            inner = self._answer(request.request_txn, succeeded=count > 0)
-            response.response_txn.CopyFrom(inner)
+            return "response_put", self._put(request.request_put)
+        if kind == "request_range":
+            return "response_range", self._range(request.request_range)
+        if kind == "request_delete_range":
+            return "response_delete_range", self._delete(request.request_delete_range, count)
+        inner = self._answer(request.request_txn, pb.ResponseHeader(), succeeded=count > 0)
+        return "response_txn", inner
 
-    def _put(self, request: pb.PutRequest) -> pb.PutResponse:
-        replaced = self._take(1) if request.prev_kv else ()
+    def _put(self, request: pb.PutRequest) -> pb.PutResponse | PartialMessage:
+        replaced = self._take(1) if request.prev_kv else []
         self._done += 1
-        answer = pb.PutResponse(header=self._header())
-        for previous in replaced:
-            answer.prev_kv.CopyFrom(previous)
-        return answer
+        return with_records(pb.PutResponse(header=self._header()), "prev_kv", replaced)
 
-    def _delete(self, request: pb.DeleteRangeRequest, count: int) -> pb.DeleteRangeResponse:
-        replaced = self._take(count) if request.prev_kv and count else ()
+    def _delete(
+        self, request: pb.DeleteRangeRequest, count: int
+    ) -> pb.DeleteRangeResponse | PartialMessage:
+        replaced = self._take(count) if request.prev_kv and count else []
         self._done += count
-        return pb.DeleteRangeResponse(header=self._header(), deleted=count, prev_kvs=replaced)
+        answer = pb.DeleteRangeResponse(header=self._header(), deleted=count)
+        return with_records(answer, "prev_kvs", replaced)
 
-    def _range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        store, span = self._member.store, span_of(request.key, request.range_end)
-        revision = max(0, request.revision) or self._revision
-        check_remembered(store, revision)
-        records = store.between(span, revision, answers_write=self._changes > 0)
-        if revision != request.revision and self._done < self._changes:
-            records = _without(self._all_replaced()[self._done :], records, span)
-        return answer_range(request, self._header(), records)
+    def _range(self, request: pb.RangeRequest) -> pb.RangeResponse | PartialMessage:
+        revision, done = max(0, request.revision) or self._revision, self._done
+        undoes = revision != request.revision and done < self._changes
+
+        def source(span: Span) -> Iterable[Record]:
+            records = self._member.store.between(span, revision, self._context)
+            return _without(self._undone_after(done), records, span) if undoes else records
+
+        records = source(span_of(request.key, request.range_end))
+        return answer_range(request, self._header(), records, source, self._context)
 
     def _header(self) -> pb.ResponseHeader:
         """Say the revision as the operation saw it: the one before, until something has changed."""
         is_before_all = self._changes > 0 and not self._done
         return pb.ResponseHeader(revision=self._revision - is_before_all)
 
-    def _take(self, count: int) -> list[pb.KeyValue]:
+    def _take(self, count: int) -> list[Record] | Records:
         """Give what the next changes have replaced, where there was something."""
-        replaced = self._all_replaced()[self._done : self._done + count]
-        return [key_value_of(key, decode_value(before)) for key, before in replaced if before]
+        return self._replaced.collect([(self._revision, self._done, self._done + count)])
 
-    def _all_replaced(self) -> list[tuple[bytes, bytes | None]]:
-        if self._replaced is None:
-            self._replaced = replaced_at(self._member.store, self._revision)
-        return self._replaced
-
-
-def check_remembered(store: Store, revision: int) -> None:
-    """Raise an EtcdError if it was forgotten since: what was done cannot be told any more."""
-    if not store.remembers(revision):
-        raise failed(Code.UNAVAILABLE, "request timed out")
-
-
-def replaced_at(store: Store, revision: int) -> list[tuple[bytes, bytes | None]]:
-    """Give what a change has replaced; raises an EtcdError if that is forgotten."""
-    check_remembered(store, revision - 1)
-    return store.replaced_at(revision)
+    def _undone_after(self, done: int) -> dict[bytes, bytes | None]:
+        """Return the records that the changes after the first ``done`` replaced, by key."""
+        cache = self._context.cache
+        if cache.get(self, (None,))[0] != done:
+            cache[self] = done, dict(reversed(self._replaced.at(self._revision)[done:]))
+        undone: dict[bytes, bytes | None] = cache[self][1]
+        return undone
 
 
 def _count_changes(request: pb.TxnRequest, counts: Iterator[int], *, succeeded: bool) -> int:
@@ -136,13 +151,20 @@ def _count_changes(request: pb.TxnRequest, counts: Iterator[int], *, succeeded: 
 
 
 def _without(
-    later: list[tuple[bytes, bytes | None]], records: Iterator[tuple[bytes, bytes]], span: Span
-) -> Iterator[tuple[bytes, bytes]]:
-    """Give the records of a span as if these changes had not been made yet."""
+    undone: dict[bytes, bytes | None], records: Iterable[Record], span: Span
+) -> Iterable[Record]:
+    """Return the records of a range as they were before the changes that ``undone`` reverts."""
     start, end = span
-    undone = {
-        key: before
-        for key, before in reversed(later)
-        if key >= start and (end is None or key < end)
-    }
-    return overlaid(lambda _prefix, _start: records, undone, b"", b"")
+    if is_single_key(span):
+        within = {start: undone[start]} if start in undone else {}
+    else:
+        within = {
+            key: before
+            for key, before in undone.items()
+            if key >= start and (end is None or key < end)
+        }
+    if not within:
+        return records
+    reverted = overlaid(lambda _prefix, _start: iter(records), within, b"", b"")
+    is_short = isinstance(records, list) and len(within) <= MOST_AT_ONCE
+    return list(reverted) if is_short else reverted

@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
+from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.calls import AUTH_CALLS, CALLS
 from anchor.etcd.cluster import Cluster
 from anchor.etcd.keys import Keys
+from anchor.etcd.large_responses import whole
 from anchor.etcd.leases import Leases
 from anchor.etcd.member import Member
 from anchor.etcd.users import Users
@@ -47,8 +49,9 @@ class EtcdService:
     ) -> None:
         member = Member(store, timeout_seconds)
         keys = Keys(member, max_value_bytes)
-        self.range, self.put, self.delete_range = keys.range, keys.put, keys.delete_range
-        self.txn, self.compact = keys.txn, keys.compact
+        self.streamed_range, self.streamed_put = keys.range, keys.put
+        self.streamed_delete_range, self.streamed_txn = keys.delete_range, keys.txn
+        self.compact = keys.compact
         self.watch = Watching(member).watch
         leases = Leases(member, max_sessions, random_bytes)
         self.lease_grant, self.lease_revoke = leases.grant, leases.revoke
@@ -64,3 +67,21 @@ class EtcdService:
             users = Users(member, registrar)
             for call in (*AUTH_CALLS.values(), *_ANYWHERE):
                 setattr(self, call.name, getattr(users, call.name))
+
+    # Callers in this process get whole messages. Servers use ``calls.handler_of``.
+
+    def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
+        """Read keys."""
+        return whole(pb.RangeResponse, self.streamed_range(request))
+
+    def put(self, request: pb.PutRequest) -> pb.PutResponse:
+        """Write a key."""
+        return whole(pb.PutResponse, self.streamed_put(request))
+
+    def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
+        """Delete keys."""
+        return whole(pb.DeleteRangeResponse, self.streamed_delete_range(request))
+
+    def txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
+        """Execute a transaction."""
+        return whole(pb.TxnResponse, self.streamed_txn(request))

@@ -14,8 +14,8 @@ from google.protobuf.message import DecodeError
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, failed
+from anchor.etcd.key_values import key_value_of
 from anchor.etcd.member import Member
-from anchor.etcd.ranges import key_value_of
 from anchor.etcd.refusals import refusal_of
 from anchor.fsm import decode_value, encode_put
 from anchor.node.among_others import Asked

@@ -8,9 +8,10 @@ from anchor.fsm import Compact, encode_command
 from anchor.node.consistency import Consistency
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Mapping
 
     from anchor.fsm import Change, Ending, KeyValue, KnownSession, Result, SessionResult, Span
+    from anchor.node.reads.context import ReadContext
     from anchor.node.watches import Follower, Format, Scope
     from anchor.replica.errors import NodeError
 
@@ -113,9 +114,12 @@ class Store(Protocol):
         """Read a key as fresh as asked; None where it is not there."""
 
     def between(
-        self, span: Span, revision: int, *, answers_write: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Give the keys of a span with their records, as they were at a revision that is here."""
+        self, span: Span, revision: int, context: ReadContext
+    ) -> Iterable[tuple[bytes, bytes]]:
+        """Return the keys of a range with their records, as of a revision that is applied here.
+
+        A short range is a list. A longer one is read from a snapshot that the context keeps.
+        """
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         """Read what a key was: the revision is here, and not forgotten."""

@@ -130,6 +130,11 @@ class StateMachine:
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         """Give what ``key`` held at a revision, from ``compacted`` on. At worst some ms."""
+        record = self.record_as_of(key, revision)
+        return None if record is None else records.decode_value(record)
+
+    def record_as_of(self, key: bytes, revision: int) -> bytes | None:
+        """Return what ``get_as_of`` does, as a record that is not decoded."""
         stored_key = b"k" + key
         if revision >= self.recent.since:
             # Before its first change since then it was what it was; there may be none.
@@ -138,9 +143,8 @@ class StateMachine:
                 for changed_at, each, _, previous in reversed(changes):
                     if each == stored_key and changed_at > revision:
                         record = previous
-        else:
-            record = self._past.get(stored_key, revision)
-        return None if record is None else records.decode_value(record)
+            return record
+        return self._past.get(stored_key, revision)
 
     def get_between(self, span: Span, revision: int) -> list[tuple[bytes, bytes]] | None:
         """Give the keys of a span with their records, as of a revision. At most a millisecond.

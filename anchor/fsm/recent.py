@@ -72,6 +72,12 @@ class RecentChanges:
                 return
             yield changes
 
+    def copy_after(self, revision: int) -> RecentChanges:
+        """Return a read-only copy with the changes after a revision, as far as they are here."""
+        copy = RecentChanges(max(revision, self.since))
+        copy._entries.extendleft((changes, 0) for changes in self.after(copy.since))
+        return copy
+
     def undone(self, revision: int) -> dict[bytes, bytes | None]:
         """Give the records that keys had at a revision, of all that have changed since."""
         return {

@@ -19,16 +19,15 @@ from anchor.fsm import (
     entries_below,
     list_keys,
     list_locks,
-    overlaid,
 )
 from anchor.storage import StorageError
 from anchor.storage.backup import StateView
 from anchor.system.turns import TURN_SECONDS, Turns, give_way
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.fsm import CommonPrefix, KeyRange, Lock, Span
+    from anchor.fsm import CommonPrefix, KeyRange, Lock
     from anchor.storage import DataDirectory, RocksState
 
 _T = TypeVar("_T")
@@ -139,41 +138,6 @@ def read_locks(
     """Read a page of the locks there are now."""
     with closing(StateView(directory.state)) as view:
         return page_of_locks(in_turns(list_locks(view, asked), check_serving), limit, moment)
-
-
-def read_between(
-    keys: Keys,
-    span: Span,
-    undone: Mapping[bytes, bytes | None],
-    check_serving: Callable[[], None],
-) -> Iterator[tuple[bytes, bytes]]:
-    """Give the keys of a span with their records; closes ``keys`` in the end.
-
-    ``undone``: the records that stored keys had instead, or None where there was no such key.
-    """
-    start, end = span
-    prefix = KEY_PREFIX + common_prefix(span)
-    with closing(keys):
-        for _ in in_turns(keys.look_back(), check_serving):
-            pass
-        for stored_key, record in in_turns(
-            overlaid(keys.iterate, undone, prefix, KEY_PREFIX + start), check_serving
-        ):
-            key = stored_key[len(KEY_PREFIX) :]
-            if end is not None and key >= end:
-                return
-            yield key, record
-
-
-def common_prefix(span: Span) -> bytes:
-    """Give what all keys of a span begin with."""
-    start, end = span
-    if end is None:
-        return b""
-    shared = 0
-    while start[shared : shared + 1] == end[shared : shared + 1] != b"":
-        shared += 1
-    return start[:shared]
 
 
 def in_turns(each_of: Iterable[_T], check_serving: Callable[[], None]) -> Iterator[_T]:

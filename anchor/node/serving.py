@@ -8,24 +8,22 @@ from __future__ import annotations
 
 import time
 from contextlib import contextmanager
+from functools import partial
 from typing import TYPE_CHECKING, Any
-
-from gevent.lock import BoundedSemaphore
+from weakref import WeakSet
 
 from anchor.fsm import BatchOutcome, FsmError
 from anchor.node.consistency import Consistency
 from anchor.node.listing import (
     EntryStream,
     KeyPage,
-    Keys,
     LockPage,
     Moment,
-    common_prefix,
     in_turns,
-    read_between,
     read_locks,
     read_page,
 )
+from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.snapshots.backups import Backups, BackupStream
 from anchor.node.waiting import Waiter
 from anchor.raft import Role
@@ -34,23 +32,22 @@ from anchor.replica.errors import (
     FutureRevision,
     NodeError,
     NotAllDone,
-    RequestTimeout,
     RightsChanged,
     Stalled,
     StalledWrite,
     Stopping,
 )
 from anchor.storage import StorageError
+from anchor.storage.backup import StateView
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator
 
     from anchor.fsm import KeyRange, KeyValue, Result, SessionResult, Span
     from anchor.node.monitoring.requests import Requests
     from anchor.node.node import Node
     from anchor.node.parts import Parts
-
-LONG_READ_PATIENCE_SECONDS = 10.0
+    from anchor.node.reads.context import ReadContext
 
 
 class Serving:
@@ -64,8 +61,7 @@ class Serving:
         self._alone = node.membership.alone  # looked at with each request: a call would be dear
         self._requests = requests
         self._backups = Backups(parts.directory, parts.version)
-        self._long_read = BoundedSemaphore()
-        self._long_answer = BoundedSemaphore()  # of a write: that is done, and waits for no reads
+        self._scanning: WeakSet[ReadContext] = WeakSet()
 
     def write(
         self, command: bytes, key: bytes | None, timeout_seconds: float
@@ -238,37 +234,40 @@ class Serving:
             )
 
     def between(
-        self, span: Span, revision: int, *, answers_write: bool = False
-    ) -> Iterator[tuple[bytes, bytes]]:
-        """Give the keys of a span with their records, as they were at a revision that is here.
+        self, span: Span, revision: int, context: ReadContext
+    ) -> Iterable[tuple[bytes, bytes]]:
+        """Return the keys of a range with their records, as of a revision that is applied here.
 
-        Others have turns meanwhile. Raises a NodeError, also on the way. ``answers_write``: to tell
-        what a write has done that wanted to know.
+        A short range is returned as a list. For a longer one this waits for a scan slot and gives
+        the context a snapshot. Raises a NodeError, also during the iteration.
         """
-        machine = self._machine
-        with self._looking():
-            found = machine.get_between(span, revision)
-            if found is not None:
-                return iter(found)
-            machine.write_out()
-            undone = machine.undone(revision)
-            as_of = revision if undone is None else 0
-            keys = Keys(self._directory.state, common_prefix(span), as_of)
-        line = self._long_answer if answers_write else self._long_read
-        return self._between(keys, span, undone or {}, line)
-
-    def _between(
-        self, keys: Keys, span: Span, undone: Mapping[bytes, bytes | None], line: BoundedSemaphore
-    ) -> Iterator[tuple[bytes, bytes]]:
-        # One after the other, as each has read much before it answers.
-        if not line.acquire(timeout=LONG_READ_PATIENCE_SECONDS):
-            keys.close()
-            raise RequestTimeout("others read much here, one after the other")
-        try:
+        if context.snapshot is None:
             with self._looking():
-                yield from read_between(keys, span, undone, self._node.check_serving)
-        finally:
-            line.release()
+                found = read_at_once(self._machine, span, revision, context)
+            if found is not None:
+                return found
+            # Without a history, the revision could be gone after the wait.
+            if context.after_write or revision <= self._machine.compacted:
+                self._open_snapshot(revision, context)
+            context.take_scan_slot()
+        return self._scan(
+            context.snapshot or self._open_snapshot(revision, context), span, revision
+        )
+
+    def _open_snapshot(self, oldest: int, context: ReadContext) -> ReadSnapshot:
+        check_serving = self._node.check_serving
+        check_serving()
+        with self._looking():
+            open_view = partial(StateView, self._directory.state)
+            context.snapshot = ReadSnapshot(self._machine, open_view, oldest, check_serving)
+        self._scanning.add(context)
+        return context.snapshot
+
+    def _scan(
+        self, snapshot: ReadSnapshot, span: Span, revision: int
+    ) -> Iterator[tuple[bytes, bytes]]:
+        with self._looking():
+            yield from snapshot.between(span, revision)
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
         """Give the keys that end with the session of this id, in order. Raises a NodeError."""
@@ -304,6 +303,8 @@ class Serving:
 
     def stop(self, timeout_seconds: float) -> None:
         """End what still reads from the directory, before that is closed."""
+        for context in list(self._scanning):
+            context.close()
         self._backups.end_all(timeout_seconds)
 
     @contextmanager

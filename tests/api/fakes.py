@@ -25,6 +25,7 @@ from anchor.node.monitoring.durations import Durations
 from anchor.node.monitoring.events import Events
 from anchor.node.monitoring.figures import Family, counter, gauge, histogram
 from anchor.node.monitoring.health import Check
+from anchor.node.reads.snapshot import read_at_once
 from anchor.node.watches import Watches
 from anchor.raft import Configuration
 from anchor.raft.entry import Entry
@@ -35,11 +36,12 @@ from anchor.storage.backup_format import BackupHeader
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from anchor.fsm import Ending, KeyRange, KeyValue, KnownSession, SessionResult, Span
     from anchor.node.consistency import Consistency
     from anchor.node.listing import KeyPage, LockPage
+    from anchor.node.reads.context import ReadContext
     from anchor.transport import TargetMember
 
 __all__ = ["PIECE_BYTES", "FakeBackup", "FakeStore"]
@@ -232,14 +234,11 @@ class FakeStore:
         return self.machine.get_first(prefix)
 
     def between(
-        self,
-        span: Span,
-        revision: int,
-        *,
-        answers_write: bool = False,  # noqa: ARG002 - nobody waits here
-    ) -> Iterator[tuple[bytes, bytes]]:
+        self, span: Span, revision: int, context: ReadContext
+    ) -> Iterable[tuple[bytes, bytes]]:
         """Give what there was of a range, which is small."""
-        return iter(self.machine.get_between(span, revision) or ())
+        context.read_bytes = 0  # There are no scans here.
+        return read_at_once(self.machine, span, revision, context) or []
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         """Say what a change has replaced."""

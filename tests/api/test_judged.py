@@ -21,6 +21,7 @@ from anchor.fsm import (
 )
 from anchor.fsm import Store as Put
 from anchor.node.consistency import Consistency
+from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Forbidden, RightsChanged
 from anchor.security.gate import NOBODY, current
 from anchor.security.rights import NO_RIGHTS
@@ -42,7 +43,7 @@ JUDGED: dict[str, Callable[[JudgedStore], object]] = {
     "get_as_of": lambda store: store.get_as_of(KEY, 1),
     "deleted_before": lambda store: store.deleted_before(KEY, 1),
     "get_first": lambda store: store.get_first(PREFIX),
-    "between": lambda store: store.between(SPAN, 1),
+    "between": lambda store: store.between(SPAN, 1, ReadContext()),
     "keys": lambda store: store.keys(KeyRange(PREFIX), 9, NEWEST, 1.0),
     "locks": lambda store: store.locks(KeyRange(PREFIX), 9, NEWEST, 1.0),
     "entries": lambda store: store.entries(PREFIX, NEWEST, 1.0),

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from typing import TYPE_CHECKING, Any, NoReturn
 
 import gevent
@@ -11,11 +10,10 @@ import pytest
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd import results
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.ranges import KEYS_A_PART, answer_range, serialized
+from anchor.etcd.ranges import answer_range
 from anchor.etcd.service import EtcdService
 from anchor.fsm import MOST_KEYS, encode_put
 from anchor.fsm.recent import MOST_CHANGES
-from anchor.node import serving
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system import turns
@@ -126,29 +124,13 @@ def test_what_a_transaction_reads_is_as_of_its_own_revision(service: EtcdService
     assert seen == [(first + 1 + count, count, count + 1) for count in range(100)]
 
 
-def test_what_a_write_answers_does_not_wait_for_long_reads(
-    service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It is done: nobody shall be told that it took too long. What only reads waits its turn."""
-    _put_many(node, 2000)
-    monkeypatch.setattr(serving, "LONG_READ_PATIENCE_SECONDS", 0.0)
-    everything = pb.RequestOp(request_range=pb.RangeRequest(key=ALL, range_end=ALL))
-    put = pb.RequestOp(request_put=pb.PutRequest(key=b"000000"))
-    with closing(node.between((b"", None), node.revision)) as reading:  # type: ignore[type-var]
-        next(reading)
-        answer = service.txn(pb.TxnRequest(success=[put, everything]))
-        assert answer.responses[1].response_range.count == 2000
-        with pytest.raises(EtcdError, match=r"^etcdserver: request timed out$"):
-            service.txn(pb.TxnRequest(success=[everything]))
-
-
 def test_a_transaction_reads_one_moment_though_that_is_forgotten_meanwhile(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Many keys are read in several turns, and others have the past compacted in theirs."""
     _put_many(node, 2000)
 
-    def read_and_let_others(*asked: Any) -> pb.RangeResponse:  # noqa: ANN401 - whatever it takes
+    def read_and_let_others(*asked: Any) -> object:  # noqa: ANN401 - whatever it takes
         monkeypatch.setattr(results, "answer_range", answer_range)
         answer = answer_range(*asked)
         for value in (b"later", b"latest"):
@@ -176,13 +158,6 @@ def test_a_transaction_that_deletes_nothing_needs_no_past(service: EtcdService) 
     answer = service.txn(request)
     assert answer.responses[0].response_delete_range.deleted == 0
     assert answer.header.revision == revision
-
-
-def test_an_answer_of_many_keys_is_the_sum_of_its_parts() -> None:
-    """It is written a part at a time, so that nobody has to wait for all of it."""
-    answer = pb.RangeResponse(header=pb.ResponseHeader(revision=7), more=True, count=9999)
-    answer.kvs.extend(pb.KeyValue(key=b"%d" % each) for each in range(2 * KEYS_A_PART + 1))
-    assert pb.RangeResponse.FromString(serialized(answer)) == answer
 
 
 def test_keys_stay_in_order_where_nobody_knows_another(service: EtcdService) -> None:

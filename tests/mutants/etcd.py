@@ -44,8 +44,8 @@ ETCD = (
         "told-as-of-now",
         "a range is told as of a revision that has changed it since",
         "etcd/keys.py",
-        "self._store.between(span_of(request.key, request.range_end), revision)",
-        "self._store.between(span_of(request.key, request.range_end), revision - 1)",
+        "self._store.between(span, revision, context)",
+        "self._store.between(span, max(revision - 1, self._store.compacted), context)",
         Simulated(plans.FOREIGN, "a range is not what it was"),
     ),
     Mutant(

@@ -6,25 +6,26 @@ goes on when the world's clock says so.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.service import EtcdService
-from anchor.fsm import KEY_PREFIX, Past, PastKeys
 from anchor.node.consistency import Consistency
-from anchor.node.listing import common_prefix, read_between
+from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.replica.errors import NodeError, Removed
 from anchor.settings import HISTORY_PROTOCOL
 from tests.simulation.node import TICK_MS
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable
 
     from anchor.etcd.store import Store
     from anchor.fsm import Ending, KeyValue, Span
-    from anchor.node.listing import Keys
+    from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.snapshot import View
     from anchor.replica.writes import Pending
     from tests.simulation.node import Node
 
@@ -84,14 +85,11 @@ class Wait:
         return self._outcome
 
 
-class Stored:
-    """The keys in a node's store, now or then: :class:`anchor.node.listing.Keys`."""
+class StoredView:
+    """A node's store as a view: a read takes no simulated time, so nothing changes meanwhile."""
 
-    def __init__(self, node: Node, prefix: bytes, as_of: int) -> None:
-        state = node.disk.state
-        past = PastKeys(state, Past(state), as_of, KEY_PREFIX + prefix) if as_of else None
-        self.look_back = past.look_back if past else lambda: iter(())
-        self.iterate = (past or state).iterate
+    def __init__(self, node: Node) -> None:
+        self.get, self.iterate = node.disk.state.get, node.disk.state.iterate
 
     def close(self) -> None:
         """There is nothing to let go of."""
@@ -161,20 +159,16 @@ class Here:
         return wait.wait()
 
     def between(
-        self,
-        span: Span,
-        revision: int,
-        *,
-        answers_write: bool = False,  # noqa: ARG002 - nobody waits here
-    ) -> Iterator[tuple[bytes, bytes]]:
+        self, span: Span, revision: int, context: ReadContext
+    ) -> Iterable[tuple[bytes, bytes]]:
         """Read a range as ``Node.between`` does."""
-        found = self._machine.get_between(span, revision)
-        if found is not None:
-            return iter(found)
-        self._machine.write_out()
-        undone = self._machine.undone(revision)
-        keys = Stored(self._node, common_prefix(span), revision if undone is None else 0)
-        return read_between(cast("Keys", keys), span, undone or {}, self._check)
+        if context.snapshot is None:
+            found = read_at_once(self._machine, span, revision, context)
+            if found is not None:
+                return found
+            open_view = partial(cast("Callable[[Node], View]", StoredView), self._node)
+            context.snapshot = ReadSnapshot(self._machine, open_view, revision, self._check)
+        return context.snapshot.between(span, revision)
 
     def _check(self) -> None:
         if self._node.raft.is_removed:

@@ -4,6 +4,7 @@
 ``paths.py``      which call is at which path
 ``decoding.py``   what is asked: JSON becomes a request
 ``encoding.py``   what is answered: an answer becomes JSON
+``streaming.py``  a large response becomes JSON, in chunks
 ``errors.py``     how it fails
 ================  ==========================================
 
@@ -28,6 +29,7 @@ from anchor.etcd.gateway.decoding import (
 from anchor.etcd.gateway.encoding import answer_of, result_of
 from anchor.etcd.gateway.errors import end_of, http_status, refusal_of
 from anchor.etcd.gateway.paths import PATHS, call_at
+from anchor.etcd.gateway.streaming import stream_of
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -48,5 +50,6 @@ __all__ = [
     "request_of",
     "requests_of",
     "result_of",
+    "stream_of",
     "too_large",
 ]

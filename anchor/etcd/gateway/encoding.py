@@ -37,6 +37,16 @@ def _text_of(message: Message) -> str:
     return "{" + ",".join(parts) + "}"
 
 
+def members_around(message: Message, number: int) -> tuple[list[str], list[str]]:
+    """Return the JSON members for the fields before and after the field with this number."""
+    before: list[str] = []
+    after: list[str] = []
+    for field, value in message.ListFields():
+        beginning, write = _writers.get(field) or _learn(field)
+        (before if field.number < number else after).append(beginning + write(value))
+    return before, after
+
+
 def _learn(field: FieldDescriptor) -> tuple[str, Callable[[Any], str]]:
     """Find out how to write a field, once."""
     write = _writer_of(field)

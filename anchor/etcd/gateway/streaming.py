@@ -1,0 +1,63 @@
+"""Writes a large response as JSON, in chunks."""
+
+from __future__ import annotations
+
+from binascii import b2a_base64
+from functools import partial
+from typing import TYPE_CHECKING
+
+from anchor.etcd.gateway.encoding import answer_of, members_around
+from anchor.etcd.key_values import lease_in
+from anchor.etcd.large_responses import PartialMessage, Records
+from anchor.fsm.records import header_bytes, unpack_header
+from anchor.node.reads.stream import ResponseStream
+
+if TYPE_CHECKING:
+    from google.protobuf.message import Message
+
+    from anchor.etcd.large_responses import LargeResponse
+    from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.stream import Section
+
+
+def stream_of(response: LargeResponse) -> ResponseStream:
+    """Return the chunks of the text that ``answer_of`` would write for the whole message."""
+    sections: list[Section] = []
+    with response.context as context:
+        _add_sections(response.root, sections, context)
+    return ResponseStream(context, sections)
+
+
+def _add_sections(
+    part: Message | PartialMessage, sections: list[Section], context: ReadContext
+) -> None:
+    context.turns.take_turns()
+    if not isinstance(part, PartialMessage):
+        sections.append(answer_of(part))
+        return
+    field = part.message.DESCRIPTOR.fields_by_name[part.field]
+    before, after = members_around(part.message, field.number)
+    opening, closing = ("[", "]") if field.is_repeated else ("", "")
+    sections.append(("{" + ",".join([*before, f'"{field.name}":{opening}'])).encode())
+    if isinstance(part.content, Records):
+        sections.append(partial(part.content.blocks, _encode_key_value, b","))
+    else:
+        for number, child in enumerate(part.content):
+            if number:
+                sections.append(b",")
+            _add_sections(child, sections, context)
+    sections.append((",".join([closing, *after]) + "}").encode())
+
+
+def _encode_key_value(key: bytes, record: bytes) -> bytes:
+    _, _, version, created, modified = unpack_header(record)
+    value, lease = memoryview(record)[header_bytes(record) :], lease_in(record)
+    head = b'{"key":"%b","create_revision":"%d","mod_revision":"%d","version":"%d%b' % (
+        b2a_base64(key, newline=False),
+        created,
+        modified,
+        version,
+        b'","value":"' if value else b"",
+    )
+    tail = b'","lease":"%d"}' % lease if lease else b'"}'
+    return b"".join((head, b2a_base64(value, newline=False), tail))

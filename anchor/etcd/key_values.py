@@ -1,0 +1,77 @@
+"""Turns stored records into ``KeyValue`` messages, as objects or directly as protobuf bytes."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, TypeAlias
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.leases import lease_of
+from anchor.fsm.records import ending_of, ends, header_bytes, unpack_header
+
+if TYPE_CHECKING:
+    from anchor.fsm import KeyValue
+
+Record: TypeAlias = tuple[bytes, bytes]
+"""A key and its stored record."""
+
+_ONE_BYTE = [bytes((number,)) for number in range(0x80)]
+_VARINT_BYTES = [max(1, (bits + 6) // 7) for bits in range(65)]  # by the number of bits
+
+
+def key_value_of(key: bytes, found: KeyValue) -> pb.KeyValue:
+    """Return the message for a key and its decoded record."""
+    value, _, _, version, create_revision, mod_revision, ending = found
+    return pb.KeyValue(
+        key=key,
+        create_revision=create_revision,
+        mod_revision=mod_revision,
+        version=version,
+        value=value,
+        lease=lease_of(ending) if ending else 0,
+    )
+
+
+def varint(number: int) -> bytes:
+    """Encode a non-negative integer as protobuf does."""
+    if number < 0x80:
+        return _ONE_BYTE[number]
+    encoded = bytearray()
+    while number >= 0x80:
+        encoded.append(number & 0x7F | 0x80)
+        number >>= 7
+    encoded.append(number)
+    return bytes(encoded)
+
+
+def lease_in(record: bytes) -> int:
+    """Return the ID of the lease that a record is attached to, or 0."""
+    return ending_of(record).lease if ends(record) else 0
+
+
+def encode_field(tag: bytes, key: bytes, record: bytes) -> bytes:
+    """Encode a record as a ``KeyValue`` in the field that has this one-byte tag."""
+    _, _, version, created, modified = unpack_header(record)
+    value, lease = memoryview(record)[header_bytes(record) :], lease_in(record)
+    head = b"\x0a%b%b\x10%b\x18%b\x20%b%b" % (
+        varint(len(key)),
+        key,
+        varint(created),
+        varint(modified),
+        varint(version),
+        b"\x2a" + varint(len(value)) if value else b"",
+    )
+    tail = b"\x30" + varint(lease % 2**64) if lease else b""
+    return b"".join((tag, varint(len(head) + len(value) + len(tail)), head, value, tail))
+
+
+def field_size(key: bytes, record: bytes) -> int:
+    """Return the length of what ``encode_field`` returns, without copying the value."""
+    _, _, version, created, modified = unpack_header(record)
+    width = _VARINT_BYTES
+    size = 4 + width[len(key).bit_length()] + len(key) + width[version.bit_length()]
+    size += width[created.bit_length()] + width[modified.bit_length()]
+    if value_bytes := len(record) - header_bytes(record):
+        size += 1 + width[value_bytes.bit_length()] + value_bytes
+    if lease := lease_in(record):
+        size += 1 + width[(lease % 2**64).bit_length()]
+    return 1 + width[size.bit_length()] + size

@@ -1,0 +1,98 @@
+"""Sorts the keys of a range in bounded memory, without a long step on the event loop.
+
+Each pass over the range selects the next window of keys in the requested order. A sorted range with
+a limit, or one of some 40,000 keys, therefore takes one pass; a longer one takes several.
+"""
+
+from __future__ import annotations
+
+from bisect import insort
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.fsm.records import unpack_header, value_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from anchor.etcd.key_values import Record
+
+WINDOW_BYTES = 8 << 20
+_ENTRY_BYTES = 200  # of the Python objects
+
+Rank: TypeAlias = "Callable[[bytes, bytes], Any]"
+"""Returns the sort key for a key and its record. Equal ranks are ordered by ascending key."""
+
+_Entry: TypeAlias = tuple[Any, bytes, int]  # the rank, the key and the size of the entry
+
+_HEADER_FIELDS: dict[int, int] = {
+    pb.RangeRequest.VERSION: 2,
+    pb.RangeRequest.CREATE: 3,
+    pb.RangeRequest.MOD: 4,
+}
+
+
+class _Descending(bytes):
+    """Bytes that sort in reverse."""
+
+    __slots__ = ()
+    __lt__ = bytes.__gt__
+    __gt__ = bytes.__lt__
+    __le__ = bytes.__ge__
+    __ge__ = bytes.__le__
+
+
+def rank_of(request: pb.RangeRequest) -> Rank | None:
+    """Return the order that a request asks for, or None for ascending keys.
+
+    As in etcd 3.5, an unknown sort target is ignored.
+    """
+    target, descends = request.sort_target, request.sort_order == pb.RangeRequest.DESCEND
+    if target == pb.RangeRequest.KEY:
+        return (lambda key, _: _Descending(key)) if descends else None
+    if target == pb.RangeRequest.VALUE:
+        kind = _Descending if descends else bytes
+        return lambda _, record: kind(value_of(record))
+    if target not in _HEADER_FIELDS:
+        return None
+    field, sign = _HEADER_FIELDS[target], -1 if descends else 1
+    return lambda _, record: sign * unpack_header(record)[field]
+
+
+def sorted_keys(
+    scan: Callable[[], Iterable[Record]], rank: Rank, limit: int, after: Record | None = None
+) -> Iterator[bytes]:
+    """Yield the keys that follow ``after`` in this order: at most ``limit``, unless that is 0."""
+    lower = None if after is None else (rank(*after), after[0])
+    del after
+    while True:
+        window, is_last = _select(scan(), rank, limit, lower)
+        if not window:
+            return
+        lower, keys = window[-1][:2], [key for _, key, _ in window]
+        del window
+        yield from keys
+        if is_last or len(keys) == limit:
+            return
+        limit = limit and limit - len(keys)
+
+
+def _select(
+    records: Iterable[Record], rank: Rank, limit: int, lower: tuple[Any, bytes] | None
+) -> tuple[list[_Entry], bool]:
+    """Return the first entries above ``lower`` that fit a window, and whether those are all."""
+    window: list[_Entry] = []
+    upper: _Entry | None = None  # the lowest entry that did not fit
+    window_bytes = 0
+    for key, record in records:
+        ranked = rank(key, record)
+        size = _ENTRY_BYTES + len(key) + (0 if isinstance(ranked, int) else len(ranked))
+        entry = ranked, key, size
+        if (lower is not None and entry[:2] <= lower) or (upper is not None and upper < entry):
+            continue
+        insort(window, entry)
+        window_bytes += size
+        while 0 < limit < len(window) or (window_bytes > WINDOW_BYTES and len(window) > 1):
+            upper = window.pop()
+            window_bytes -= upper[2]
+    return window, upper is None

@@ -1,0 +1,22 @@
+"""Large reads: responses that are produced in chunks, within a node-wide memory budget.
+
+================  ==============================================================================
+``context.py``    what one request holds while it reads, and the budgets that limit all of them
+``snapshot.py``   reads key ranges at a revision from a consistent view of the state
+``stream.py``     turns the sections of a response into chunks, at the speed of the client
+================  ==============================================================================
+
+Theory of operation
+===================
+
+Every response is a function of the MVCC history at a fixed revision. Whatever a request holds in
+memory is therefore only a cache, which can be dropped and read again.
+
+1. A small response (``INLINE_BYTES``) is built at once and never waits.
+2. A response that the state machine can read in one step holds its records under a budget in bytes.
+3. A longer read takes one of a few scan slots, and with it a snapshot of the state.
+4. A request that finds its budget used up waits in order, holding nothing.
+5. While requests wait, a response whose client is slow or has stopped reading is suspended: it
+   keeps only its position. If the client reads on, the response queues again and continues from
+   the history. It fails only if its revision was compacted in the meantime.
+"""

@@ -1,0 +1,148 @@
+"""What one request holds while it reads, and the node-wide budgets that limit all requests."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any
+
+from anchor.replica.errors import RequestTimeout
+from anchor.system.budget import Budget
+from anchor.system.turns import Turns
+
+if TYPE_CHECKING:
+    from types import TracebackType
+
+    from anchor.node.reads.snapshot import ReadSnapshot
+
+INLINE_BYTES = 64 << 10
+"""A response with at most this many bytes of records is built at once, outside of any budget."""
+
+MAX_CACHED_BYTES = 4 << 20
+"""A request keeps this many bytes of records, so that it need not read them twice."""
+
+MAX_WAIT_SECONDS = 120.0
+
+# When others wait, a response is suspended if its client has taken nothing for the first of these
+# times, or has made it wait for the second in total. A response that could not be resumed, because
+# its revision is compacted, gets more time.
+STALL_SECONDS, SLOW_SECONDS = 0.25, 2.0
+FINAL_STALL_SECONDS, FINAL_SLOW_SECONDS = 5.0, 60.0
+
+# One process serves one node, and these limit the memory of the process.
+SCAN_SLOTS = Budget(8)
+CACHE_BYTES = Budget(32 << 20)
+
+
+class ReadContext:
+    """The resources of one request. Close it, or pass it to a ``ResponseStream``.
+
+    As a context manager it is closed when the block fails. ``after_write`` marks the response to a
+    write that has been applied: it takes its snapshot before it waits, and it waits ahead of reads.
+    """
+
+    __slots__ = (
+        "__weakref__",
+        "_budget",
+        "_idle_since",
+        "_share",
+        "_waited_seconds",
+        "after_write",
+        "cache",
+        "cached_bytes",
+        "inline_bytes",
+        "read_bytes",
+        "snapshot",
+        "turns",
+    )
+
+    def __init__(self, *, after_write: bool = False) -> None:
+        self.after_write = after_write
+        self.snapshot: ReadSnapshot | None = None
+        self.cache: dict[object, Any] = {}  # Entries may vanish whenever the request waits.
+        self.cached_bytes = 0
+        self.inline_bytes = 0  # of the records that were put into the response itself
+        self.read_bytes = 0  # of the records that were read without a snapshot
+        self.turns = Turns()
+        self._budget: Budget | None = None
+        self._share: tuple[Budget, int] | None = None  # what it holds, or held until suspended
+        self._idle_since: float | None = None
+        self._waited_seconds = 0.0
+
+    def __enter__(self) -> ReadContext:  # noqa: PYI034 - there are no subclasses
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        if kind is not None:
+            self.close()
+
+    def take_scan_slot(self) -> None:
+        """Wait until this request may scan. Raises RequestTimeout."""
+        if self._budget is not SCAN_SLOTS:
+            self._acquire(SCAN_SLOTS, 1)
+
+    def checkpoint(self) -> None:
+        """Charge the cache to a budget and let other requests run. Raises RequestTimeout.
+
+        This may wait, so the caller must hold no records outside of the cache.
+        """
+        if self.cached_bytes > MAX_CACHED_BYTES:
+            self.take_scan_slot()
+        elif self.cached_bytes > INLINE_BYTES and self._budget is not SCAN_SLOTS:
+            size = 3 * self.cached_bytes  # Encoding a record takes two copies of it.
+            if self._budget is None or self._share != (CACHE_BYTES, size):
+                self._acquire(CACHE_BYTES, size)
+        self.turns.take_turns()
+
+    def _acquire(self, budget: Budget, size: int) -> None:
+        self._release()
+        if not budget.try_acquire(self, size):
+            self._drop_cache()
+            if not budget.acquire(self, size, MAX_WAIT_SECONDS, first=self.after_write):
+                raise RequestTimeout("too many large reads are in progress on this node")
+        self._budget, self._share, self._waited_seconds = budget, (budget, size), 0.0
+
+    def pause(self) -> None:
+        """Note that the response waits for its client. It may be suspended until ``resume``."""
+        self._idle_since = time.monotonic()
+
+    def resume(self) -> None:
+        """Continue, after waiting for the budget if it was suspended. Raises RequestTimeout."""
+        if self._idle_since is not None:
+            self._waited_seconds += time.monotonic() - self._idle_since
+            self._idle_since = None
+        if self._budget is None and self._share is not None:
+            self.after_write = False  # A slow client has no claim to the head of the queue.
+            self._acquire(*self._share)
+
+    def reclaim(self) -> None:
+        """Suspend the response if its client is slow or has stopped reading."""
+        if self._idle_since is None:
+            return
+        idle_seconds = time.monotonic() - self._idle_since
+        stall, slow = STALL_SECONDS, SLOW_SECONDS
+        if self.snapshot is not None and not self.snapshot.can_be_reopened():
+            stall, slow = FINAL_STALL_SECONDS, FINAL_SLOW_SECONDS
+        if idle_seconds >= stall or self._waited_seconds + idle_seconds >= slow:
+            self.close()
+
+    def close(self) -> None:
+        """Release everything that the request holds. This is idempotent."""
+        self._drop_cache()
+        if self.snapshot is not None:
+            self.snapshot.close()
+            self.snapshot = None
+        self._release()
+
+    def _drop_cache(self) -> None:
+        self.cache.clear()
+        self.cached_bytes = self.read_bytes = 0
+
+    def _release(self) -> None:
+        if self._budget is not None:
+            self._budget.release(self)
+            self._budget = None

@@ -1,0 +1,153 @@
+"""Reads key ranges at a revision from a consistent view of the state, in short steps."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+from anchor.fsm import KEY_PREFIX, Past, PastKeys, overlaid
+from anchor.replica.errors import Compacted
+from anchor.system.turns import Turns
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator
+
+    from anchor.fsm import Span, StateMachine
+    from anchor.node.reads.context import ReadContext
+
+MAX_UNSCANNED_BYTES = 2 << 20
+"""Once a request has read this many bytes, its further reads need a scan slot."""
+
+
+class View(Protocol):
+    """The state as it was when the view was opened. It supports one iteration at a time."""
+
+    def get(self, key: bytes) -> bytes | None: ...
+
+    def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]: ...
+
+    def close(self) -> None: ...
+
+
+def is_single_key(span: Span) -> bool:
+    """Return whether the key range can contain only one key."""
+    return span[1] == span[0] + b"\0"
+
+
+def common_prefix(span: Span) -> bytes:
+    """Return the prefix that all keys of a range share."""
+    start, end = span
+    if end is None:
+        return b""
+    shared = 0
+    while start[shared : shared + 1] == end[shared : shared + 1] != b"":
+        shared += 1
+    return start[:shared]
+
+
+def read_at_once(
+    machine: StateMachine, span: Span, revision: int, context: ReadContext
+) -> list[tuple[bytes, bytes]] | None:
+    """Read a range in one short step, or return None if it needs a scan. Raises Compacted."""
+    if not machine.remembers(revision):
+        raise Compacted(machine.compacted)
+    if context.read_bytes > MAX_UNSCANNED_BYTES:
+        return None
+    if is_single_key(span):
+        record = machine.record_as_of(span[0], revision)
+        found = [] if record is None else [(span[0], record)]
+    elif (several := machine.get_between(span, revision)) is not None:
+        found = several
+    else:
+        return None
+    context.read_bytes += sum([len(record) for _, record in found])
+    return found
+
+
+class ReadSnapshot:
+    """The state and its history as of now, unaffected by later writes and compactions.
+
+    It can read every revision that is not compacted, and the recent ones from just before
+    ``oldest`` on, which the state machine may have only in memory. ``check_serving`` raises when
+    the node stops.
+    """
+
+    def __init__(
+        self,
+        machine: StateMachine,
+        open_view: Callable[[], View],
+        oldest: int,
+        check_serving: Callable[[], None],
+    ) -> None:
+        machine.write_out()
+        self.revision = machine.revision
+        self._machine = machine
+        self._compacted = machine.compacted
+        self._recent = machine.recent.copy_after(oldest - 1)
+        self._check_serving = check_serving
+        self._views = [open_view(), open_view()]
+        self._past = Past(self._views[1])
+        self._turns = Turns()
+        self._oldest_read = self.revision
+        # Consecutive reads mostly ask for the same revision, so the last result is kept.
+        self._undone: tuple[int, dict[bytes, bytes | None]] | None = None
+        self._past_keys: tuple[int, bytes, PastKeys] | None = None
+
+    def can_be_reopened(self) -> bool:
+        """Return whether a new snapshot could read what this one has read."""
+        return self._oldest_read >= self._machine.compacted
+
+    def between(self, span: Span, revision: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the keys of a range with their records. Raises a NodeError.
+
+        Starting an iteration invalidates the previous one.
+        """
+        self._check_serving()
+        if revision < min(self._compacted, self._recent.since):
+            raise Compacted(self._compacted)
+        self._oldest_read = min(self._oldest_read, revision)
+        start, end = span
+        if is_single_key(span):
+            self._take_turns()
+            if (record := self._get(KEY_PREFIX + start, revision)) is not None:
+                yield start, record
+            return
+        prefix, prefix_bytes = KEY_PREFIX + common_prefix(span), len(KEY_PREFIX)
+        take_turns = self._turns.take_turns
+        for stored_key, record in self._iterate(prefix, KEY_PREFIX + start, revision):
+            key = stored_key[prefix_bytes:]
+            if end is not None and key >= end:
+                return
+            yield key, record
+            if take_turns():
+                self._check_serving()
+
+    def _get(self, stored_key: bytes, revision: int) -> bytes | None:
+        if revision < self._recent.since:
+            return self._past.get(stored_key, revision)
+        undone = self._undone_at(revision)
+        return undone[stored_key] if stored_key in undone else self._views[0].get(stored_key)
+
+    def _iterate(self, prefix: bytes, start: bytes, revision: int) -> Iterator[tuple[bytes, bytes]]:
+        if revision >= self._recent.since:
+            return overlaid(self._views[0].iterate, self._undone_at(revision), prefix, start)
+        known = self._past_keys
+        if known is None or known[0] != revision or not prefix.startswith(known[1]):
+            keys = PastKeys(self._views[0], self._past, revision, prefix)
+            for _ in keys.look_back():
+                self._take_turns()
+            known = self._past_keys = revision, prefix, keys
+        return known[2].iterate(prefix, start)
+
+    def _undone_at(self, revision: int) -> dict[bytes, bytes | None]:
+        if self._undone is None or self._undone[0] != revision:
+            self._undone = revision, self._recent.undone(revision)
+        return self._undone[1]
+
+    def _take_turns(self) -> None:
+        if self._turns.take_turns():
+            self._check_serving()
+
+    def close(self) -> None:
+        """Release the views of the state. This is idempotent."""
+        while self._views:
+            self._views.pop().close()

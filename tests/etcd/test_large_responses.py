@@ -1,0 +1,246 @@
+"""Large responses are produced in chunks, and say the same as whole ones."""
+
+from __future__ import annotations
+
+import random
+from operator import attrgetter
+from typing import TYPE_CHECKING
+
+import gevent
+import pytest
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd import large_responses, sorting
+from anchor.etcd.chunked import ChunkedMessage
+from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.gateway import answer_of, stream_of
+from anchor.etcd.large_responses import LargeResponse, serialized
+from anchor.etcd.service import EtcdService
+from anchor.node.reads import context
+from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS
+from anchor.node.reads.stream import CHUNK_BYTES
+from tests.etcd.nodes import PATIENCE_SECONDS, running_node
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from google.protobuf.message import Message
+
+    from anchor.node.node import Node
+
+ALL = b"\0"
+EVERYTHING = pb.RangeRequest(key=ALL, range_end=ALL)
+SORT_FIELDS = {
+    pb.RangeRequest.KEY: "key",
+    pb.RangeRequest.VERSION: "version",
+    pb.RangeRequest.CREATE: "create_revision",
+    pb.RangeRequest.MOD: "mod_revision",
+    pb.RangeRequest.VALUE: "value",
+}
+
+
+@pytest.fixture
+def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdService]:
+    """Return a service without keys, whose limits are so low that little data reaches them."""
+    service = EtcdService(node, PATIENCE_SECONDS)
+    service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL))
+    monkeypatch.setattr(sorting, "WINDOW_BYTES", 200_000)
+    monkeypatch.setattr(large_responses, "MAX_CACHED_BYTES", 300_000)
+    monkeypatch.setattr(context, "STALL_SECONDS", 0.0)
+    yield service
+    assert (SCAN_SLOTS.used, CACHE_BYTES.used) == (0, 0)
+
+
+def _fill(service: EtcdService) -> list[pb.KeyValue]:
+    """Write about 2 MB with values of many sizes, and return the keys as single gets see them."""
+    chance = random.Random(1)
+    lease = service.lease_grant(
+        pb.LeaseGrantRequest(TTL=600, ID=-service.put(_PUT).header.revision)
+    )
+    keys = {_PUT.key}
+    for _ in range(12):
+        puts = [
+            pb.PutRequest(
+                key=b"k%04d" % number,
+                value=chance.randbytes(2)
+                * chance.choices((0, 1, 64, 900, 30_000), (9, 9, 9, 9, 1))[0],
+                lease=chance.choice((0, lease.ID)),
+            )
+            for number in chance.sample(range(2000), 100)
+        ]
+        keys |= {put.key for put in puts}
+        service.txn(pb.TxnRequest(success=[pb.RequestOp(request_put=put) for put in puts]))
+    return [service.range(pb.RangeRequest(key=key)).kvs[0] for key in sorted(keys)]
+
+
+_PUT = pb.PutRequest(key=b"a", value=b"first")
+
+
+def _chunked(result: Message | LargeResponse) -> ChunkedMessage:
+    message = serialized(result)
+    assert isinstance(message, ChunkedMessage)
+    return message
+
+
+def _read_with_suspensions(result: Message | LargeResponse) -> bytes:
+    """Read a response whose memory is reclaimed after every chunk."""
+    assert isinstance(result, LargeResponse)
+    message, chunks = _chunked(result), []
+    for chunk in message.chunks:
+        assert 0 < len(chunk) <= CHUNK_BYTES
+        chunks.append(chunk)
+        result.context.reclaim()
+        assert (SCAN_SLOTS.used, CACHE_BYTES.used, result.context.cache) == (0, 0, {})
+    message.close()
+    assert sum(map(len, chunks)) == message.length
+    return b"".join(chunks)
+
+
+def _expected(request: pb.RangeRequest, everything: list[pb.KeyValue]) -> list[pb.KeyValue]:
+    found = [each for each in everything if each.mod_revision >= request.min_mod_revision]
+    descends = request.sort_order == pb.RangeRequest.DESCEND
+    found.sort(key=attrgetter(SORT_FIELDS[request.sort_target]), reverse=descends)
+    found = [pb.KeyValue.FromString(each.SerializeToString()) for each in found]
+    for each in found if request.keys_only else ():
+        each.ClearField("value")
+    return found[: request.limit or None]
+
+
+def test_every_order_limit_and_filter_gives_the_keys_of_single_gets(service: EtcdService) -> None:
+    """The present and a past revision are read, and sorting takes several windows."""
+    everything = _fill(service)
+    revision = max(each.mod_revision for each in everything)
+    for is_past in (False, True):
+        for target in SORT_FIELDS:
+            for order in (pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND):
+                for limit, min_mod, keys_only in ((0, 0, False), (400, 6, False), (0, 6, True)):
+                    request = pb.RangeRequest(
+                        key=ALL,
+                        range_end=ALL,
+                        revision=revision if is_past else 0,
+                        limit=limit,
+                        sort_target=target,
+                        sort_order=order,
+                        keys_only=keys_only,
+                        min_mod_revision=min_mod and revision - min_mod,
+                    )
+                    response = service.range(request)
+                    assert list(response.kvs) == _expected(request, everything), request
+                    assert (response.count, response.more) == (len(everything), limit > 0)
+        _fill(service)
+
+
+@pytest.mark.parametrize("target", [pb.RangeRequest.KEY, pb.RangeRequest.VALUE])
+def test_a_suspended_range_continues_at_its_revision(
+    service: EtcdService, target: pb.RangeRequest.SortTarget
+) -> None:
+    """It resumes in the middle of a value too, and does not see later writes."""
+    everything = _fill(service)
+    request = pb.RangeRequest(key=ALL, range_end=ALL, sort_target=target, limit=800)
+    result = service.streamed_range(request)
+    service.delete_range(pb.DeleteRangeRequest(key=b"k05", range_end=b"k1"))
+    _fill(service)
+    response = pb.RangeResponse.FromString(_read_with_suspensions(result))
+    assert list(response.kvs) == _expected(request, everything)
+
+
+def _mixed_transaction() -> pb.TxnRequest:
+    read = pb.RequestOp(request_range=EVERYTHING)
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"big", value=b"new", prev_kv=True))
+    delete = pb.DeleteRangeRequest(key=b"k", range_end=b"l", prev_kv=True)
+    nested = pb.TxnRequest(success=[pb.RequestOp(request_delete_range=delete), read])
+    return pb.TxnRequest(success=[read, put, pb.RequestOp(request_txn=nested)])
+
+
+def test_a_large_transaction_reads_before_and_after_its_writes(service: EtcdService) -> None:
+    """Ranges, previous values and nested responses survive suspensions."""
+    first, *others = _fill(service)
+    service.put(pb.PutRequest(key=b"big", value=bytes(200_000)))
+    (big,) = service.range(pb.RangeRequest(key=b"big")).kvs
+    encoded = _read_with_suspensions(service.streamed_txn(_mixed_transaction()))
+    before, put, nested = pb.TxnResponse.FromString(encoded).responses
+    deleted, after = nested.response_txn.responses
+    assert list(before.response_range.kvs) == [first, big, *others]
+    assert put.response_put.prev_kv == big
+    assert list(deleted.response_delete_range.prev_kvs) == others
+    assert [each.value for each in after.response_range.kvs] == [b"first", b"new"]
+
+
+def test_streamed_json_equals_the_json_of_the_whole_message(service: EtcdService) -> None:
+    """The text is the same byte for byte."""
+    _fill(service)
+    service.put(pb.PutRequest(key=b"big", value=bytes(200_000)))
+    result = service.streamed_txn(_mixed_transaction())
+    assert isinstance(result, LargeResponse)
+    text = b"".join(stream_of(result))
+    result.context.pause()
+    assert text == answer_of(large_responses.whole(pb.TxnResponse, result))
+
+
+def test_stalled_clients_do_not_starve_others_and_can_continue(service: EtcdService) -> None:
+    """There are three times as many of them as there are scan slots."""
+    everything = _fill(service)
+    stalled = []
+    for _ in range(3 * SCAN_SLOTS.limit):
+        message = _chunked(service.streamed_range(EVERYTHING))
+        stalled.append((next(message.chunks), message))
+        assert SCAN_SLOTS.used <= SCAN_SLOTS.limit
+    assert list(service.range(EVERYTHING).kvs) == everything
+    for first, message in stalled:
+        assert (
+            list(pb.RangeResponse.FromString(b"".join((first, *message.chunks))).kvs) == everything
+        )
+
+
+def test_small_requests_pass_and_writes_go_first_while_large_reads_wait(
+    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A read that has waited gets the newest revision."""
+    _fill(service)
+    monkeypatch.setattr(SCAN_SLOTS, "limit", 1)
+    active = service.streamed_range(EVERYTHING)
+    assert isinstance(active, LargeResponse)
+    finished: list[str] = []
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"z"))
+    write = pb.TxnRequest(success=[put, pb.RequestOp(request_range=EVERYTHING)])
+    reading = gevent.spawn(lambda: (service.range(EVERYTHING), finished.append("read"))[0])
+    writing = gevent.spawn(lambda: (service.txn(write), finished.append("write")))
+    with gevent.Timeout(PATIENCE_SECONDS):
+        while SCAN_SLOTS.waiting < 2:
+            assert service.range(pb.RangeRequest(key=b"a", range_end=b"b")).count == 1
+            gevent.sleep(0.001)
+    active.context.close()
+    assert reading.get().kvs[-1].key == b"z"
+    writing.get()
+    assert finished == ["write", "read"]
+
+
+def test_a_compaction_ends_only_a_suspended_response(service: EtcdService, node: Node) -> None:
+    """A response that still has its snapshot is completed."""
+    everything = _fill(service)
+    healthy, suspended = service.streamed_range(EVERYTHING), service.streamed_range(EVERYTHING)
+    assert isinstance(healthy, LargeResponse)
+    assert isinstance(suspended, LargeResponse)
+    messages = _chunked(healthy), _chunked(suspended)
+    suspended.context.reclaim()
+    for _ in range(10):  # This is more than the state machine keeps in memory.
+        service.put(pb.PutRequest(key=b"a", value=bytes(1 << 20)))
+    service.compact(pb.CompactionRequest(revision=node.revision))
+    healthy.context.reclaim()
+    assert list(pb.RangeResponse.FromString(b"".join(messages[0].chunks)).kvs) == everything
+    with pytest.raises(EtcdError) as error:
+        list(messages[1].chunks)
+    assert error.value.code is Code.UNAVAILABLE
+    messages[1].close()
+
+
+def test_a_node_without_history_returns_all_deleted_values(tmp_path: Path) -> None:
+    """The deletion takes several revisions, none of which can be read again."""
+    with running_node(tmp_path, history_ms=0) as node:
+        service = EtcdService(node, PATIENCE_SECONDS)
+        values = [bytes((number,)) * (1 << 20) for number in range(20)]
+        for value in values:
+            service.put(pb.PutRequest(key=b"k" + value[:1], value=value))
+        deleted = service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL, prev_kv=True))
+        assert [each.value for each in deleted.prev_kvs] == values
