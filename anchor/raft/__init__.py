@@ -67,6 +67,9 @@ The shell's duties, in order
    write. A quiet leader tells it of each commit then, and not with the next heartbeat.
 12. **Say whether members share a machine**: ``set_sparing(True)`` where they take its processors
    from each other. A leader asks no more of them at once then than it needs.
+13. **Apply back-pressure** when the storage falls behind: while ``log.is_apply_paused`` is set, no
+   Ready has ``committed`` entries, and after ``log.limit_acknowledgements`` the leader sends at
+   most one more window of entries. Heartbeats and votes continue.
 
 Messages may be lost, repeated, reordered and delayed at will: nothing here relies on delivery.
 

@@ -122,6 +122,8 @@ class Following:
         if not message.entries and core.durable_term == core.term:
             hand_out = core.send
             match_index = min(match_index, self._log.persisted_index)
+        if self._log.acknowledgement_limit is not None:
+            match_index = min(match_index, self._log.acknowledgement_limit)
         hand_out(
             AppendEntriesResponse(
                 core.term,

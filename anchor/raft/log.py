@@ -8,8 +8,8 @@ Indexes, from left to right; each is at most the next::
 Nothing is handed out for applying before it is durable here too, so the state on disk is never
 ahead of the log it came from.
 
-Entries live in memory until they are stored and applied, and a while longer for followers that
-are a little behind; older ones are read from the storage.
+Entries live in memory until they are durable, and a while longer for applying and for followers
+that are a little behind; older ones are read from the storage.
 """
 
 from __future__ import annotations
@@ -48,6 +48,8 @@ class Log:
         self.commit_index = applied_index  # what was applied was committed
         self.handed_out_index = applied_index
         self.applied_index = applied_index
+        self.is_apply_paused = False  # set by the shell: committed entries are not handed out
+        self.acknowledgement_limit: int | None = None  # see ``limit_acknowledgements``
 
     # ----------------------------------------------------------------- looking
 
@@ -201,6 +203,19 @@ class Log:
         """All Readys up to this number are durable."""
         while self._writes and self._writes[0][0] <= number:
             self.persisted_index = max(self.persisted_index, self._writes.popleft()[1])
+        if self._cached_bytes > self._max_cache_bytes:
+            self._shrink()
+
+    def limit_acknowledgements(self, *, is_limited: bool) -> None:
+        """Start or stop acknowledging no more than is durable now.
+
+        The leader then runs out of window and sends only heartbeats, as it does to a slow disk.
+        To acknowledge less than the log holds is always safe.
+        """
+        if not is_limited:
+            self.acknowledgement_limit = None
+        elif self.acknowledgement_limit is None:
+            self.acknowledgement_limit = self.persisted_index
 
     # ----------------------------------------------------------------- on its way to be applied
 
@@ -216,14 +231,16 @@ class Log:
         """Whether there is something to write, or something to apply."""
         handed_out_index = self.handed_out_index
         return self._unwritten <= self.last_index or (
-            handed_out_index < self.commit_index and handed_out_index < self.persisted_index
+            handed_out_index < self.commit_index
+            and handed_out_index < self.persisted_index
+            and not self.is_apply_paused
         )
 
     def take_committed(self, max_bytes: int) -> Sequence[Entry]:
         """Hand out what is to be applied, in order, once."""
         low = self.handed_out_index + 1
         high = min(self.commit_index, self.persisted_index)
-        if low > high:
+        if low > high or self.is_apply_paused:
             return ()
         if low < self._offset:
             taken = self._storage.entries(low, min(high, self._offset - 1), max_bytes)
@@ -233,19 +250,16 @@ class Log:
         return taken
 
     def applied(self, index: int) -> None:
-        """The state machine has got so far; forget what nobody near needs any more."""
+        """The state machine has got so far."""
         self.applied_index = index
-        if self._cached_bytes > self._max_cache_bytes:
-            self._shrink()
 
     def _shrink(self) -> None:
-        """Drop the older half of what memory holds, as far as it is stored and applied."""
-        most = min(self.applied_index, self.persisted_index, self._unwritten - 1)
-        count = min(len(self._entries) // 2 + 1, most - self._offset + 1)
-        if count <= 0:
-            return
-        last = self._entries[count - 1]
-        self._cached_bytes -= size_of(self._entries[:count])
-        del self._entries[:count]
-        self._offset += count
-        self._before = (last.index, last.term)
+        """Drop the oldest durable entries, a quarter at a time, until the rest fits the cache."""
+        most = min(self.persisted_index, self._unwritten - 1)
+        while self._cached_bytes > self._max_cache_bytes and self._offset <= most:
+            count = min(len(self._entries) // 4 + 1, most - self._offset + 1)
+            last = self._entries[count - 1]
+            self._cached_bytes -= size_of(self._entries[:count])
+            del self._entries[:count]
+            self._offset += count
+            self._before = (last.index, last.term)

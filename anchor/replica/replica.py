@@ -21,6 +21,8 @@ from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import Compact, batch_takes_space, takes_space
 from anchor.raft import NoRoom, NotLeader, Refused, Role, first_that_fit
+from anchor.raft.entry import size_of
+from anchor.replica.back_pressure import BackPressure, NoLoad
 from anchor.replica.errors import DiskFull, RightsChanged
 from anchor.replica.forgetting import Forgetting
 from anchor.replica.judging import JudgedEarly, check_judged, judged_by, knows_rights, stamp
@@ -43,14 +45,23 @@ if TYPE_CHECKING:
         Raft,
         Ready,
     )
+    from anchor.replica.back_pressure import StorageLoad
     from anchor.replica.errors import NodeError
     from anchor.replica.pace import Pace
 
 
 # With ``max_committed_bytes`` this bounds how long heartbeats may have to wait for a turn.
 READYS_PER_TURN = 8
+# A turn applies no further entry once it has processed this many bytes of payloads and of replaced
+# or compacted records.
+MAX_TURN_BYTES = 1 << 20
+# With this many Readys waiting for a sync, messages are dropped: each could add another response.
+MAX_HELD_READYS = 4096
+# After a sync of this length a leader steps down, even if the other disks are no faster.
+HUNG_ELECTION_TIMEOUTS = 5
 
 FORGET_NOTHING = Compact()
+NO_LOAD = NoLoad()
 
 # One round of writes at a time: what gathers meanwhile shares the next one's messages and fsync.
 # Two at a time were not faster with 64 clients, and send more messages. See ``let_overlap``.
@@ -110,16 +121,19 @@ class Replica:
         wall_clock: Callable[[], float],
         paces: tuple[Pace, Pace, Pace] = (AtOnce(), AtOnce(), AtOnce()),
         history: Compact = FORGET_NOTHING,
+        load: StorageLoad = NO_LOAD,
     ) -> None:
         """``paces`` are those of writes, reads and lease reads; ``history`` is what stays of it.
 
         ``wall_clock`` gives the seconds since 1970, and may be wrong: :mod:`anchor.fsm.unseen`.
         """
         self.raft = raft
-        # A message of a member arrived; raises InvalidMessage, and then nothing has changed.
-        self.receive = raft.step
         self.machine = machine
-        self.writes = WriteQueue(origin, max_rounds=ROUNDS_IN_FLIGHT, pace=paces[0])
+        machine.max_apply_bytes = MAX_TURN_BYTES
+        self.writes = WriteQueue(
+            origin, max_rounds=ROUNDS_IN_FLIGHT, pace=paces[0], replaced_bytes=load.replaced_bytes
+        )
+        self.back_pressure = BackPressure(raft, load)
         self.reads = ReadQueue(*paces[1:])
         self.clock = LeaderClock(raft, machine, tick_ms)
         self.forgetting = Forgetting(raft, machine, history, wall_clock)
@@ -130,8 +144,11 @@ class Replica:
         self._synced = 0  # the newest one that is durable
         self._syncing = 0  # the newest one that the sync under way covers; 0: there is none
         self._syncing_ticks = 0
+        self._last_sync_ticks = 0
+        self._outpaced_ticks = 0  # of this sync, in which a majority was ahead of this disk
         self._held: deque[tuple[int, list[Message]]] = deque()  # until their Ready is durable
         self._postponed: Sequence[Entry] = ()  # committed, and applied once nobody waits for more
+        self._is_unfinished = False  # whether the postponed entries did not fit the last turn
         self._proposed: Sequence[Entry] = ()  # written last: the next to be applied, it may be
         self._configuration: Configuration | None = None
         self._read_handlers: dict[int, Callable[[int | None], None]] = {}
@@ -142,10 +159,17 @@ class Replica:
 
     # ----------------------------------------------------------------- what happens to a node
 
+    def receive(self, message: Message) -> None:
+        """Process a member's message. Raises InvalidMessage, and then nothing has changed."""
+        if len(self._held) < MAX_HELD_READYS:
+            self.raft.step(message)
+
     def tick(self, elapsed_ticks: int) -> None:
         """Let time pass. What the leader refused is sent to it again from here on."""
         self._holding_back = False
         self._syncing_ticks += elapsed_ticks
+        if self.raft.commit_index > self.raft.log.persisted_index:
+            self._outpaced_ticks += elapsed_ticks
         self.clock.tick(elapsed_ticks)
         self.raft.tick(elapsed_ticks)
 
@@ -156,11 +180,24 @@ class Replica:
         """
         self.writes.expire(now, self._leader_known)
         self.reads.expire(now, self._leader_known)
+        self.back_pressure.measure()
         self.end_what_is_due()
         self._forget_what_is_due()
         others = self.raft.configuration.voters - {self.raft.id}
-        if self.disk_stalls and self.raft.role is Role.LEADER and others:
+        if self.raft.role is Role.LEADER and others and self._another_should_lead():
             self.raft.step_down()
+
+    def _another_should_lead(self) -> bool:
+        """Whether this disk is much slower than those of a majority, or does not respond at all.
+
+        If all disks are equally slow, an election only adds an outage, and then another one.
+        """
+        timeout_ticks = self.raft.options.election_timeout_ticks
+        is_hung = self._syncing_ticks > HUNG_ELECTION_TIMEOUTS * timeout_ticks
+        # After a switch to a new WAL file, one sync of the log is four syncs of the disk.
+        allowance_ticks = 3 * min(self._last_sync_ticks, timeout_ticks)
+        is_outpaced = self._outpaced_ticks > timeout_ticks + allowance_ticks
+        return self.back_pressure.is_stuck or (self._syncing > 0 and (is_hung or is_outpaced))
 
     def _leader_known(self) -> bool:
         return self.raft.leader_id is not None
@@ -186,13 +223,13 @@ class Replica:
         """
         if self._syncing or self._written == self._synced:
             return False
-        self._syncing, self._syncing_ticks = self._written, 0
+        self._syncing, self._syncing_ticks, self._outpaced_ticks = self._written, 0, 0
         return True
 
     def end_sync(self) -> int:
         """Send the votes and acknowledgements that this sync covers; gives the last Ready in it."""
         number, self._syncing = self._syncing, 0
-        self._synced = number
+        self._synced, self._last_sync_ticks = number, self._syncing_ticks
         self.raft.persisted(number)
         held = self._held
         while held and held[0][0] <= number:
@@ -203,9 +240,9 @@ class Replica:
 
     @property
     def disk_stalls(self) -> bool:
-        """Whether the sync under way has taken longer than an election timeout."""
+        """Whether the sync under way has taken longer than an election timeout, or flushes hang."""
         too_long = self._syncing_ticks > self.raft.options.election_timeout_ticks
-        return self._syncing > 0 and too_long
+        return (self._syncing > 0 and too_long) or self.back_pressure.is_stuck
 
     # ----------------------------------------------------------------- what clients ask
 
@@ -255,6 +292,8 @@ class Replica:
         ``judged_by`` is the version of the access records by which they were judged there.
         """
         check_judged(judged_by, self.raft, self.machine)
+        if self.raft.role is Role.LEADER:
+            self.back_pressure.admit_forwarded(batches)
         proposed = self._append(batches)
         # That node waits to see them applied: tell it as soon as they are committed.
         self.raft.want_commit(member_id, proposed.last_index)
@@ -288,6 +327,8 @@ class Replica:
             return
         has_values = any(takes_space(each) for batch in batches for each in batch.commands)
         self.writes.refused(batches)
+        if why is None and any(batch.is_bulk for batch in batches):
+            self.back_pressure.bulk_rejected()
         if why is not None:
             self.writes.refuse_gathered(
                 lambda command: why if takes_space(command) or not has_values else None
@@ -318,15 +359,21 @@ class Replica:
 
     def work(self) -> bool:
         """Carry out what can be done now; True if there is more: let others have a turn first."""
-        if self._postponed and not self._may_postpone():
+        machine, back_pressure = self.machine, self.back_pressure
+        turn_ends_bytes = machine.work_bytes + MAX_TURN_BYTES
+        if self._postponed and not back_pressure.is_full and not self._may_postpone():
             self._apply_postponed()
         for _ in range(READYS_PER_TURN):
+            is_spent = machine.work_bytes >= turn_ends_bytes
+            self.raft.log.is_apply_paused = is_spent or self._is_unfinished or back_pressure.is_full
             leads = self.raft.role is Role.LEADER
             if leads:
                 self._hand_out()  # what it proposes leaves with the next Ready
             if not self.raft.has_ready():
                 if not leads:
                     self._hand_out()  # its leader waited for the above, and has enough to do
+                if is_spent:
+                    return True
                 if self._proposed:
                     self._prepare()
                 return False
@@ -340,6 +387,7 @@ class Replica:
         """One Ready, in the order of the duties in ``anchor.raft``."""
         if ready.snapshot is not None:
             self._apply_postponed()
+            self._postponed, self._is_unfinished = (), False  # the snapshot includes the rest
             self._install(ready)
         if ready.messages:
             # Thesis §10.2.1: the others write while this member does. Theirs is the longer way.
@@ -350,6 +398,7 @@ class Replica:
             self._log.append(ready.entries, ready.hard_state)
             self._written, self._proposed = ready.number, ready.entries
             self._outside.written(ready.entries)
+            self.back_pressure.wrote(size_of(ready.entries))
         if ready.messages_after_persist:
             self._held.append((ready.number, ready.messages_after_persist))
         if self.raft.configuration is not self._configuration:
@@ -387,7 +436,7 @@ class Replica:
             self._postponed = entries
             return
         if self._postponed:
-            self._apply_postponed()
+            entries, self._postponed = [*self._postponed, *entries], ()
         self._apply(entries)
 
     def _may_postpone(self) -> bool:
@@ -396,7 +445,7 @@ class Replica:
         A follower hears what is committed together with what comes next. If it applied that while
         the disk writes, it would be late to acknowledge the next.
         """
-        if not self._held or not self._syncing or self._syncing_ticks:
+        if not self._held or not self._syncing or self._syncing_ticks or self._is_unfinished:
             return False  # it owes no promise, or has owed it for long
         return not (self.writes or self.reads.wait_for_entries or self.raft.is_eager)
 
@@ -406,8 +455,13 @@ class Replica:
             self._apply(entries)
 
     def _apply(self, entries: Sequence[Entry]) -> None:
+        """Apply as many of the entries as fit one turn, and postpone the rest."""
+        before_bytes = self.machine.work_bytes
         outcomes = self.machine.apply(entries)
-        applied_index = entries[-1].index
+        self._postponed = entries[len(outcomes) :]
+        self._is_unfinished = bool(self._postponed)
+        self.back_pressure.wrote(self.machine.work_bytes - before_bytes)
+        applied_index = self.machine.applied_index
         self.raft.applied(applied_index)
         for outcome in outcomes:
             if outcome is not None and outcome.origin == self._origin:
@@ -430,8 +484,10 @@ class Replica:
         leader = (self.raft.term, leader_id)
         is_leader = leader_id == self.raft.id
         batches: Sequence[Batch] = ()
-        if not (is_leader and self.machine.access_version) or knows_rights(self.raft, self.machine):
-            batches = self.writes.due(leader)
+        if (self.writes and not self.back_pressure.is_full) and (
+            not (is_leader and self.machine.access_version) or knows_rights(self.raft, self.machine)
+        ):
+            batches = self.writes.due(leader, with_bulk=self.back_pressure.admits_bulk)
         if batches:
             if self._access_version:
                 stamp(batches, self._access_version)
@@ -450,6 +506,8 @@ class Replica:
             if self._access_version:
                 check_judged(judged_by(batches), self.raft, self.machine)
             self._append([batch.payload for batch in batches])
+            if batches[-1].is_bulk:
+                self.back_pressure.bulk_proposed()
         except JudgedEarly as error:
             self.writes_refused(batches, RightsChanged(str(error)))
         except NoRoom as error:

@@ -20,6 +20,10 @@ comes after that goes on. What comes before was applied, or overtaken, and the s
 which: gathered anew it could be applied twice. So its clients are told that it is not known; those
 that write in a session, or with an idempotency key, may send it again and learn it.
 
+Small writes and *bulk* writes, which store or replace a large value, gather in separate lanes and
+travel in separate rounds. So a lease renewal never queues behind a burst of large values, and the
+caller can hold back bulk writes alone.
+
 A write that runs out of time answers ``commit_unknown`` if it was ever handed to a leader that did
 not refuse it, else ``no_leader``, which is a promise that nothing happened.
 
@@ -86,6 +90,12 @@ _EVERY_KEY = _EveryKey()
 MAX_ROUND_BYTES = 4 << 20
 """What takes long to write, to send and to sync holds everything else up, heartbeats too."""
 
+BULK_BYTES = 8 << 10
+"""A write is bulk if its command and the values that it replaces are at least this large."""
+
+BULK_SHARE = 7 / 8
+"""Bulk writes may fill this share of the queue. The rest is reserved for small writes."""
+
 
 class Batch:
     """Commands that travel as one log entry, and who waits for each."""
@@ -94,18 +104,22 @@ class Batch:
         "commands",
         "doubtful",
         "handed_to",
+        "is_bulk",
         "is_whole",
         "judged_by",
         "keys",
         "number",
         "payload",
+        "replaced_bytes",
         "round",
         "size_bytes",
         "waiters",
         "was_doubtful",
     )
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_bulk: bool = False) -> None:
+        self.is_bulk = is_bulk
+        self.replaced_bytes = 0  # an estimate of the large values that its commands replace
         self.commands: list[bytes] = []
         self.keys: set[bytes] = set()
         self.waiters: list[Pending] = []
@@ -123,7 +137,7 @@ class Batch:
     @classmethod
     def whole(cls, commands: list[bytes], waiter: Pending) -> Batch:
         """Make one that nothing is added to, and that one client waits for."""
-        batch = cls()
+        batch = cls(is_bulk=max(map(len, commands), default=0) >= BULK_BYTES)
         batch.commands, batch.keys, batch.waiters = commands, _EVERY_KEY, [waiter]
         batch.size_bytes = sum(map(len, commands))
         batch.is_whole = True
@@ -163,8 +177,19 @@ class Batch:
         return self.size_bytes
 
 
+class _Lane(deque[Batch]):
+    """The gathering batches of one kind, small or bulk, and how much of that kind is in flight."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.rounds = 0
+        self.in_flight_bytes = 0  # including the values that the batches replace
+
+
 class WriteQueue:
     """Gathers commands into batches, numbers them, and keeps them until their fate is known.
+
+    The limits on what is in flight apply to small and to bulk writes separately.
 
     At most ``max_rounds`` rounds are on their way at once: with more, batches get small and each
     pays for its own messages and its own fsync. At most ``max_waiting_bytes`` wait, and all that is
@@ -173,7 +198,7 @@ class WriteQueue:
     applied at once.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its limits and two collaborators
         self,
         origin: int,
         *,
@@ -181,17 +206,19 @@ class WriteQueue:
         max_rounds: int = 2,
         max_waiting_bytes: int = 64 << 20,
         pace: Pace | None = None,
+        replaced_bytes: Callable[[bytes], int] = lambda _: 0,
     ) -> None:
+        """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
         self.waits_for = ""  # what the bootstrap waits for: the error of writes that time out
+        self._replaced_bytes = replaced_bytes
         self._origin = origin
         self._max_batch_bytes = max_batch_bytes
         self.max_rounds = max_rounds
         self._max_waiting_bytes = max_waiting_bytes
         self._pace = pace or AtOnce()
-        self._gathering: deque[Batch] = deque()
+        self._small, self._bulk = _Lane(), _Lane()
         self._gathering_bytes = 0
         self._in_flight: dict[int, Batch] = {}  # by number, so in rising order
-        self._in_flight_bytes = 0
         self._round = 0
         self._batches_in_round: dict[int, int] = {}
         self._answered = 0  # since a round ended
@@ -199,7 +226,11 @@ class WriteQueue:
         self._handed_to: Hashable = None
 
     def __len__(self) -> int:
-        return len(self._gathering) + len(self._in_flight)
+        return len(self._small) + len(self._bulk) + len(self._in_flight)
+
+    @property
+    def _gathering(self) -> list[Batch]:
+        return [*self._small, *self._bulk]
 
     @property
     def waiting(self) -> int:
@@ -212,35 +243,16 @@ class WriteQueue:
         A second write of a key starts a new batch: ``mod_index`` is the entry's index, and two
         writes of one key must not share it.
         """
-        if self._gathering_bytes + len(command) > self._max_waiting_bytes:
-            raise Overloaded("too many writes are waiting for this node; try again later")
-        self._gathering_bytes += len(command)
-        batch = self._gathering[-1] if self._gathering else None
-        if (
-            batch is None
-            or key in batch.keys
-            or (batch.size_bytes + len(command) > self._max_batch_bytes)
-        ):
-            batch = Batch()
-            self._gathering.append(batch)
+        replaced_bytes = 0 if key is None else self._replaced_bytes(key)
+        batch = self._batch_for(len(command), replaced_bytes, (key,))
         batch.add(command, key, waiter)
 
     def add_transaction(
         self, command: bytes, keys: frozenset[bytes] | None, waiter: Pending
     ) -> None:
         """Take a serialized command that writes these keys, None for any; raises Overloaded."""
-        if self._gathering_bytes + len(command) > self._max_waiting_bytes:
-            raise Overloaded("too many writes are waiting for this node; try again later")
-        self._gathering_bytes += len(command)
-        batch = self._gathering[-1] if self._gathering else None
-        if (
-            batch is None
-            or keys is None
-            or not batch.keys.isdisjoint(keys)
-            or (batch.size_bytes + len(command) > self._max_batch_bytes)
-        ):
-            batch = Batch()
-            self._gathering.append(batch)
+        replaced_bytes = sum(map(self._replaced_bytes, keys or ()))
+        batch = self._batch_for(len(command), replaced_bytes, keys)
         if keys is None:
             batch.keys = _EVERY_KEY
         else:
@@ -254,63 +266,96 @@ class WriteQueue:
         who minds does not put them together.
         """
         batch = Batch.whole(commands, waiter)
-        if self._gathering_bytes + batch.size_bytes > self._max_waiting_bytes:
-            raise Overloaded("too many writes are waiting for this node; try again later")
-        self._gathering_bytes += batch.size_bytes
-        self._gathering.append(batch)
+        self._reserve(batch.size_bytes, is_bulk=batch.is_bulk)
+        self._lane_of(batch).append(batch)
 
-    def due(self, leader: Hashable) -> list[Batch]:
+    def _batch_for(
+        self, size_bytes: int, replaced_bytes: int, keys: Iterable[bytes | None] | None
+    ) -> Batch:
+        """Return the batch for a command that writes these keys, or any; raises Overloaded."""
+        cost_bytes = size_bytes + replaced_bytes
+        is_bulk = cost_bytes >= BULK_BYTES
+        self._reserve(size_bytes, is_bulk=is_bulk)
+        queue = self._bulk if is_bulk else self._small
+        batch = queue[-1] if queue else None
+        if (
+            batch is None
+            or keys is None
+            or not batch.keys.isdisjoint(keys)
+            or batch.size_bytes + batch.replaced_bytes + cost_bytes > self._max_batch_bytes
+        ):
+            batch = Batch(is_bulk=is_bulk)
+            queue.append(batch)
+        batch.replaced_bytes += replaced_bytes
+        return batch
+
+    def _reserve(self, size_bytes: int, *, is_bulk: bool) -> None:
+        max_bytes = self._max_waiting_bytes * BULK_SHARE if is_bulk else self._max_waiting_bytes
+        if self._gathering_bytes + size_bytes > max_bytes:
+            raise Overloaded("too many writes are waiting for this node; try again later")
+        self._gathering_bytes += size_bytes
+
+    def due(self, leader: Hashable, *, with_bulk: bool = True) -> list[Batch]:
         """All batches to hand to ``leader`` now, in the order of their numbers.
 
         Those on their way to somebody else come first; new ones as far as the window allows.
-        They count as handed over: ``refused`` takes that back.
+        They count as handed over: ``refused`` takes that back. Without ``with_bulk``, gathered bulk
+        writes continue to wait.
         """
         again: list[Batch] = []
         if leader != self._handed_to:
             again = [b for b in self._in_flight.values() if b.handed_to != leader]
             self._handed_to = leader
-        if (
-            self._gathering
-            and len(self._batches_in_round) < self.max_rounds
-            and self._in_flight_bytes < MAX_ROUND_BYTES
-            and self._pace.may_begin(self._count_gathering())
-        ):
-            again.extend(self._new_round())
+        if self._small and self._has_room(self._small) and self._may_begin():
+            again.extend(self._new_round(self._small))
+        if with_bulk and self._bulk and self._has_room(self._bulk) and (again or self._may_begin()):
+            again.extend(self._new_round(self._bulk))
         for batch in again:
             batch.handed_to = leader
             batch.was_doubtful, batch.doubtful = batch.doubtful, True
         return again
 
+    def _may_begin(self) -> bool:
+        return self._pace.may_begin(self._count_gathering())
+
     def _count_gathering(self) -> int:
         count = 0
-        for batch in self._gathering:
-            count += len(batch.commands)
+        for lane in (self._small, self._bulk):
+            for batch in lane:
+                count += len(batch.commands)
         return count
 
-    def _new_round(self) -> Iterable[Batch]:
+    def _has_room(self, lane: _Lane) -> bool:
+        return lane.rounds < self.max_rounds and lane.in_flight_bytes < MAX_ROUND_BYTES
+
+    def _lane_of(self, batch: Batch) -> _Lane:
+        return self._bulk if batch.is_bulk else self._small
+
+    def _new_round(self, lane: _Lane) -> Iterable[Batch]:
         taken: list[Batch] = []
         passed_over: list[Batch] = []
-        size_bytes = self._in_flight_bytes
+        size_bytes = lane.in_flight_bytes
         has_range = any(batch.is_on_range for batch in self._in_flight.values())
-        while self._gathering:
-            batch = self._gathering[0]
+        while lane:
+            batch = lane[0]
             if has_range and batch.is_on_range:
-                passed_over.append(self._gathering.popleft())
+                passed_over.append(lane.popleft())
                 continue
-            size_bytes += batch.size_bytes
+            size_bytes += batch.size_bytes + batch.replaced_bytes
             if taken and size_bytes > MAX_ROUND_BYTES:
                 break
             has_range = has_range or batch.is_on_range
-            taken.append(self._gathering.popleft())
+            taken.append(lane.popleft())
             self._gathering_bytes -= batch.size_bytes
         if passed_over:
-            self._gathering.extendleft(reversed(passed_over))
+            lane.extendleft(reversed(passed_over))
         if not taken:
             return taken
         self._round += 1
+        lane.rounds += 1
         self._batches_in_round[self._round] = len(taken)
         for batch in taken:
-            self._in_flight_bytes += batch.size_bytes
+            lane.in_flight_bytes += batch.size_bytes + batch.replaced_bytes
             self._last_number += 1
             batch.number = self._last_number
             batch.round = self._round
@@ -393,26 +438,28 @@ class WriteQueue:
         self.lost_touch()
 
     def _leave_round(self, batch: Batch) -> None:
-        self._in_flight_bytes -= batch.size_bytes
+        lane = self._lane_of(batch)
+        lane.in_flight_bytes -= batch.size_bytes + batch.replaced_bytes
         remaining = self._batches_in_round[batch.round] - 1
         if remaining:
             self._batches_in_round[batch.round] = remaining
         else:
             del self._batches_in_round[batch.round]
+            lane.rounds -= 1
 
     def _gather_again(self, batch: Batch) -> None:
         # Its number is spent; its order among the others was never promised.
-        fresh = Batch()
+        fresh = Batch(is_bulk=batch.is_bulk)
         fresh.commands, fresh.waiters = batch.commands, batch.waiters
-        fresh.keys = batch.keys
+        fresh.keys, fresh.replaced_bytes = batch.keys, batch.replaced_bytes
         fresh.size_bytes, fresh.is_whole = batch.size_bytes, batch.is_whole
         fresh.judged_by = batch.judged_by
-        self._gathering.appendleft(fresh)
+        self._lane_of(fresh).appendleft(fresh)
         self._gathering_bytes += fresh.size_bytes
 
     def expire(self, now: float, leader_known: Callable[[], bool]) -> None:
         """Answer the writes whose time is up, and forget batches nobody waits for any more."""
-        if not (self._gathering or self._in_flight):
+        if not self:
             return
         for batch in self._gathering:
             if batch.waiters[0].deadline <= now:
@@ -430,8 +477,10 @@ class WriteQueue:
                     batch.waiters[place] = _ANSWERED
 
     def _forget_answered(self) -> None:
-        if any(not batch.waiters for batch in self._gathering):
-            self._gathering = deque(batch for batch in self._gathering if batch.waiters)
+        for lane in (self._small, self._bulk):
+            waiting = [batch for batch in lane if batch.waiters]
+            lane.clear()
+            lane.extend(waiting)
 
     def _expire_in(self, batch: Batch, now: float, leader_known: Callable[[], bool]) -> int:
         if batch.is_whole:
@@ -457,6 +506,6 @@ class WriteQueue:
             for waiter in batch.waiters:
                 waiter.resolve(CommitUnknown(why) if batch.doubtful else error(why))
         self._in_flight.clear()
-        self._gathering.clear()
+        self._small, self._bulk = _Lane(), _Lane()
         self._batches_in_round.clear()
-        self._gathering_bytes = self._in_flight_bytes = 0
+        self._gathering_bytes = 0

@@ -72,7 +72,7 @@ WRITES = (
         "two-writes-share-an-index",
         "two writes of one key go into one entry, and have the same ETag",
         "replica/writes.py",
-        "or key in batch.keys",
+        "or not batch.keys.isdisjoint(keys)",
         "or not batch.keys",
         Simulated(plans.HANDED_OVER, "not linearizable"),
     ),
