@@ -56,6 +56,7 @@ from anchor.node.serving import Serving
 from anchor.node.shortage import Shortage
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import Snapshots
+from anchor.node.storage_load import DirectoryLoad
 from anchor.node.together import Together
 from anchor.node.waiting import Alarm, Signal, Waiter, answered, hurry_if_alone
 from anchor.node.watches import Watches
@@ -67,6 +68,7 @@ from anchor.replica.replica import Replica
 from anchor.settings import HISTORY_PROTOCOL, OUT_OF_ROOM
 from anchor.storage import DiskFullError, StorageError
 from anchor.system import beat
+from anchor.system.turns import give_way
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -132,6 +134,7 @@ class Node:
                 paces[2],
             ),
             history=parts.history,
+            load=DirectoryLoad(parts.directory),
         )
         self._distance = Distance(self.replica, parts.transport, paces)
         self.forwarding = Forwarding(self.replica, parts.transport, lambda: self.space.is_behind)
@@ -299,7 +302,7 @@ class Node:
         while not self._dead:
             self._wake.wait()
             while self._work():
-                gevent.sleep(0)
+                give_way()
 
     def _work(self) -> bool:
         """Let the replica do what it can in one turn, never from inside itself; True for more.

@@ -5,6 +5,10 @@ The binding keeps the GIL inside ``write``, ``get`` and ``create_checkpoint`` an
 to the page cache (some µs, hub-safe), and a native thread makes it durable with ``flush_wal``, or
 the kernel without one (:mod:`anchor.storage.kernel_sync`). And a checkpoint is made without the
 binding (:mod:`anchor.storage.checkpoint`).
+
+For the same reason RocksDB must never stall a write until a flush or compaction has finished: that
+would freeze the whole process. Its stall thresholds are out of reach, and the caller keeps the
+memtables bounded instead, by writing less while the backlog (:func:`state_backlog`) is high.
 """
 
 from __future__ import annotations
@@ -21,9 +25,11 @@ from rocksdict import (
     DataBlockIndexType,
     DBCompressionType,
     DBRecoveryMode,
+    Env,
     Options,
     Rdict,
     ReadOptions,
+    WriteBatch,
     WriteOptions,
 )
 
@@ -33,7 +39,7 @@ from anchor.storage.rocksdb_files.record_file import check_kinds
 from anchor.storage.room import is_small
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
     from pathlib import Path
 
     from rocksdict import RdictIter
@@ -46,7 +52,6 @@ class Sizes(NamedTuple):
 
     state_buffer_bytes: int
     log_buffer_bytes: int
-    most_wal_bytes: int
     level_zero_tables: int  # so many are merged into the next level, all at once
     level_bytes: int  # of the first one below
     table_bytes: int
@@ -59,7 +64,6 @@ class Sizes(NamedTuple):
 ORDINARY = Sizes(
     state_buffer_bytes=8 * _MEBIBYTE,
     log_buffer_bytes=4 * _MEBIBYTE,
-    most_wal_bytes=12 * _MEBIBYTE,
     level_zero_tables=8,
     level_bytes=32 * _MEBIBYTE,
     table_bytes=16 * _MEBIBYTE,
@@ -70,7 +74,6 @@ ORDINARY = Sizes(
 SMALL = Sizes(
     state_buffer_bytes=2 * _MEBIBYTE,
     log_buffer_bytes=2 * _MEBIBYTE,
-    most_wal_bytes=6 * _MEBIBYTE,
     level_zero_tables=2,
     level_bytes=4 * _MEBIBYTE,
     table_bytes=2 * _MEBIBYTE,
@@ -86,6 +89,11 @@ SLICE_NEEDS = 1.5
 # As a share of the records of a table. Where somebody does nothing but delete it is less than half,
 # for the past has a record of each, too; of jobs that one client puts and takes, a quarter.
 MANY_DELETIONS = 0.2
+
+# A backlog of 1 is this many full memtables that wait for a flush, or this many level-0 tables.
+BACKLOG_MEMTABLES = 2
+BACKLOG_LEVEL_ZERO_TABLES = 20
+_UNREACHABLE_COUNT = 1 << 20
 
 LOG_FAMILY = "log"
 STABLE_FAMILY = "stable"
@@ -104,6 +112,10 @@ def _database_options() -> Options:
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     options.set_is_fd_close_on_exec(True)
     options.set_max_background_jobs(2)
+    # The threads are shared by the process. A flush of the log must not wait for one of the state.
+    Env().set_high_priority_background_threads(2)
+    # Otherwise the caller that drops the last iterator over obsolete tables deletes their files.
+    options.set_avoid_unnecessary_blocking_io(True)
     options.set_max_open_files(256)
     # It opens 64 tables at most to begin with, and would start 16 threads for that, each time.
     options.set_max_file_opening_threads(1)
@@ -146,9 +158,14 @@ def _state_tables(cache: Cache) -> BlockBasedOptions:
     return tables
 
 
-def _buffers(options: Options, *, count: int, size_bytes: int) -> None:
+def _buffers(options: Options, *, size_bytes: int) -> None:
+    """Set the size of a memtable, and turn write stalls off."""
     options.set_write_buffer_size(size_bytes)
-    options.set_max_write_buffer_number(count)
+    options.set_max_write_buffer_number(_UNREACHABLE_COUNT)
+    options.set_level_zero_slowdown_writes_trigger(_UNREACHABLE_COUNT)
+    options.set_level_zero_stop_writes_trigger(_UNREACHABLE_COUNT)
+    options.set_soft_pending_compaction_bytes_limit(0)
+    options.set_hard_pending_compaction_bytes_limit(0)
 
 
 def _levels(options: Options, sizes: Sizes) -> None:
@@ -175,10 +192,10 @@ def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> R
     for name, size_bytes in (
         ("default", _MEBIBYTE // 4),
         (STABLE_FAMILY, _MEBIBYTE // 4),
-        (LOG_FAMILY, sizes.log_buffer_bytes),
+        (LOG_FAMILY, 64 * _MEBIBYTE),  # not reached: the size of the WAL starts the flush
     ):
         families[name] = family = Options(raw_mode=True)
-        _buffers(family, count=3, size_bytes=size_bytes)
+        _buffers(family, size_bytes=size_bytes)
         family.set_block_based_table_factory(_log_tables(cache))
         family.set_compression_type(DBCompressionType.none())
         # Small, because the newest table of the log is merged again each time: the count of writes
@@ -189,8 +206,9 @@ def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> R
     options.create_missing_column_families(create)
     # Both families are flushed together, so that no table is ahead of a log that others need,
     # and a log that is missing is noticed (anchor.storage.rocksdb_files.write_ahead_log).
-    options.set_atomic_flush(True)
-    options.set_max_total_wal_size(sizes.most_wal_bytes)
+    # The limit on the WAL does that. An atomic flush would too, but it syncs the directory while it
+    # holds the database's mutex, for which other calls then wait with the GIL held.
+    options.set_max_total_wal_size(sizes.log_buffer_bytes)
     return _open(path, options, families, read_only=read_only)
 
 
@@ -208,7 +226,7 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
     options.create_if_missing(create)
     # Each snapshot reads it, in Python: 30 ms at most (anchor.storage.checkpoint).
     options.set_max_manifest_file_size(_MEBIBYTE // 8)
-    _buffers(options, count=3, size_bytes=sizes.state_buffer_bytes)
+    _buffers(options, size_bytes=sizes.state_buffer_bytes)
     _levels(options, sizes)
     options.set_block_based_table_factory(_state_tables(cache))
     # Each write looks its key up first, and most are not in memory: 160 KiB of filter say so in a
@@ -235,6 +253,49 @@ def _open(path: Path, options: Options, families: dict[str, Options], *, read_on
 def measure(family: Rdict, *properties: str) -> int:
     """Give the sum of some of RocksDB's own figures about it. Hub-safe, some µs."""
     return sum(family.property_int_value(f"rocksdb.{name}") or 0 for name in properties)
+
+
+def state_backlog(family: Rdict, buffer_bytes: int) -> float:
+    """Return how far flushes and compactions are behind; from 1 on, writers should slow down.
+
+    The active memtable does not count, because only another write starts its flush. Hub-safe.
+    """
+    active_bytes = measure(family, "cur-size-active-mem-table")
+    return _backlog(family, measure(family, "cur-size-all-mem-tables") - active_bytes, buffer_bytes)
+
+
+def log_backlog(entries: Rdict, stable: Rdict, buffer_bytes: int) -> float:
+    """Return the same for ``raft.db``, whose active memtable grows while a flush runs. Hub-safe."""
+    is_flushing = any(measure(family, "num-immutable-mem-table") for family in (entries, stable))
+    waiting_bytes = measure(entries, "cur-size-active-mem-table") if is_flushing else 0
+    return _backlog(entries, waiting_bytes, buffer_bytes)
+
+
+def _backlog(family: Rdict, waiting_bytes: int, buffer_bytes: int) -> float:
+    return max(
+        waiting_bytes / (BACKLOG_MEMTABLES * buffer_bytes),
+        measure(family, "num-files-at-level0") / BACKLOG_LEVEL_ZERO_TABLES,
+    )
+
+
+def flush(family: Rdict, path: Path) -> None:
+    """Write the memtables of a column family to a table. Blocking, GIL released."""
+    try:
+        family.flush()
+    except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
+        raise translate(error, path) from None
+
+
+def check_writable(family: Rdict, path: Path) -> None:
+    """Raise the StorageError of a failed flush or compaction, if RocksDB accepts no more writes.
+
+    RocksDB reports it only to a writer, and a caller that waits for the backlog writes nothing.
+    """
+    if measure(family, "background-errors"):
+        try:
+            family.write(WriteBatch(raw_mode=True), without_wal())
+        except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
+            raise translate(error, path) from None
 
 
 def packing(family: Rdict) -> float:
@@ -305,10 +366,16 @@ def close(path: Path, parts: list[Rdict]) -> None:
         raise translate(complaint, path) from None
 
 
-def read_on(family: Rdict, path: Path, start: bytes, seconds: float) -> bytes | None:
+def read_on(
+    family: Rdict,
+    path: Path,
+    start: bytes,
+    seconds: float,
+    visit: Callable[[bytes, bytes], None] | None = None,
+) -> bytes | None:
     """Read from ``start`` for so long, checksums and all; give where to go on, None at the end.
 
-    Raises CorruptionError.
+    Calls ``visit`` with each key and record. Raises CorruptionError.
     """
     iterator = family.iter(passing_by())
     iterator.seek(start)
@@ -318,6 +385,8 @@ def read_on(family: Rdict, path: Path, start: bytes, seconds: float) -> bytes | 
             next_key: bytes = iterator.key()
             if next_key != start:
                 return next_key
+        if visit is not None:
+            visit(iterator.key(), iterator.value())
         iterator.next()
     check_status(iterator, path)
     return None

@@ -7,7 +7,7 @@ from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING
 
 from anchor.raft import Entry, EntryKind, HardState, LogError
-from anchor.storage import stable
+from anchor.storage import rocks, stable
 from anchor.storage.errors import CorruptionError
 from anchor.storage.log_checks import check_append, check_drop, check_install, check_read
 from anchor.storage.log_sizes import LogSizes
@@ -41,6 +41,7 @@ class RocksLog:
         self.before_configuration: Callable[[Entry], None] = lambda _entry: None
         self._syncing = mark.counts
         self.sizes = LogSizes()
+        self._buffer_bytes = rocks.sizes_on(database.path.parent).log_buffer_bytes
         try:
             record = database.get(stable.HARD_STATE)
             self._hard_state = stable.decode_hard_state(record) if record else HardState()
@@ -182,6 +183,14 @@ class RocksLog:
         point("background.after")
         self._mark.note(self._syncing)
 
+    def backlog(self) -> float:
+        """Return :func:`rocks.log_backlog`. Raises the error of a failed flush. Hub-safe."""
+        entries, records = self._database.families()
+        backlog = rocks.log_backlog(entries, records, self._buffer_bytes)
+        if backlog >= 1:
+            rocks.check_writable(entries, self._database.path)
+        return backlog
+
     def record_snapshot(self, snapshot: SnapshotMetadata) -> None:
         """Remember what the newest snapshot stands for."""
         changes = Changes(self._database)
@@ -207,6 +216,8 @@ class RocksLog:
     def reclaim(self) -> None:
         """Give the space of dropped entries back to the disk. Blocking."""
         point("reclaim.before")
+        # The compaction flushes only the entries, and the stable records would keep their WAL.
+        rocks.flush(self._database.families()[1], self._database.path)
         self._database.compact_entries(self._compacted[0])
         point("reclaim.after")
 

@@ -30,6 +30,7 @@ class Scrub:
     def __init__(self, database: RaftDatabase, state: RocksState) -> None:
         self._families = [*database.families(), state.family()]
         self._paths = [database.path] * (len(self._families) - 1) + [state.path]
+        self._visits = [None] * (len(self._families) - 1) + [state.large_records.note]
         self._current = 0
         self._next_key = b""
 
@@ -39,7 +40,7 @@ class Scrub:
         Raises CorruptionError for what is damaged: stop the node.
         """
         family, path = self._families[self._current], self._paths[self._current]
-        next_key = rocks.read_on(family, path, self._next_key, seconds)
+        next_key = rocks.read_on(family, path, self._next_key, seconds, self._visits[self._current])
         self._next_key = next_key or b""
         if next_key is not None:
             return False

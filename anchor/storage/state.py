@@ -14,6 +14,7 @@ from rocksdict import ReadOptions, WriteBatch
 from anchor.storage import rocks
 from anchor.storage.checkpoint import make_checkpoint
 from anchor.storage.errors import translate
+from anchor.storage.large_records import LARGE_RECORD_BYTES, LargeRecords
 from anchor.storage.state_cache import StateCache
 from anchor.system.crash import point
 
@@ -39,6 +40,8 @@ class RocksState:
         self._rocks = rocks.open_state(path, self._cache.cache, create=create, read_only=read_only)
         self._cache.fit(self.key_count())
         self._write_options = rocks.without_wal()
+        self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
+        self.large_records = LargeRecords()
         # Those who see it as it was at some moment.
         self.views: WeakSet[object] = WeakSet()
 
@@ -62,11 +65,15 @@ class RocksState:
         """Make all changes or none. Not durable before the next ``flush``."""
         batch = WriteBatch(raw_mode=True)
         put, delete = batch.put, batch.delete
+        large = self.large_records
+        large.discard(changes)
         for key, record in changes.items():
             if record is None:
                 delete(key)
             else:
                 put(key, record)
+                if len(record) >= LARGE_RECORD_BYTES:
+                    large.note(key, record)
         point("apply.before")
         try:
             self._rocks.write(batch, self._write_options)
@@ -89,16 +96,20 @@ class RocksState:
     def flush(self) -> None:
         """Make all writes so far durable."""
         point("flush.before")
-        try:
-            self._rocks.flush()
-        except Exception as error:  # noqa: BLE001 - as above
-            raise translate(error, self.path) from None
+        rocks.flush(self._rocks, self.path)
         point("flush.after")
         self._cache.fit(self.key_count())
 
     def checkpoint(self, path: Path, sharing: Sharing) -> None:
         """Make ``path``, which must not exist, a copy of all that was flushed: hard links."""
         make_checkpoint(self.path, path, sharing)
+
+    def backlog(self) -> float:
+        """Return :func:`rocks.state_backlog`. Raises the error of a failed flush. Hub-safe."""
+        backlog = rocks.state_backlog(self._rocks, self._buffer_bytes)
+        if backlog >= 1:
+            rocks.check_writable(self._rocks, self.path)
+        return backlog
 
     def table_bytes(self) -> int:
         """Give how much the tables take on the disk. Hub-safe."""
