@@ -401,10 +401,12 @@ def test_the_newest_backups_stay(rendered: dict[str, Release], tmp_path: Path) -
     for day in range(30):
         (tmp_path / f"{30 - day}.backup").touch()
         os.utime(tmp_path / f"{30 - day}.backup", (day, day))
+    (tmp_path / "wrong-clock.backup").touch()  # dated after 1.backup, which the job has just made
     (tmp_path / "notes").touch()
+    assert [variable["name"] for variable in container["env"]] == ["POD_NAME"]
     (program,) = container["args"]
     program = program.replace("/backups", str(tmp_path))
-    subprocess.run([sys.executable, "-c", program], check=True)
+    subprocess.run([sys.executable, "-c", program], check=True, env={**os.environ, "POD_NAME": "1"})
     kept = {path.name for path in tmp_path.iterdir()}
     assert kept == {"notes", *(f"{number}.backup" for number in range(1, 29))}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from datetime import UTC, datetime
 from functools import partial
@@ -30,6 +31,7 @@ LOOK_SECONDS = 60.0  # how often the folder is looked into
 ANSWER_SECONDS = 30.0  # that it has for that
 RETRY_SECONDS, RETRY_SECONDS_MAX = 60.0, 900.0
 COMMAND_SECONDS = 3600.0
+MAX_CLOCK_SKEW_SECONDS = 600.0  # between nodes that share a directory
 
 
 class Archivist:
@@ -111,10 +113,22 @@ class Archivist:
             cure = "; make it, or mount it" if isinstance(found, FileNotFoundError) else ""
             self.troubles.failed("folder", f"{found.strerror or found}{cure}")
             return False
-        self._contents = found
+        self._note_contents(found)
         if self.troubles.worked("folder"):
             self._parts.events.say("snapshot", f"can keep backups in {folder} again")
         return True
+
+    def _note_contents(self, found: Contents) -> None:
+        """Store the listing, and log backups that are newly found with a date in the future."""
+        earlier = self._contents
+        latest = time.time() + min(MAX_CLOCK_SKEW_SECONDS, self.options.every_seconds)
+        self._contents = found.with_misdated(earlier, latest)
+        if new := self._contents.misdated - earlier.misdated:
+            warning = (
+                f"found backups that are dated in the future ({len(new)}, up to {max(new)}); they "
+                "count as the oldest and are deleted first. Check the clocks of all nodes"
+            )
+            self._parts.events.say("snapshot", warning, logging.WARNING)
 
     # ----------------------------------------------------------------- the work
 
@@ -128,6 +142,11 @@ class Archivist:
             raise MakingError("backup", str(error)) from None
         with held:
             name = name_of(node.cluster_id, node.member_id, now)
+            # After the clock was set back, the new backup can have the name of an old one.
+            own = (name, mark_of(name))
+            superfluous = [
+                old for old in self._contents.superfluous(options.keep) if old not in own
+            ]
             task = Task(
                 str(options.folder),
                 name,
@@ -142,7 +161,7 @@ class Archivist:
                 data=str(self._parts.directory.path),
                 reserve_bytes=2 * node.space.reserve_bytes,
                 unfinished=self._contents.unfinished,
-                superfluous=self._contents.superfluous(options.keep),
+                superfluous=tuple(superfluous),
             )
 
             def hear(facts: dict[str, Any]) -> None:

@@ -6,6 +6,10 @@ clusters may have the same folder; what has any other name is not ours.
 
 Beside it lies ``.<name>.then`` as long as the command that is to be run after it has not been.
 
+A wrong clock can date a backup in the future. Such a backup is older than the next one to be made,
+whatever its name says, so it is deleted first. It does not count as the newest backup, not even
+after its date has come: a series of them would otherwise suspend the schedule.
+
 All here blocks, for as long as the file system likes.
 """
 
@@ -14,6 +18,7 @@ from __future__ import annotations
 import errno
 import os
 import re
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
@@ -52,10 +57,17 @@ class Contents:
     files: tuple[BackupFile, ...] = ()
     begun: tuple[BackupFile, ...] = ()  # by other nodes, which may still be at them
     unfinished: tuple[str, ...] = ()  # names of what a crash has left
+    misdated: frozenset[Path] = frozenset()  # of ``files``: seen with a date in the future
+
+    def with_misdated(self, earlier: Contents, latest: float) -> Contents:
+        """Mark the backups that are dated after ``latest``, or that ``earlier`` has marked."""
+        paths = (f.path for f in self.files if f.made_at > latest or f.path in earlier.misdated)
+        return replace(self, misdated=frozenset(paths))
 
     def newest(self, now: float) -> BackupFile | None:
         """Give the newest; one that is yet to be made has been made by a clock that was wrong."""
-        return next((file for file in reversed(self.files) if file.made_at <= now), None)
+        files = (file for file in reversed(self.files) if file.path not in self.misdated)
+        return next((file for file in files if file.made_at <= now), None)
 
     def is_shared(self, node_id: str) -> bool:
         """Whether other nodes have put theirs here too."""
@@ -63,7 +75,8 @@ class Contents:
 
     def superfluous(self, kept: int) -> tuple[str, ...]:
         """Name what goes once there is one more, so that ``kept`` are left; not all at once."""
-        files = self.files[: max(0, len(self.files) + 1 - kept)][:REMOVED_AT_ONCE]
+        by_age = sorted(self.files, key=lambda file: file.path not in self.misdated)
+        files = by_age[: max(0, len(self.files) + 1 - kept)][:REMOVED_AT_ONCE]
         marks = [mark_of(file.path.name) for file in files if file.awaits_command]
         return (*marks, *(file.path.name for file in files))
 

@@ -35,10 +35,15 @@ spec:
               command: [python3, -c]
               args:
                 - |
+                  import os
                   from pathlib import Path
-                  made = sorted(Path("/backups").glob("*.backup"), key=lambda file: file.stat().st_mtime)
+                  times = {file: file.stat().st_mtime for file in Path("/backups").glob("*.backup")}
+                  now = times[Path("/backups", os.environ["POD_NAME"] + ".backup")]
+                  # A file that is dated after the new backup got its date from a wrong clock.
+                  made = sorted(times, key=lambda file: (times[file] <= now, times[file]))
                   for old in made[:-{{ .keep }}]:
                       old.unlink()
+              env: [{{ toJson $who }}]
               volumeMounts: [{{ toJson $mount }}]
           {{- with .then }}
           containers:

@@ -197,3 +197,14 @@ def test_what_a_program_complains_of_is_passed_on(
     kept = keeping()
     kept.run_until(lambda: "backup" in kept.archivist.troubles.present)
     assert kept.said[0].startswith("a backup went wrong: its process ended by itself: Module")
+
+
+def test_backups_from_the_future_do_not_push_out_good_ones(keeping: Callable[..., Kept]) -> None:
+    """The node warns about them once."""
+    kept = keeping(keep=3)
+    old = [f"anchor-c0ffee00-{year}0101T000000Z-node1.backup" for year in (2001, 2002, 2998, 2999)]
+    for name in old:
+        (kept.folder / name).touch()
+    kept.run_until(lambda: len(set(old) & set(kept.names)) == 2)
+    assert kept.names[:-1] == old[:2]
+    assert sum("dated in the future (2, up to" in line for line in kept.said) == 1

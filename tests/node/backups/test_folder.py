@@ -89,3 +89,19 @@ def test_a_folder_that_cannot_be_used_says_why(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(NotADirectoryError):
         seen(tmp_path / "file")
+
+
+def test_backups_from_the_future_are_deleted_first_and_never_become_the_newest(
+    tmp_path: Path,
+) -> None:
+    """Their dates come one after the other, which must not postpone the next backup."""
+    good = [put(tmp_path, hours=hours) for hours in (0, 1)]
+    future = [put(tmp_path, hours=hours) for hours in (10, 11)]
+    contents = seen(tmp_path).with_misdated(Contents(), NOW)
+    assert contents.superfluous(3) == tuple(future)
+    later = NOW + 24 * 3600
+    contents = seen(tmp_path).with_misdated(contents, later)
+    assert contents.superfluous(2) == (*future, good[0])
+    newest = contents.newest(later)
+    assert newest is not None
+    assert newest.path.name == good[1]
