@@ -7,7 +7,7 @@
 #   kubectl wait --for=condition=complete --timeout=1h job/anchor-restore
 #   kubectl scale statefulset anchor --replicas=3
 #
-# The first member has all data then, and the others join it.
+# The first member has all data then, and the others join it. Writes succeed once all three vote.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
