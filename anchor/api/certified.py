@@ -39,7 +39,7 @@ class Certificate:
         """Give what ``/metrics`` says besides."""
         yield gauge(
             "tls_certificate_days_left",
-            "Until this node's certificate ends.",
+            "Days until this node's certificate or a CA of its chain expires, whichever is first.",
             self._credentials.days_left,
         )
         yield counter(
@@ -62,6 +62,15 @@ class Certificate:
         if days > WARNED_DAYS or now - self._said_at < _AGAIN_SECONDS:
             return
         self._said_at = now
+        expiring = self._credentials.current.first_to_expire
+        if expiring.is_ca:
+            expires = "has expired" if days <= 0 else f"expires in {days:.0f} days"
+            warning = (
+                f"the CA certificate ({expiring.subject}) in {expiring.file} {expires}, and this "
+                "node's certificate depends on it; replace the CA (anchor.pyz help security)"
+            )
+            self._events.say("node", warning, logging.WARNING)
+            return
         ends = "has ended: others refuse this node" if days <= 0 else f"ends in {days:.0f} days"
         cure = "make a new one (anchor.pyz secure renew DIR), and copy it here; no restart needed"
         self._events.say("node", f"this node's certificate {ends}; {cure}", logging.WARNING)

@@ -3,6 +3,7 @@
 ===================  ===========================================================================
 ``certificates.py``  makes certificates, for ``secure new`` and ``secure add``
 ``credentials.py``   reads a node's certificates, judges them, and reads them again
+``expiry.py``        finds the certificate of a node's chain that expires first
 ``shown.py``         has a certificate shown with those who vouch for it
 ``hello.py``         which curve a client does best with
 ``tls.py``           an encrypted connection, which looks like any other socket

@@ -78,6 +78,11 @@ class Authority:
         raise ValueError("the key is not that of the certificate")
 
     @property
+    def expires_at(self) -> datetime:
+        """When the CA's own certificate expires, and with it every certificate that it signed."""
+        return self._certificate.not_valid_after_utc
+
+    @property
     def pair(self) -> Pair:
         """Both parts of it, to be written."""
         return _pair(self._certificate, self._key)

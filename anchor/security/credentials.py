@@ -13,6 +13,7 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.frozen import frozen
+from anchor.security.expiry import ChainCertificate, first_to_expire
 from anchor.security.hello import prefers_x25519
 from anchor.security.names import ANY_NODE, NODE_URI, holds_for, names_in, nodes_in, uris_in
 from anchor.security.shown import show_with_issuers
@@ -57,8 +58,8 @@ class Loaded:
     """Serves nodes, who must."""
     to_nodes: ssl.SSLContext
     """Connects to nodes."""
-    ends_at: float
-    """When the certificate ends, in seconds since 1970."""
+    first_to_expire: ChainCertificate
+    """The node's certificate, or a CA of its chain that expires earlier."""
     hosts: frozenset[str]
     """The host names that it holds for; ``*.`` may begin one."""
     is_quick: bool
@@ -82,8 +83,8 @@ class Credentials:
 
     @property
     def days_left(self) -> float:
-        """Until the certificate ends; less than nothing after that."""
-        return (self.current.ends_at - time.time()) / DAY_SECONDS
+        """Days until the first certificate of the chain expires; negative after that."""
+        return (self.current.first_to_expire.expires_at - time.time()) / DAY_SECONDS
 
     def look(self) -> None:
         """See whether the files have changed; take them if they are fit."""
@@ -116,7 +117,7 @@ def load(files: CredentialFiles, node_id: str) -> Loaded:
     """Read and judge them. Raises BadCredentials."""
     _check_folder(files.certificate, node_id)
     authority = _text(files.authority)
-    _text(files.certificate)
+    bundles = {files.certificate: _text(files.certificate), files.authority: authority}
     _text(files.key)
     if files.key.stat().st_mode & _OTHERS_MAY_READ:
         is_of_kubernetes = files.key.with_name("..data").exists()  # where nobody can change it
@@ -124,6 +125,9 @@ def load(files: CredentialFiles, node_id: str) -> Loaded:
         _refuse(files.key, f"everybody on this machine can read it; {cure}")
     seen = _judge(files, authority, node_id)
     shown, encoded = seen.getpeercert() or {}, seen.getpeercert(binary_form=True) or b""
+    leaf = ChainCertificate.parse(files.certificate, shown, encoded, is_ca=False)
+    expiring = first_to_expire(leaf, bundles)
+    _check_chain_dates(files, authority, expiring)
     for_clients, for_modern_clients, for_nodes, to_nodes = contexts = [
         _context(files, authority, protocol)
         for protocol in (*[ssl.PROTOCOL_TLS_SERVER] * 3, ssl.PROTOCOL_TLS_CLIENT)
@@ -141,10 +145,9 @@ def load(files: CredentialFiles, node_id: str) -> Loaded:
     for_nodes.verify_mode = ssl.CERT_REQUIRED
     for_nodes.set_alpn_protocols(["h2"])
     to_nodes.set_alpn_protocols(["h2"])
-    ends_at = float(ssl.cert_time_to_seconds(str(shown["notAfter"])))
     hosts = frozenset(name.lower() for name in names_in(shown, "DNS"))
     is_quick = _ON_P256 in encoded
-    return Loaded(for_clients, for_modern_clients, for_nodes, to_nodes, ends_at, hosts, is_quick)
+    return Loaded(for_clients, for_modern_clients, for_nodes, to_nodes, expiring, hosts, is_quick)
 
 
 def _check_folder(certificate: Path, node_id: str) -> None:
@@ -225,8 +228,21 @@ def _judge(files: CredentialFiles, authority: str, node_id: str) -> ssl.SSLObjec
     if not holds_for(nodes, node_id):
         others = ", ".join(sorted(nodes - {ANY_NODE}))
         _refuse(files.certificate, f"is for {others}, and this is {node_id}; give it its own")
-    _try(files, authority, checks_time=True)
     return seen
+
+
+def _check_chain_dates(files: CredentialFiles, authority: str, expiring: ChainCertificate) -> None:
+    """Raise BadCredentials if other nodes would reject the chain because of a CA's dates."""
+    try:
+        _try(files, authority, checks_time=True)
+    except BadCredentials:
+        if expiring.file != files.authority and expiring.expires_at <= time.time():
+            _refuse(
+                expiring.file,
+                f"its CA certificate ({expiring.subject}) expired on {_day(expiring.expires_at)}; "
+                "get a current chain from the issuer",
+            )
+        raise
 
 
 _RENEW = "anchor.pyz secure renew DIR"

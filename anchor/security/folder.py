@@ -10,11 +10,12 @@ import os
 import secrets
 import shutil
 import tempfile
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.security import names
-from anchor.security.certificates import Authority, Pair, renewed
+from anchor.security.certificates import CERTIFICATE_DAYS, Authority, Pair, renewed
 from anchor.security.tokens import TOKEN_BEGINS
 
 if TYPE_CHECKING:
@@ -132,11 +133,28 @@ def _files_of(authority: Authority, pair: Pair, files: tuple[str, str]) -> Conte
 def _authority_in(directory: Path) -> Authority:
     paths = directory / names.AUTHORITY_FILE, directory / names.AUTHORITY_KEY_FILE
     try:
-        return Authority.load(Pair(*(path.read_bytes() for path in paths)))
+        authority = Authority.load(Pair(*(path.read_bytes() for path in paths)))
     except FileNotFoundError as error:
         raise FolderError(f"{error.filename} is missing; name what secure new has made") from None
     except ValueError as error:
         raise FolderError(f"{paths[0]} and {paths[1]} cannot be used: {error}") from None
+    if authority.expires_at <= datetime.now(UTC):
+        raise FolderError(
+            f"the CA certificate {paths[0]} expired on {authority.expires_at:%Y-%m-%d}, so nodes "
+            "would reject what it signs; create a new CA in another directory with secure new"
+        )
+    return authority
+
+
+def ca_expiry_warning(directory: Path) -> str:
+    """Return a warning if the CA expires before the certificates that it signs today."""
+    expires_at = _authority_in(directory).expires_at
+    if expires_at >= datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS):
+        return ""
+    return (
+        f"The CA expires on {expires_at:%Y-%m-%d}, and these certificates stop working then.\n"
+        "Replace the CA before that date: see anchor.pyz help security."
+    )
 
 
 def _appear(directory: Path, contents: Contents) -> None:

@@ -113,7 +113,14 @@ def _of_machine(status: Status) -> list[Fact]:
         ("version", f"{status.version or UNKNOWN}{protocol}"),
         ("up for", span(status.uptime_seconds)),
         ("cluster", status.cluster_id or UNKNOWN),
+        *_of_certificate(status.certificate_days_left),
     ]
+
+
+def _of_certificate(days_left: float | None) -> list[Fact]:
+    if days_left is None:
+        return []
+    return [("certificate", f"expires in {days_left:.0f} days" if days_left > 0 else "expired")]
 
 
 # --------------------------------------------------------------------- the others

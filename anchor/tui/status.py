@@ -83,6 +83,7 @@ class Status:
     protocol_version: int | None = None
     disk: Disk = Disk()
     requests: Requests = Requests()
+    certificate_days_left: float | None = None
     wrong_cluster: str = ""
     """Why it seems to belong to another one."""
 
@@ -128,6 +129,7 @@ def read_status(answer: Mapping[str, Any]) -> Status:
         protocol_version=fields.whole("protocol_version"),
         disk=_disk(fields.within("disk")),
         requests=_requests(fields.within("requests")),
+        certificate_days_left=fields.number("certificate_days_left"),
         wrong_cluster=fields.text("wrong_cluster"),
     )
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
 import pytest
@@ -146,6 +147,7 @@ class Ending:
 
     def __init__(self, days_left: float) -> None:
         self.days_left = days_left
+        self.current = SimpleNamespace(first_to_expire=SimpleNamespace(is_ca=False))
 
 
 def test_a_certificate_that_ends_is_warned_of_a_month_before() -> None:

@@ -12,10 +12,13 @@ from falcon.testing import TestClient
 from prometheus_client.parser import text_string_to_metric_families
 
 from anchor.api.app import create_app
+from anchor.api.certified import Certificate
+from anchor.security.credentials import Credentials
 from tests.api.fakes import FakeStore
 from tests.node.fake_node import FakeNode
 from tests.packaging.conftest import ROOT
 from tests.prometheus import promtool
+from tests.security.folders import files_in, made_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -52,10 +55,13 @@ def dashboard_queries() -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def series() -> set[str]:
-    """The names of all series that a leader has."""
+def series(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
+    """The names of all series that a leader with TLS has."""
     node, store = FakeNode(), FakeStore()
-    store.figures = node.figures  # type: ignore[method-assign]  # those of a real node
+    files = files_in(made_in(tmp_path_factory.mktemp("secure"), "n1") / "n1")
+    certificate = Certificate(Credentials(files, "n1"), store.events)
+    figures = [*node.figures(), *certificate.figures()]
+    store.figures = lambda: figures  # type: ignore[method-assign]  # those of a real node
     text = TestClient(create_app(store)).simulate_get("/metrics", headers={"Host": "h"}).text
     ends = {"counter": ["_total"], "histogram": ["_bucket", "_count", "_sum"]}
     return {

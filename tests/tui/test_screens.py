@@ -125,3 +125,15 @@ def test_who_may_not_look_is_told_so() -> None:
     report = Report(clusters.NOW, clusters.CLOCK, cluster_of([refused], clusters.NOW))
     assert wording(report)[0] == "You are not let in"
     assert "--token-file" in wording(report)[1]
+
+
+@pytest.mark.parametrize(("days", "shown"), [(2.0, "expires in 2 days"), (-0.1, "expired")])
+def test_the_node_screen_shows_when_the_certificate_expires(
+    monkeypatch: pytest.MonkeyPatch, days: float, shown: str
+) -> None:
+    """Only a node with TLS reports it."""
+    status = clusters.status
+    monkeypatch.setattr(
+        clusters, "status", lambda *given: {**status(*given), "certificate_days_left": days}
+    )
+    assert f"certificate {shown}" in Drawn(clusters.report("node2", WELL)).type("", "f2").text()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -35,6 +36,7 @@ def run(plan: RunSecure) -> int:
             made = folder.renew(directory)
         else:
             made = folder.replace_administrator(directory)
+        warning = folder.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
     except folder.FolderError as error:
         return fail(f"secure {plan.action}", str(error), ERROR)
     except OSError as error:
@@ -45,6 +47,8 @@ def run(plan: RunSecure) -> int:
         print(_of_administrator(directory), flush=True)
     else:
         print(f"{said} {', '.join(map(_shown, made))}.", _what_now(plan), sep="\n", flush=True)
+    if warning:
+        print(warning, file=sys.stderr, flush=True)
     return OK
 
 
