@@ -207,3 +207,14 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has nearly as many files and connections open as it may."
+
+      - alert: AnchorCertificateExpires
+        expr: anchor_tls_certificate_days_left < 30
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} has {{ $value | humanize }} days left."
+          description: >-
+            The node's certificate or a CA of its chain expires, and new connections fail after
+            that. GET /events of the node names the certificate.

@@ -192,3 +192,20 @@ tests:
               description: >-
                 The node serves no client and sends no heartbeat during a stall. Its log names the
                 code that ran.
+  - name: a certificate that expires soon raises an alert until it is renewed
+    interval: 1m
+    input_series:
+      - series: 'anchor_tls_certificate_days_left{job="anchor", instance="a"}'
+        values: "2x29 825x30"
+      - {series: 'anchor_tls_certificate_days_left{job="anchor", instance="b"}', values: "400x60"}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: AnchorCertificateExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, job: anchor, instance: a}
+            exp_annotations:
+              summary: A certificate of a has 2 days left.
+              description: >-
+                The node's certificate or a CA of its chain expires, and new connections fail after
+                that. GET /events of the node names the certificate.
+      - {eval_time: 35m, alertname: AnchorCertificateExpires}
