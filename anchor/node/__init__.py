@@ -29,6 +29,7 @@ The files
 ``gathering.py``    when the next round of writes or reads begins; so does ``idling.py``
 ``distance.py``     has rounds overlap where members are far apart
 ``space.py``        free disk space and the quota: which writes are refused
+``storage_load.py`` the backlog of the databases, for back-pressure
 ``shortage.py``     what is done about it, with ``tidying.py`` and ``thrift.py``
 ``watches.py``      tells those who follow changes; ``out_of_touch.py`` sends them elsewhere
 ``catching_up.py``  what those are told who are behind
