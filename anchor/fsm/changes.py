@@ -120,8 +120,11 @@ def read_about(record: bytes) -> About:
     return About(*_read_header(record)[:3])
 
 
-def decode_changes(record: bytes) -> list[PastChange]:
-    """Read the changes; raises MalformedStateError."""
+def decode_changes(record: bytes, *, with_previous: bool = True) -> list[PastChange]:
+    """Read the changes; raises MalformedStateError.
+
+    Without ``with_previous`` the replaced records, which may be megabytes, are returned empty.
+    """
     _, _, first, count = _read_header(record)
     keys_at = _HEADER.size + 4 * _NUMBERS * count
     if len(record) < keys_at:
@@ -134,8 +137,8 @@ def decode_changes(record: bytes) -> list[PastChange]:
     ):
         previous: bytes | None = None
         if previous_bytes:
-            previous = record[previous_at : previous_at + previous_bytes - 1]
-            previous_at += previous_bytes - 1
+            end = previous_at + previous_bytes - 1
+            previous, previous_at = record[previous_at:end] if with_previous else b"", end
         key = record[keys_at : keys_at + key_bytes]
         keys_at += key_bytes
         changes.append(PastChange(first + revision // 2, key, revision % 2 == 1, previous))

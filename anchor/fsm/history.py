@@ -138,7 +138,7 @@ class HistoryDraft:
     def _remove(self, key: bytes, record: bytes) -> None:
         changes = self._values.changes
         changes[key] = None
-        for revision, stored_key, is_deletion, _ in decode_changes(record):
+        for revision, stored_key, is_deletion, _ in decode_changes(record, with_previous=False):
             if is_deletion:
                 changes[deletion_key(stored_key, revision)] = None
 

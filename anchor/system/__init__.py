@@ -10,6 +10,7 @@
 ``on_behalf.py``  spawns a greenlet that knows who asks, as the one does that spawns it
 ``ending.py``     ends a process, at once or with its parent
 ``cycles.py``     has Python look less often for cycles of objects
+``allocator.py``  returns the C allocator's free memory to the system
 ``later.py``      puts off modules that libraries load, and a node needs late or never
 ``share.py``      tells how much of the machine this process may have
 ``notify.py``     tells the service manager (systemd) how the service is
