@@ -338,7 +338,8 @@ class Link:
             return f"{it.member_id[:64]!r} answers there"
         if self.member.incarnation not in {0, it.incarnation}:
             return "its data directory was made anew: remove it and let it join again"
-        if it.cluster_id not in {"", self._admission.cluster_id}:
+        # During the bootstrap, a node knows the members a moment before it has the cluster id.
+        if self._admission.cluster_id and it.cluster_id not in {"", self._admission.cluster_id}:
             return f"it belongs to another cluster, {it.cluster_id[:64]!r}"
         self.last_met = time.monotonic()
         self._round_trips.append(seconds)

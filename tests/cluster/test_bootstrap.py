@@ -95,6 +95,7 @@ def test_the_first_acknowledged_write_survives_the_loss_of_the_founder(tmp_path:
         cluster.wait_until_whole()
         assert_key_is_readable(first)
         assert len(cluster_ids(cluster)) == 1
+        assert "another cluster" not in second.log_path.read_text() + third.log_path.read_text()
 
 
 def test_the_bootstrap_finishes_after_crashes_and_the_loss_of_the_founder(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ cluster it asks all of them, again and again, who they are (``Identify``).
    nodes of different names, then these are its *view*: the sorted names. Otherwise it has none.
    What a node's view is, is part of its own answer.
 3. The node whose name is the first of its view founds the cluster, once every other node of the
-   view has told exactly the same view and answers at its advertised address. It writes log entry 1,
+   view reports exactly the same view and answers at its advertised address. It writes log entry 1,
    the initial configuration, in which every node of the view is a voter.
 4. The other nodes find that configuration in the response of any node that has it, and write the
    same entry 1. The founder has no special role from then on.

@@ -70,7 +70,8 @@ def test_a_restored_node_rejects_writes_until_all_expected_members_vote(
     add_learner(cluster, "n3")
     assert bootstrap.promote()
     bootstrap.configuration_changed()
-    assert (raft.configuration.voters, raft.configuration.is_joint) == ({"n1", "n2", "n3"}, True)
+    assert raft.configuration.voters == {"n1", "n2", "n3"}
+    assert raft.configuration.voters_outgoing == {"n1"}
     with pytest.raises(NotReady):
         raft.propose([b"write"])
 
