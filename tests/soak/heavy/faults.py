@@ -9,7 +9,9 @@ from contextlib import ExitStack, suppress
 from enum import Enum, auto
 from typing import TYPE_CHECKING, NamedTuple
 
+from tests.cluster.processes import eventually
 from tests.soak.heavy.checks import Impact
+from tests.soak.hosts import PATIENCE_SECONDS
 
 if TYPE_CHECKING:
     import random
@@ -22,6 +24,7 @@ HANG_SECONDS = 14.0  # longer than a lease's TTL and than the longest permitted 
 SLOW_SECONDS = 10.0
 SLOW_SYNC_MS = 500
 LOAD_SECONDS = (1.0, 2.0)  # before a power cut
+CUTS_PER_STEP = 2  # few cuts tear a record, and a second cut finds a node that is catching up
 
 
 class Victims(Enum):
@@ -69,7 +72,20 @@ def _change_syncs(victims: Sequence[Host], behaviour: str, seconds: float) -> No
         time.sleep(seconds)
 
 
-def power_cut(victims: Sequence[Host], chance: random.Random) -> None:
+def power_cuts(victims: Sequence[Host], chance: random.Random) -> None:
+    """Cut the power CUTS_PER_STEP times, each time once the victims respond again."""
+    for _ in range(CUTS_PER_STEP):
+        _power_cut(victims, chance)
+        eventually(
+            "the nodes start after a power cut",
+            lambda: all(host.has_ended or host.status() for host in victims),
+            PATIENCE_SECONDS,
+        )
+        if any(host.has_ended for host in victims):
+            return  # HeavyHosts.settle reports it, with the node's log
+
+
+def _power_cut(victims: Sequence[Host], chance: random.Random) -> None:
     """Cut the power while another program syncs a file on the same file system, and restart.
 
     The other program's syncs commit the ext4 journal, and with it the size of a log file whose

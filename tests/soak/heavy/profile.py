@@ -36,8 +36,8 @@ def main(directory: Path, seed: int, seconds: float, steps: Sequence[str]) -> in
         return 1
     built(SOURCE)
     run = Run(directory, seconds, steps)
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: run.stopped.set())
+    for each in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(each, lambda *_: run.stopped.set())
     # The seed chooses the first variant, so that short runs cover all of them.
     for number in itertools.count():
         run.run_cluster(f"s{seed}c{number + 1}", VARIANTS[(seed + number) % len(VARIANTS)])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.soak.heavy import workloads
-from tests.soak.heavy.faults import Fault, Victims, hung_disk, power_cut, slow_disk
+from tests.soak.heavy.faults import Fault, Victims, hung_disk, power_cuts, slow_disk
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -34,7 +34,7 @@ STEPS = {
     "hung-leader": Step(workloads.steady_writes, Fault(hung_disk, Victims.LEADER)),
     "slow-follower": Step(workloads.steady_writes, Fault(slow_disk, Victims.FOLLOWER)),
     "slow-leader": Step(workloads.steady_writes, Fault(slow_disk, Victims.LEADER)),
-    "power-cut-follower": Step(workloads.continuous_writes, Fault(power_cut, Victims.FOLLOWER)),
-    "power-cut-leader": Step(workloads.continuous_writes, Fault(power_cut, Victims.LEADER)),
-    "power-cut-all": Step(workloads.continuous_writes, Fault(power_cut, Victims.ALL)),
+    "power-cuts-follower": Step(workloads.continuous_writes, Fault(power_cuts, Victims.FOLLOWER)),
+    "power-cuts-leader": Step(workloads.continuous_writes, Fault(power_cuts, Victims.LEADER)),
+    "power-cuts-all": Step(workloads.continuous_writes, Fault(power_cuts, Victims.ALL)),
 }

@@ -15,6 +15,7 @@ import (
 	"sync"
 
 	"go.etcd.io/etcd/clientv3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 )
 
@@ -22,7 +23,8 @@ var (
 	trust      *tls.Config
 	token      string
 	scheme     = "http://"
-	httpClient = &http.Client{Transport: &http.Transport{}}
+	transport  = &http.Transport{MaxIdleConnsPerHost: 32}
+	httpClient = &http.Client{Transport: transport}
 
 	sharedLock    sync.Mutex
 	sharedClients = map[string]*clientv3.Client{}
@@ -41,7 +43,7 @@ func useTLS(caFile, tokenFile string) {
 	trust.RootCAs.AppendCertsFromPEM(must(os.ReadFile(caFile)))
 	token = strings.TrimSpace(string(must(os.ReadFile(tokenFile))))
 	scheme = "https://"
-	httpClient.Transport = &http.Transport{TLSClientConfig: trust.Clone()}
+	transport.TLSClientConfig = trust.Clone()
 }
 
 // connect returns a client with a new connection to the node.
@@ -49,8 +51,10 @@ func connect(node string, options ...grpc.DialOption) *clientv3.Client {
 	if token != "" {
 		options = append(options, grpc.WithPerRPCCredentials(bearer{}))
 	}
+	quiet := zap.NewProductionConfig() // errors are reported, and retries would flood the log
+	quiet.Level.SetLevel(zap.FatalLevel)
 	return must(clientv3.New(clientv3.Config{
-		Endpoints: []string{scheme + node}, TLS: trust.Clone(), DialOptions: options,
+		Endpoints: []string{scheme + node}, TLS: trust.Clone(), DialOptions: options, LogConfig: &quiet,
 	}))
 }
 
