@@ -67,7 +67,7 @@ from anchor.replica.pace import AtOnce
 from anchor.replica.replica import Replica
 from anchor.settings import HISTORY_PROTOCOL, OUT_OF_ROOM
 from anchor.storage import DiskFullError, StorageError
-from anchor.system import beat
+from anchor.system import allocator, beat
 from anchor.system.turns import give_way
 
 if TYPE_CHECKING:
@@ -221,6 +221,7 @@ class Node:
             membership.addresses.run,
             old_copy.run,
             self.archivist.run,
+            allocator.trim_periodically,
         ]
         self._greenlets = [gevent.spawn(self._guard, loop) for loop in loops]
         self.vitals.stalls.start()

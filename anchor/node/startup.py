@@ -28,6 +28,7 @@ from anchor.raft import Member, Options, Raft
 from anchor.replica.forgetting import REVISIONS_KEPT
 from anchor.storage import DataDirectory, StorageError
 from anchor.storage.recovery import configuration_in_force
+from anchor.system import allocator
 from anchor.transport import LocalMember, Transport, TransportOptions
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ def open_node(
     ``credentials`` it speaks to other nodes encrypted. Raises StorageError or TransportError; then
     nothing is left open.
     """
+    allocator.configure()
     os.umask(0o077)  # what RocksDB creates in its directories is nobody else's to read
     hub = gevent.get_hub()
     # What is raised in a native thread is raised again where it is waited for: no traceback of it.

@@ -16,6 +16,7 @@ from anchor.fsm import BatchOutcome, FsmError
 from anchor.node.among_others import AmongOthers
 from anchor.node.consistency import Consistency
 from anchor.node.lately_read import LatelyRead
+from anchor.node.storage_load import DirectoryLoad
 from anchor.replica.errors import NodeError, Overloaded, Stopping
 from anchor.storage import StorageError
 
@@ -71,6 +72,7 @@ class Together:
         self._replica = node.replica
         self._get = LatelyRead(parts.machine).get
         self._serving = serving
+        self._load = DirectoryLoad(parts.directory)
         self._alone = node.membership.alone
         self._requests = requests
         self.among_others = AmongOthers(node, self, requests, serving.lease_covers_now)
@@ -94,7 +96,7 @@ class Together:
 
         ``answer`` gets the place of each group, and what became of it.
         """
-        if not self.is_usual:
+        if not self.is_usual or any(map(self._load.is_too_costly, groups)):
             return False
         add = self._replica.writes.add_whole
         for place, commands in enumerate(groups):
