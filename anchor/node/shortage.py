@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from anchor.node.reclamation import Reclamation
 from anchor.node.space import Space
 from anchor.node.thrift import Thrift
 from anchor.node.tidying import Tidying
@@ -48,6 +49,7 @@ class Shortage:
         self._grace_seconds = parts.election_timeout_seconds
         self._thrift = Thrift(machine, self.space, writes)
         self._tidying = Tidying(parts.directory, self.space, snapshots, machine)
+        self._reclamation = Reclamation(parts.directory, snapshots, self._tidying, machine)
         self._handing_over = False
         self._making_way = False
         self._snapshots = snapshots
@@ -71,6 +73,8 @@ class Shortage:
             self._spawn(lambda: self._tidying.tidy(applied_index))
         elif self._tidying.is_past_due():
             self._spawn(self._tidying.tidy_past)
+        elif self._reclamation.is_due():
+            self._spawn(self._reclamation.check)
 
     def _make_way(self) -> None:
         try:

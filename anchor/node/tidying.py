@@ -105,6 +105,17 @@ class Tidying:
         finally:
             self._is_under_way = False
 
+    def compact_state(self) -> bool:
+        """Compact the whole state in slices; return whether it completed. Blocks this greenlet."""
+        if self._is_under_way or not self._may_do_slices():
+            return False
+        self._is_under_way = True
+        try:
+            self._machine.write_out()
+            return self._compact()
+        finally:
+            self._is_under_way = False
+
     def _compact_all(self, applied_index: int) -> bool:
         """Compact all in one go if next to nothing is left: no slice has room; True if done."""
         state, spare_bytes = self._directory.state, self._directory.spare_for_all_bytes()

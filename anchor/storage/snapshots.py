@@ -4,10 +4,11 @@ A snapshot is the directory ``<term>-<index>``: a checkpoint of a state in ``sta
 manifest. It is made under another name and gets its own when all of it is durable, so what has the
 right name is whole. Its tables are hard links to those of the state: it costs no space at first.
 
-A snapshot is removed when two newer ones are there and nobody has a hold on it. It loses its name
-first, so that one that is half gone is not taken for a whole one. Where space is short none is
-kept: it would hold all that compactions replace. The log begins after the newest all the same, and
-who needs one has it made.
+A snapshot is removed when two newer ones are there and nobody has a hold on it, or earlier if it
+keeps much space for itself (:mod:`anchor.node.reclamation`). It loses its name first, so that one
+that is half gone is not taken for a whole one. Where space is short none is kept: it would hold all
+that compactions replace. The log begins after the newest all the same, and who needs one has it
+made.
 
 Where there are no hard links the tables are copies. One of the two goes before there is another
 then, so that it all takes no more than four times what the state does.

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import shutil
+import sys
 import time
 from collections import Counter
 from datetime import UTC, datetime
@@ -38,6 +39,7 @@ TIME_SHARE = 0.1
 REST_SECONDS_MAX = 30.0
 DISK_FULL_SECONDS = 10.0  # until it is tried again
 DEMAND_SECONDS = 10.0  # by far more than a heartbeat
+MIN_TAIL_BYTES = 4 << 20  # of the log, for slow members, however small the state is
 
 
 def rest_seconds(took: float) -> float:
@@ -292,15 +294,28 @@ class Snapshots:
             self._directory.log.record_snapshot(metadata)
             self.taken_at = time.time()
 
-    def _drop_prefix(self, *, at_least: int) -> None:
+    def shorten_log(self) -> None:
+        """Drop the applied entries now, except for a tail that is no larger than the state.
+
+        A member that is further behind catches up faster from a snapshot. Blocks this greenlet.
+        Raises StorageError.
+        """
+        if self._raft.is_removed:
+            return
+        if self._is_asked_for():
+            self._take_one()
+        else:
+            self._flush()
+        tail_bytes = max(MIN_TAIL_BYTES, self._directory.state.table_bytes())
+        self._drop_prefix(at_least=1, max_tail_bytes=tail_bytes)
+
+    def _drop_prefix(self, *, at_least: int, max_tail_bytes: int = sys.maxsize) -> None:
         """Drop what nobody near needs any more, if it is that many entries."""
         log, thresholds, newest = self._directory.log, self._thresholds, self.newest
         if newest is None:
             return
-        end = newest.last_included_index
-        last_dropped = max(
-            end - thresholds.tail_entries, log.sizes.first_after(thresholds.tail_bytes, end)
-        )
+        end, tail_bytes = newest.last_included_index, min(thresholds.tail_bytes, max_tail_bytes)
+        last_dropped = max(end - thresholds.tail_entries, log.sizes.first_after(tail_bytes, end))
         last_dropped = min(last_dropped, end, *self._log_needed.values())
         if last_dropped - log.first_index() + 1 >= at_least:
             log.drop_prefix(last_dropped)
@@ -312,13 +327,13 @@ class Snapshots:
         Blocks this greenlet, but not for what else works on the files: whoever writes may wait for
         this. One that is being made is not recorded yet, and stays.
         """
+        if self.newest is not None and self._directory.is_short_of_space():
+            self.remove_unneeded()
+
+    def remove_unneeded(self) -> None:
+        """Remove the snapshots that no member is getting or about to get. Blocks this greenlet."""
         directory, newest = self._directory, self.newest
-        if (
-            newest is not None
-            and directory.is_short_of_space()
-            and directory.snapshots.is_any_here()
-            and not self._is_asked_for()
-        ):
+        if newest is not None and not self._is_asked_for():
             for path in directory.snapshots.set_aside(newest):
                 gevent.get_hub().threadpool.apply(shutil.rmtree, (path,), {"ignore_errors": True})
 

@@ -1,0 +1,140 @@
+"""Returns the disk space of deleted and overwritten data, also when no further writes arrive.
+
+Three things keep such data on disk, and each would otherwise wait for more writes: the state's
+tables until RocksDB compacts them, the Raft log until the next snapshot, and old snapshots, whose
+hard links keep the tables that compactions have replaced.
+
+Every deleted, overwritten or expired value passes through the MVCC history. The number of bytes
+removed from the history therefore measures the dead data. When enough has accumulated, one pass
+compacts the state and shortens the log. A pass needs new dead data, so an idle node never repeats
+it. The count at the last pass is kept in a file, so that a restart neither repeats nor skips one.
+
+Snapshots that keep much space for themselves are removed and not replaced. The node needs a
+snapshot only to send it to a member, and takes one at that time.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from functools import partial
+from typing import TYPE_CHECKING
+
+import gevent
+
+from anchor.node.snapshots.snapshots import rest_seconds
+from anchor.storage import DiskFullError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from pathlib import Path
+
+    from anchor.fsm import StateMachine
+    from anchor.node.snapshots.snapshots import Snapshots
+    from anchor.node.tidying import Tidying
+    from anchor.storage import DataDirectory
+
+CHECK_SECONDS = 2.0
+MAX_WAIT_SECONDS = 20.0
+"""How long a pass waits for a history compaction to end, and a snapshot for its replacement."""
+MIN_GAIN_BYTES = 16 << 20
+MIN_DEAD_SHARE = 0.1
+"""The share of the state that must be dead, because a pass may rewrite all live data."""
+RECLAIMED_FILE = "reclaimed"
+
+
+class Reclamation:
+    """Call ``check`` in a greenlet of its own whenever ``is_due`` returns True."""
+
+    def __init__(
+        self,
+        directory: DataDirectory,
+        snapshots: Snapshots,
+        tidying: Tidying,
+        machine: StateMachine,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._directory = directory
+        self._snapshots = snapshots
+        self._tidying = tidying
+        self._machine = machine
+        self._clock = clock
+        self._check_at = self._rest_until = clock()
+        self._removed_bytes = 0  # from the history, as of the last check
+        self._dead_since: float | None = None
+        self._pinned_since: tuple[object, float] | None = None  # with the newest snapshot then
+
+    def is_due(self) -> bool:
+        """Return True once for each check. Hub-safe."""
+        if self._clock() < self._check_at:
+            return False
+        self._check_at = float("inf")
+        return True
+
+    def check(self) -> None:
+        """Reclaim the space that is worth it now. Blocks this greenlet, possibly for minutes."""
+        try:
+            with suppress(DiskFullError):  # A later check tries again.
+                if self._needs_pass():
+                    self._run_pass()
+                if self._snapshots_pin_space():
+                    self._snapshots.remove_unneeded()
+        finally:
+            self._check_at = self._clock() + CHECK_SECONDS
+
+    def _needs_pass(self) -> bool:
+        state = self._directory.state
+        before, (self._removed_bytes, _) = self._removed_bytes, self._machine.forgotten()
+        if self._removed_bytes == before and self._dead_since is None:
+            return False
+        min_bytes = max(MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes() / state.packing())
+        if self._removed_bytes - _in_thread(partial(_read_count, state.path)) < min_bytes:
+            self._dead_since = None
+            return False
+        now = self._clock()
+        if self._dead_since is None:
+            self._dead_since = now
+        has_settled = self._removed_bytes - before < MIN_GAIN_BYTES // 16
+        return now >= self._rest_until and (
+            has_settled or now >= self._dead_since + MAX_WAIT_SECONDS
+        )
+
+    def _run_pass(self) -> None:
+        began, state = self._clock(), self._directory.state
+        try:
+            if self._tidying.compact_state():
+                self._snapshots.shorten_log()
+                self._snapshots.remove_unneeded()
+                self._snapshots.alone(partial(_write_count, state.path, self._removed_bytes))
+                self._dead_since = None
+        finally:
+            self._rest_until = self._clock() + rest_seconds(self._clock() - began)
+
+    def _snapshots_pin_space(self) -> bool:
+        """Return whether snapshots have long kept replaced tables, and no new one was taken."""
+        directory, newest = self._directory, self._snapshots.newest
+        own_bytes = partial(directory.snapshots.own_bytes, directory.state.path)
+        if newest is None or _in_thread(own_bytes) < MIN_GAIN_BYTES:
+            self._pinned_since = None
+            return False
+        if self._pinned_since is None or self._pinned_since[0] != newest:
+            self._pinned_since = newest, self._clock()
+        return self._clock() >= self._pinned_since[1] + MAX_WAIT_SECONDS
+
+
+def _in_thread(call: Callable[[], int]) -> int:
+    result: int = gevent.get_hub().threadpool.apply(call)
+    return result
+
+
+def _read_count(state: Path) -> int:
+    """Return the count at the last pass. The file is a hint: losing it costs one more pass."""
+    try:
+        return int((state / RECLAIMED_FILE).read_bytes())
+    except (OSError, ValueError):
+        return 0
+
+
+def _write_count(state: Path, count: int) -> None:
+    with suppress(OSError):
+        (state / RECLAIMED_FILE).write_bytes(b"%d\n" % count)

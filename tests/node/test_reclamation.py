@@ -1,0 +1,150 @@
+"""Disk space returns after data is deleted, once, with a real directory and a simulated clock."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, cast
+
+import pytest
+
+from anchor.fsm import (
+    Compact,
+    StateMachine,
+    encode_batch,
+    encode_command,
+    encode_put,
+    revisions_suffix,
+)
+from anchor.node import reclamation as reclamation_module
+from anchor.node.reclamation import CHECK_SECONDS, MAX_WAIT_SECONDS, Reclamation
+from anchor.node.snapshots import snapshots as snapshots_module
+from anchor.node.tidying import Tidying
+from anchor.raft import Entry, EntryKind
+from tests.node.snapshots.test_snapshots import Member
+from tests.storage.building import opened
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from anchor.node.space import Space
+    from anchor.storage import DataDirectory
+
+VALUE_BYTES = 128 << 10
+KEYS = 16
+DATA_BYTES = KEYS * VALUE_BYTES
+
+
+class Node(Member):
+    """The parts of a node that reclaim space. ``passes`` counts compactions of the state."""
+
+    def __init__(self, directory: DataDirectory) -> None:
+        super().__init__(directory)
+        self.machine: StateMachine = self.grow(1)
+        self.now = 0.0
+        self.passes = 0
+        self._tidying = Tidying(directory, cast("Space", None), self.snapshots, self.machine)
+        self.restart()
+
+    def restart(self) -> None:
+        tidying = cast("Tidying", self)
+        self._reclamation = Reclamation(
+            self.directory, self.snapshots, tidying, self.machine, lambda: self.now
+        )
+
+    def compact_state(self) -> bool:
+        self.passes += 1
+        return self._tidying.compact_state()
+
+    def commit(self, command: bytes) -> None:
+        index = self.directory.log.last_index() + 1
+        suffix = b"" if self.machine.revision else revisions_suffix(1)
+        entry = Entry(index, 1, EntryKind.COMMAND, encode_batch(1, index, [command]) + suffix)
+        self.directory.log.append([entry])
+        self.machine.apply([entry])
+        self.raft.last_applied = index
+
+    def write(self, size_bytes: int, keys: int = KEYS) -> None:
+        for key in range(keys):
+            self.commit(encode_put(b"%d" % key, os.urandom(size_bytes)))
+
+    def compact_history(self) -> None:
+        self.commit(encode_command(Compact(self.machine.revision, 0, 0, 0)))
+
+    def idle(self, seconds: float) -> None:
+        for _ in range(int(seconds / CHECK_SECONDS)):
+            self.now += CHECK_SECONDS
+            assert self._reclamation.is_due()
+            assert not self._reclamation.is_due(), "checks must not overlap"
+            self._reclamation.check()
+
+    def data_bytes(self) -> int:
+        """Return the size of all tables and write-ahead logs, counting hard links once."""
+        files = [*self.directory.path.rglob("*.sst"), *self.directory.path.rglob("*.log")]
+        return sum({file.stat().st_ino: file.stat().st_size for file in files}.values())
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Node]:
+    """Return a node with live data and a snapshot of it. The thresholds are scaled down."""
+    monkeypatch.setattr(reclamation_module, "MIN_GAIN_BYTES", DATA_BYTES // 4)
+    monkeypatch.setattr(snapshots_module, "MIN_TAIL_BYTES", 0)
+    with opened(tmp_path / "d") as directory:
+        node = Node(directory)
+        node.write(VALUE_BYTES)
+        node.snapshots.take().release()
+        yield node
+        assert node.snapshots.stop(10)
+
+
+def test_the_space_of_overwritten_values_returns_in_one_pass(node: Node) -> None:
+    """Tables, snapshots and the log all shrink, and neither time nor a restart repeats the pass."""
+    node.write(1)
+    node.compact_history()
+    assert node.data_bytes() > 2 * DATA_BYTES
+    node.idle(10)
+    assert node.data_bytes() < 3 * VALUE_BYTES
+    node.restart()
+    node.idle(120)
+    assert (node.passes, node.taken) == (1, [])
+
+
+def test_a_restart_does_not_forget_dead_data(node: Node) -> None:
+    """The node stopped before its first check after the history compaction."""
+    node.write(1)
+    node.compact_history()
+    node.restart()
+    node.idle(10)
+    assert node.data_bytes() < 3 * VALUE_BYTES
+
+
+def test_nothing_is_done_for_a_small_gain(node: Node) -> None:
+    """The snapshot and the log stay."""
+    node.write(1, keys=2)
+    node.compact_history()
+    before = node.taken, node.first_index
+    node.idle(120)
+    assert (node.passes, node.taken, node.first_index) == (0, *before)
+
+
+def test_continuous_overwrites_delay_a_pass_only_for_a_while(node: Node) -> None:
+    """The amount of dead data never settles."""
+    while not node.passes:
+        assert node.now <= MAX_WAIT_SECONDS + 4 * CHECK_SECONDS
+        node.write(VALUE_BYTES, keys=2)
+        node.compact_history()
+        node.idle(CHECK_SECONDS)
+    assert node.now >= MAX_WAIT_SECONDS
+
+
+def test_a_snapshot_of_replaced_tables_goes_once_no_member_needs_it(node: Node) -> None:
+    """RocksDB's own compactions cause this too, without any dead data."""
+    node.write(VALUE_BYTES)
+    node.directory.state.compact()
+    taken = node.taken
+    node.snapshots.keep_log("node2", 1)
+    node.idle(60)
+    assert node.taken == taken != []
+    node.snapshots.keep_log_no_more("node2")
+    node.idle(CHECK_SECONDS)
+    assert (node.passes, node.taken) == (0, [])
