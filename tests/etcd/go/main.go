@@ -31,6 +31,8 @@ var stories = map[string]story{
 	"transfer":  transfer,
 	"write":     write,
 	"no-leader": noLeader,
+	"burst":     burst,
+	"fan-out":   fanOut,
 }
 
 func main() {

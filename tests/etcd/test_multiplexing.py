@@ -1,0 +1,102 @@
+"""Many calls at once on one connection of a real client to a real node."""
+
+from __future__ import annotations
+
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Any
+
+import grpc
+import pytest
+
+from anchor.etcd import etcd_pb2 as pb
+from tests.api.serving import serving
+from tests.cluster.processes import running_cluster
+from tests.cluster.secure import running_secure_cluster
+from tests.etcd.door_serving import DoorServer
+from tests.security.folders import made_in
+from tests.etcd.raw import WATCH
+from tests.etcd.test_door import call, connected, get
+from tests.etcd.test_go_client import told
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from tests.cluster.processes import NodeProcess
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    """Return a single node."""
+    with running_cluster(tmp_path_factory.mktemp("node"), 1) as cluster:
+        yield cluster.nodes[0]
+
+
+@pytest.mark.parametrize(
+    "sizes", ["100x40000", "1500x10 1200x17000 30x300000 12x1500000"], ids=["equal", "mixed"]
+)
+def test_all_calls_of_a_burst_from_the_go_client_succeed(node: NodeProcess, sizes: str) -> None:
+    """The client interleaves their frames, and keeps a lease alive on the same connection."""
+    with told("burst", f"127.0.0.1:{node.http_port}", *sizes.split()):
+        pass
+
+
+@pytest.mark.parametrize(("streams", "size"), [(100, 1_000_000), (1500, 10)])
+def test_all_watch_streams_of_a_connection_receive_a_put(
+    node: NodeProcess, streams: int, size: int
+) -> None:
+    """The put uses the same connection."""
+    with told("fan-out", f"127.0.0.1:{node.http_port}", str(streams), str(size)):
+        pass
+
+
+@contextmanager
+def watch_streams(channel: grpc.Channel, count: int, **options: Any) -> Iterator[list[Any]]:  # noqa: ANN401
+    """Open streams that each watch the key ``k``."""
+    request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k"))
+    streams = [call(channel, WATCH)(iter([request]), timeout=120, **options) for _ in range(count)]
+    try:
+        assert all(next(stream).created for stream in streams)
+        yield streams
+    finally:
+        for stream in streams:
+            stream.cancel()
+
+
+def test_bursts_and_large_events_pass_through_tls_and_workers(
+    tmp_path_factory: pytest.TempPathFactory,
+) -> None:
+    """The client is grpcio, and a front-end process relays its connection."""
+    directory = made_in(tmp_path_factory.mktemp("secure") / "credentials", "node1")
+    with running_secure_cluster(directory, 1, "--workers", "2") as cluster:
+        (node,) = cluster.nodes
+        trust = grpc.ssl_channel_credentials((directory / "ca.crt").read_bytes())
+        token = [("token", node.token)]
+        with (
+            grpc.secure_channel(f"localhost:{node.http_port}", trust) as channel,
+            watch_streams(channel, 80, metadata=token) as streams,
+        ):
+            put = call(channel, "/etcdserverpb.KV/Put")
+            values = [(b"k", 1_000_000), *[(b"a", 40_000)] * 100, *[(b"b", 1_500_000)] * 8]
+            puts = [
+                put.future(pb.PutRequest(key=key, value=bytes(size)), timeout=60, metadata=token)
+                for key, size in values
+            ]
+            assert len({each.result().header.revision for each in puts}) == len(values)
+            assert all(len(next(each).events[0].kv.value) == 1_000_000 for each in streams)
+
+
+def test_watch_streams_are_limited_by_the_watch_limit_of_the_node() -> None:
+    """Other calls go on, and a closed stream makes room for a new one."""
+    with serving(kind=DoorServer, max_connections=40) as server:
+        assert isinstance(server, DoorServer)
+        with connected(server) as channel, watch_streams(channel, 30) as streams:
+            with pytest.raises(grpc.RpcError) as caught, watch_streams(channel, 1):
+                pass
+            assert caught.value.code() == grpc.StatusCode.RESOURCE_EXHAUSTED
+            assert "too many watch streams: this node allows 30" in str(caught.value.details())
+            renew = call(channel, "/etcdserverpb.Lease/LeaseKeepAlive")
+            assert next(renew(iter([pb.LeaseKeepAliveRequest(ID=1)]), timeout=60)).ID == 1
+            streams[0].cancel()
+            assert get(channel, "k").count == 1
+            with watch_streams(channel, 1):
+                pass
