@@ -7,15 +7,15 @@ is ``more``: who comes back with ``since`` should have seen a revision whole.
 from __future__ import annotations
 
 import json
-from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.documents import named, numbers_of
 from anchor.api.ending import described
 from anchor.fsm import KEY_PREFIX, decode_value, has_ended
+from anchor.node.watches import in_steps
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from anchor.fsm import Change, KeyValue
     from anchor.replica.errors import NodeError
@@ -34,13 +34,20 @@ class ChangeFormat(NamedTuple):
     as_events: bool = False
     chunked: bool = True
 
-    def changes(self, changes: Sequence[Change]) -> bytes:
-        """Write these down."""
-        documents = [self._document_of(change) for change in changes]
-        for document, following in pairwise(documents):
-            if document["revision"] == following["revision"]:
-                document["more"] = True
-        return self.framed(b"".join(map(self._written, documents)))
+    def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
+        """Encode these changes."""
+        lines: list[bytes] = []
+        for step in in_steps(changes):
+            if lines:
+                yield b""
+            for change in step:
+                document, following = self._document_of(change), len(lines) + 1
+                if following < len(changes) and changes[following][0] == change[0]:
+                    document["more"] = True
+                lines.append(self._written(document))
+        if self.chunked and lines:
+            lines = [b"%x\r\n" % sum(map(len, lines)), *lines, b"\r\n"]
+        yield from lines
 
     def reached(self, revision: int) -> bytes:
         """Say that all changes up to there have been told."""

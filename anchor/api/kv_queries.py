@@ -20,7 +20,7 @@ from anchor.node.consistency import Consistency
 from anchor.node.watches import Scope
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from anchor.api.answers import Answer
     from anchor.api.asked import Asked
@@ -129,8 +129,8 @@ class Waiting:
 class _Silence:
     """The format of who only wants to know that something happened."""
 
-    def changes(self, _changes: Sequence[Change]) -> bytes:
-        return b""
+    def changes(self, _changes: Sequence[Change]) -> Iterator[bytes]:
+        return iter(())
 
     def reached(self, _revision: int) -> bytes:
         return b""

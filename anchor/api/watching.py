@@ -207,6 +207,8 @@ class Watcher:
         """
         place = self._scope, self._form, after
         while True:
+            if offset:
+                self._owner.parts.sending_time.wait()
             try:
                 payload, revision = self._owner.parts.after(place, revision)
             except Compacted:

@@ -9,12 +9,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.fragments import PayloadBuilder
+from anchor.etcd.gateway import answer_of
 from anchor.etcd.leases import lease_of
 from anchor.fsm import KEY_PREFIX, decode_value, prefix_end
-from anchor.node.watches import Scope
+from anchor.node.watches import Scope, in_steps
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
     from anchor.fsm import Change
 
@@ -26,10 +28,10 @@ _DELETE = pb.Event.DELETE
 
 
 class EventFormat(NamedTuple):
-    """How a watch is told: as a ``WatchResponse``, or nothing if there are no events for it.
+    """Encodes the events of a watch as a payload of :mod:`anchor.etcd.fragments`.
 
-    Its header has the revision of the last event alone: not how far the node is, or a client could
-    think that it has heard of all until then. What else an answer has goes before it.
+    The payload is empty if there are no events for it. ``fragment``: the client reassembles a large
+    revision from fragments.
 
     A :class:`anchor.node.watches.Format`. ``first`` and ``end`` are stored keys, and limit nothing
     if they are empty.
@@ -40,27 +42,32 @@ class EventFormat(NamedTuple):
     puts: bool = True
     deletes: bool = True
     previous: bool = False
+    fragment: bool = False
+    as_json: bool = False
 
-    def changes(self, changes: Sequence[Change]) -> bytes:
-        """Write these down."""
-        response = pb.WatchResponse()
-        first, end, puts, deletes, previous = self
-        for revision, stored_key, after, before in changes:
-            is_wanted = deletes if after is None else puts
-            if not is_wanted or stored_key < first or (end and stored_key >= end):
-                continue
-            event = response.events.add()
-            if after is None:
-                event.type = _DELETE
-                event.kv.key = stored_key[len(KEY_PREFIX) :]
-                event.kv.mod_revision = revision
-            else:
-                fill(event.kv, stored_key, after)
-            if previous and before is not None:
-                fill(event.prev_kv, stored_key, before)
-            response.header.revision = revision
-        written: bytes = response.SerializeToString()
-        return written
+    def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
+        """Encode the changes that pass the filters."""
+        first, end, puts, deletes, previous, fragment, as_json = self
+        payload = PayloadBuilder(b"," if as_json else b"", allows_fragments=fragment)
+        for number, step in enumerate(in_steps(changes)):
+            if number:
+                yield b""
+            for revision, stored_key, after, before in step:
+                is_wanted = deletes if after is None else puts
+                if not is_wanted or stored_key < first or (end and stored_key >= end):
+                    continue
+                response = pb.WatchResponse()
+                event = response.events.add()
+                if after is None:
+                    event.type = _DELETE
+                    event.kv.key = stored_key[len(KEY_PREFIX) :]
+                    event.kv.mod_revision = revision
+                else:
+                    fill(event.kv, stored_key, after)
+                if previous and before is not None:
+                    fill(event.prev_kv, stored_key, before)
+                payload.add(revision, answer_of(event) if as_json else response.SerializeToString())
+        yield from payload.pieces()
 
     def reached(self, revision: int) -> bytes:  # noqa: ARG002 - it is told beside the payload
         """Say nothing: few want to hear it, and each by its own number."""
@@ -78,7 +85,9 @@ def fill(found: pb.KeyValue, stored_key: bytes, record: bytes) -> None:
     found.lease = lease_of(value.ending)
 
 
-def asked_by(request: pb.WatchCreateRequest) -> tuple[Scope, EventFormat] | None:
+def asked_by(
+    request: pb.WatchCreateRequest, *, as_json: bool = False
+) -> tuple[Scope, EventFormat] | None:
     """Say what a watch is to be told, and how; None if its range has no keys."""
     key, range_end = request.key or _LEAST_KEY, request.range_end
     stored_key = KEY_PREFIX + key
@@ -86,6 +95,8 @@ def asked_by(request: pb.WatchCreateRequest) -> tuple[Scope, EventFormat] | None
         puts=pb.WatchCreateRequest.NOPUT not in request.filters,
         deletes=pb.WatchCreateRequest.NODELETE not in request.filters,
         previous=request.prev_kv,
+        fragment=request.fragment,
+        as_json=as_json,
     )
     if not range_end:
         return Scope(stored_key), form

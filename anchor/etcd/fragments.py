@@ -1,57 +1,90 @@
-"""Large answers of a watch as several small ones.
+"""Groups encoded watch events into batches, each of which becomes one ``WatchResponse``.
 
-A client that reads slowly holds no more than one of them here. A revision is never split, except
-for clients that say that they put it together again.
+All watchers with the same format share one payload: a sequence of batches, each a fixed header
+followed by its encoded events. A revision is never split, except into fragments for clients that
+ask for them.
 """
 
 from __future__ import annotations
 
-from itertools import groupby
-from typing import TYPE_CHECKING
-
-from anchor.etcd import etcd_pb2 as pb
+import struct
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 ANSWER_BYTES = 32 << 10
 FRAGMENT_BYTES = 2 << 20
+_HEADER = struct.Struct(">QQ?Q")
 
 
-def answers_of(
-    response: pb.WatchResponse, *, puts_together: bool = False
-) -> Iterator[pb.WatchResponse]:
-    """Give it whole revisions at a time: as many as are small enough together, or one."""
-    answer, size_bytes = _begin(response), 0
-    for revision, group in groupby(response.events, lambda event: event.kv.mod_revision):
-        events = list(group)
-        more_bytes = sum(event.ByteSize() for event in events)
-        if answer.events and size_bytes + more_bytes > ANSWER_BYTES:
-            yield answer
-            answer, size_bytes = _begin(response), 0
-        answer.header.revision = revision
-        if puts_together and more_bytes > FRAGMENT_BYTES:
-            *fragments, answer = _fragments_of(answer, events)
-            yield from fragments
+class Batch(NamedTuple):
+    """A batch whose events are ``payload[start:end]``. The next batch begins at ``end``."""
+
+    first_revision: int
+    revision: int
+    is_fragment: bool
+    start: int
+    end: int
+
+
+def batch_at(payload: bytes, offset: int = 0) -> Batch:
+    """Read the header of the batch that begins at this offset."""
+    first_revision, revision, is_fragment, size = _HEADER.unpack_from(payload, offset)
+    start = offset + _HEADER.size
+    return Batch(first_revision, revision, is_fragment, start, start + size)
+
+
+class PayloadBuilder:
+    """Collects events in the order of their revisions. ``separator`` goes between two events."""
+
+    def __init__(self, separator: bytes, *, allows_fragments: bool) -> None:
+        self._separator = separator
+        self._allows_fragments = allows_fragments
+        self._pieces: list[bytes] = []
+        self._batch: list[bytes] = []  # complete revisions
+        self._batch_bytes = self._batch_first = self._batch_last = 0
+        self._events: list[bytes] = []  # of the current revision
+        self._events_bytes = self._revision = 0
+
+    def add(self, revision: int, event: bytes) -> None:
+        """Add an encoded event."""
+        if revision != self._revision:
+            self._end_revision()
+            self._revision = revision
+        elif self._allows_fragments and self._events_bytes + len(event) > FRAGMENT_BYTES:
+            self._end_batch()
+            self._end_revision()
+            self._end_batch(is_fragment=True)
+        self._events.append(event)
+        self._events_bytes += len(event)
+
+    def pieces(self) -> Iterator[bytes]:
+        """Return the pieces that concatenate to the payload."""
+        self._end_revision()
+        self._end_batch()
+        return iter(self._pieces)
+
+    def _end_revision(self) -> None:
+        if not self._events:
+            return
+        if self._batch_bytes + self._events_bytes > ANSWER_BYTES:
+            self._end_batch()
+        if not self._batch:
+            self._batch_first = self._revision
+        self._batch_last = self._revision
+        self._batch += self._events
+        self._batch_bytes += self._events_bytes
+        self._events, self._events_bytes = [], 0
+
+    def _end_batch(self, *, is_fragment: bool = False) -> None:
+        events = self._batch
+        if not events:
+            return
+        size = self._batch_bytes + len(self._separator) * (len(events) - 1)
+        self._pieces.append(_HEADER.pack(self._batch_first, self._batch_last, is_fragment, size))
+        if self._separator:
+            self._pieces += [piece for event in events for piece in (self._separator, event)][1:]
         else:
-            answer.events.extend(events)
-        size_bytes += more_bytes
-    yield answer
-
-
-def _fragments_of(answer: pb.WatchResponse, events: list[pb.Event]) -> Iterator[pb.WatchResponse]:
-    """Give them in parts of that size, or of one event; all but the last say that there is more."""
-    part, size_bytes = _begin(answer), 0
-    for event in events:
-        event_bytes = event.ByteSize()
-        if part.events and size_bytes + event_bytes > FRAGMENT_BYTES:
-            part.fragment = True
-            yield part
-            part, size_bytes = _begin(answer), 0
-        part.events.append(event)
-        size_bytes += event_bytes
-    yield part
-
-
-def _begin(like: pb.WatchResponse) -> pb.WatchResponse:
-    return pb.WatchResponse(header=like.header, watch_id=like.watch_id)
+            self._pieces += events
+        self._batch, self._batch_bytes = [], 0

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.fragments import batch_at
 
 if TYPE_CHECKING:
     from anchor.etcd.events import EventFormat
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class Stream(Protocol):
     """What a watcher calls of its stream. Nothing of it waits."""
 
-    def offer(self, watcher: Watcher, payload: bytes) -> bool:
+    def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
         """Send these events; False if too much is on its way already."""
 
     def report(self, watcher: Watcher, revision: int) -> None:
@@ -44,7 +44,6 @@ class Watcher:
         "keeps_up",
         "known",
         "number",
-        "puts_together",
         "reports_after",
         "scope",
     )
@@ -57,7 +56,6 @@ class Watcher:
         self.scope = scope
         self.form = form
         self.known = known
-        self.puts_together = False  # whether its client takes a large revision in parts
         self.reports_after = 0.0  # so many seconds without events; 0 if it never does
         self.is_open = True
         self.keeps_up = False
@@ -83,10 +81,9 @@ class Watcher:
     def take(self, payload: bytes, revision: int) -> bool:
         """Send it, unless the client is slow to read."""
         if payload:
-            if not self._stream.offer(self, payload):
-                # Nothing in its range changed since it was told last, but what is in here.
-                first = pb.WatchResponse.FromString(payload).events[0]
-                self.known = max(self.known, first.kv.mod_revision - 1)
+            # Nothing in its range changed since it was told last, but what is in here.
+            self.known = max(self.known, batch_at(payload).first_revision - 1)
+            if not self._stream.offer(self, payload, revision):
                 self._stream.leave_behind(self, payload, revision)
                 return False
         elif self.reports_after and time.monotonic() >= self._told_at + self.reports_after:

@@ -13,7 +13,7 @@ serve a stream:
 from __future__ import annotations
 
 from collections import deque
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from contextvars import copy_context
 from typing import TYPE_CHECKING
 
@@ -22,7 +22,7 @@ from gevent import get_hub, getcurrent
 from gevent.event import Event
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd import fragments
+from anchor.etcd.event_sending import EventSender, QueuedEvents
 from anchor.etcd.events import asked_by
 from anchor.etcd.leadership import NEVER
 from anchor.etcd.refusals import refusal_of
@@ -34,8 +34,9 @@ from anchor.system.on_behalf import spawn_on_behalf
 from anchor.system.turns import give_way
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
+    from anchor.etcd.event_sending import Send
     from anchor.etcd.events import EventFormat
     from anchor.etcd.member import Member
     from anchor.node.watches import Scope
@@ -46,7 +47,7 @@ etcd it is twice that; but here the past is forgotten by itself, after 600 s if 
 otherwise, and who comes back with the revision that it was told last shall find what follows."""
 
 UNSENT_BYTES = 64 << 10
-"""So much may wait for a client, or one answer that is larger."""
+"""This many bytes of events may be queued for a client, or a reference to one larger payload."""
 
 LEADER_SECONDS = 1.0  # so long a new watch waits to hear how far the leader is
 LEADERLESS_SECONDS = 0.2  # and those without a leader, before they look again
@@ -67,38 +68,34 @@ class Watching:
         self.member = member
         self.progress_seconds = progress_seconds
         self.parts = Parts(member.store.watches)
-        self._head = -1, b""  # and the term that it is of
-
-    def head(self) -> bytes:
-        """Give what all answers with events begin with: a header without a revision."""
-        term = self.member.store.term
-        if self._head[0] != term:
-            answer = pb.WatchResponse(header=self.member.header())
-            answer.header.ClearField("revision")
-            self._head = term, answer.SerializeToString()
-        return self._head[1]
 
     def watch(
-        self, requests: Iterator[pb.WatchRequest], send: Callable[[pb.WatchResponse], None]
+        self, requests: Iterator[pb.WatchRequest], send: Send, *, as_json: bool = False
     ) -> None:
-        """Tell of changes until the client is gone; raises an EtcdError if this node ends it."""
+        """Tell of changes until the client is gone; raises an EtcdError if this node ends it.
+
+        Responses with events reach ``send`` encoded: as protobuf, or as lines of the JSON gateway.
+        """
         self.member.count_revisions()
-        _Stream(self, send).serve(requests)
+        _Stream(self, send, as_json=as_json).serve(requests)
 
 
 class _Stream:
     """The watches of one client, and what it has not read yet."""
 
-    def __init__(self, owner: Watching, send: Callable[[pb.WatchResponse], None]) -> None:
+    def __init__(self, owner: Watching, send: Send, *, as_json: bool) -> None:
         self._owner = owner
         self._member = owner.member
         self._store = owner.member.store
         self._send = send
+        self._as_json = as_json
+        self._events = EventSender(owner.member, owner.parts, send)
+        self._cache_use: ExitStack | None = None  # while queued events refer to the cache
         self._greenlet = getcurrent()
         self._is_open = True
         self._watchers: dict[int, Watcher] = {}
         self._next_number = 0
-        self._unsent: deque[pb.WatchResponse | tuple[Watcher, bytes]] = deque()
+        self._unsent: deque[pb.WatchResponse | QueuedEvents] = deque()
         self._unsent_bytes = 0
         self._has_news = Event()
         self._has_read_all = Event()
@@ -118,11 +115,13 @@ class _Stream:
             while True:
                 while self._unsent:
                     self._send_next()
+                self._release_cache()
                 self._has_read_all.set()
                 self._has_news.wait()
                 self._has_news.clear()
         finally:
             self._is_open = False
+            self._release_cache()
             self._store.watches.forget(self._look)
             for watcher in self._watchers.values():
                 watcher.leave(self._store.watches)
@@ -135,18 +134,36 @@ class _Stream:
         if isinstance(answer, pb.WatchResponse):
             self._send(answer)
             return
-        watcher, payload = answer
-        self._unsent_bytes -= len(payload)
-        # The two headers become one.
-        response = pb.WatchResponse.FromString(self._owner.head() + payload)
-        response.watch_id = watcher.number
-        if len(payload) <= fragments.ANSWER_BYTES:
-            self._send(response)
-            return
-        for part in fragments.answers_of(response, puts_together=watcher.puts_together):
-            self._send(part)
+        self._unsent_bytes -= answer.size
+        try:
+            self._events.send(answer)
+        except Compacted:
+            self._cancel_unsent(answer.watcher, answer.after)
 
-    def _put(self, answer: pb.WatchResponse | tuple[Watcher, bytes]) -> None:
+    def _cancel_unsent(self, watcher: Watcher, after: int) -> None:
+        """End a watch whose queued events were compacted, before anything that would skip them."""
+        watcher.known = after
+        self._forget(watcher)
+        others: deque[pb.WatchResponse | QueuedEvents] = deque()
+        while True:  # until its cancellation, which was queued just now or earlier
+            queued = self._unsent.popleft()
+            if isinstance(queued, QueuedEvents):
+                if queued.watcher is watcher:
+                    self._unsent_bytes -= queued.size
+                else:
+                    others.append(queued)
+            elif queued.watch_id != watcher.number or queued.created:
+                others.append(queued)
+            elif queued.canceled:
+                self._unsent.extendleft(reversed((queued, *others)))
+                return
+
+    def _release_cache(self) -> None:
+        if self._cache_use is not None:
+            self._cache_use.close()
+            self._cache_use = None
+
+    def _put(self, answer: pb.WatchResponse | QueuedEvents) -> None:
         self._unsent.append(answer)
         self._has_read_all.clear()
         self._has_news.set()
@@ -156,19 +173,27 @@ class _Stream:
         answer.header.CopyFrom(self._member.header(revision))
         self._put(answer)
 
-    def _tell(self, watcher: Watcher, payload: bytes) -> None:
-        """Send it these events."""
-        self._unsent_bytes += len(payload)
-        self._put((watcher, payload))
+    def _tell(self, watcher: Watcher, payload: bytes, revision: int) -> None:
+        """Queue the events after ``watcher.known`` up to this revision."""
+        size = len(payload)
+        if size > UNSENT_BYTES:
+            if self._cache_use is None:
+                self._cache_use = ExitStack()
+                self._cache_use.enter_context(self._owner.parts)
+            place = watcher.scope, watcher.form, watcher.known
+            self._owner.parts.keep(place, Part(payload, revision))
+            payload = b""
+        self._unsent_bytes += size
+        self._put(QueuedEvents(watcher, watcher.known, revision, size, payload))
         watcher.told()
 
     # ----------------------------------------------------------------- for its watchers
 
-    def offer(self, watcher: Watcher, payload: bytes) -> bool:
+    def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
         """Send these events; False if too much is on its way already."""
         if self._unsent_bytes and self._unsent_bytes + len(payload) > UNSENT_BYTES:
             return False
-        self._tell(watcher, payload)
+        self._tell(watcher, payload, revision)
         return True
 
     def report(self, watcher: Watcher, revision: int) -> None:
@@ -242,7 +267,8 @@ class _Stream:
 
     def _create(self, request: pb.WatchCreateRequest) -> None:
         """Begin a watch."""
-        asked, number, start = asked_by(request), request.watch_id, request.start_revision
+        asked = asked_by(request, as_json=self._as_json)
+        number, start = request.watch_id, request.start_revision
         why = ""
         if start < 0:
             why = _FORGOTTEN
@@ -259,10 +285,11 @@ class _Stream:
             return
         if not start or start > self._store.revision + 1:
             self._hear_from_leader()
+        with suppress(NoLeader):  # a node that cannot apply must not report a stale revision
+            self._store.watches.check()
         # Nothing has changed at revision 1, which is that of an empty store.
         known = max(1, start - 1) if start else self._store.revision
         watcher = Watcher(self, number or self._free_number(), *asked, known)
-        watcher.puts_together = request.fragment
         watcher.reports_after = self._owner.progress_seconds if request.progress_notify else 0.0
         self._watchers[watcher.number] = watcher
         self._say(pb.WatchResponse(watch_id=watcher.number, created=True))
@@ -360,9 +387,9 @@ class _Stream:
             self._forget(watcher)
             return
         if watcher.is_open:
-            watcher.known = part.revision
             if part.payload:
-                self._tell(watcher, part.payload)
+                self._tell(watcher, part.payload, part.revision)
+            watcher.known = part.revision
             self._behind.append(watcher)
 
     def _forget(self, watcher: Watcher) -> None:

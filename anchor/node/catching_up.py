@@ -16,7 +16,8 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 from gevent.lock import BoundedSemaphore
 
-from anchor.system.turns import give_way
+from anchor.system.time_slice import TimeSlice
+from anchor.system.turns import Turns, give_way
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 
 KEPT_BYTES = 16 << 20
 _OVERHEAD_BYTES = 500
+_MIN_KEPT_PARTS = 3  # however large they are: encoding a large transaction again is expensive
 
 _Place: TypeAlias = "tuple[Scope, Format, int]"
 
@@ -48,7 +50,9 @@ class Parts:
 
     def __init__(self, watches: Past) -> None:
         self._watches = watches
-        self._kept: OrderedDict[_Place, Part] = OrderedDict()
+        self.sending_time = TimeSlice()  # shared by the clients that are sent large parts
+        self._kept: OrderedDict[tuple[_Place, int], Part] = OrderedDict()
+        self._newest: dict[_Place, int] = {}  # the revision of the part that was kept last
         self._kept_bytes = 0
         self._turn = BoundedSemaphore(1)
         self._users = 0
@@ -65,6 +69,7 @@ class Parts:
         self._users -= 1
         if not self._users:
             self._kept.clear()
+            self._newest.clear()
             self._kept_bytes = 0
 
     def take_turn(self) -> None:
@@ -88,33 +93,49 @@ class Parts:
                 give_way()
         return found
 
+    def has(self, place: _Place, revision: int) -> bool:
+        """Return whether this part is in the cache."""
+        return (place, revision) in self._kept
+
     def keep(self, place: _Place, part: Part) -> None:
         """Have a part here for whoever needs it next."""
-        self._drop(place)
-        self._kept[place] = part
-        self._kept_bytes += len(part.payload) + _OVERHEAD_BYTES
+        self._newest[place] = part.revision
+        if self._find(place, part.revision) is not None:
+            return
+        self._kept[place, part.revision] = part
+        self._kept_bytes += _weight_of(part)
         while self._kept_bytes > KEPT_BYTES and len(self._kept) > 1:
-            self._drop(next(iter(self._kept)))
-
-    def _drop(self, place: _Place) -> None:
-        part = self._kept.pop(place, None)
-        if part is not None:
-            self._kept_bytes -= len(part.payload) + _OVERHEAD_BYTES
+            (oldest, revision), dropped = self._kept.popitem(last=False)
+            self._kept_bytes -= _weight_of(dropped)
+            if self._newest.get(oldest) == revision:
+                del self._newest[oldest]
 
     def _find(self, place: _Place, revision: int | None) -> Part | None:
-        part = self._kept.get(place)
-        if part is None or revision not in {None, part.revision}:
-            return None
-        self._kept.move_to_end(place)
+        key = place, self._newest.get(place, -1) if revision is None else revision
+        part = self._kept.get(key)
+        if part is not None:
+            self._kept.move_to_end(key)
         return part
 
     def _make(self, place: _Place, revision: int | None) -> Part:
         scope, form, after = place
+        turns = Turns()
         changes, reached = self._watches.changes_after(after, scope)
         if revision is not None:
             while reached < revision:
+                turns.take_turns()
                 more, reached = self._watches.changes_after(reached, scope)
                 changes += more
             changes = [change for change in changes if change[0] <= revision]
             reached = revision
-        return Part(form.changes(changes) if changes else b"", reached)
+        pieces = []
+        for piece in form.changes(changes):
+            if piece:
+                pieces.append(piece)
+            else:
+                turns.take_turns()
+        return Part(b"".join(pieces), reached)
+
+
+def _weight_of(part: Part) -> int:
+    return min(len(part.payload), KEPT_BYTES // (_MIN_KEPT_PARTS + 1)) + _OVERHEAD_BYTES

@@ -5,6 +5,10 @@ same format get the same bytes, made once. Who does not take them at once is tol
 on from the history, at its own pace, and joins again when it has got to the end. So a slow reader
 costs nobody else anything.
 
+Encoding and delivery take ``SENDING_SECONDS`` per iteration of the event loop. Changes that arrive
+meanwhile are merged into the delivery that a group is waiting for. If deliveries fall further
+behind than the changes in memory reach, all followers continue from the history.
+
 Nothing here waits, and nothing knows HTTP: a follower is whoever takes bytes.
 """
 
@@ -14,11 +18,13 @@ import heapq
 import math
 import time
 from collections import Counter, deque
+from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from gevent import get_hub
 
 from anchor.replica.errors import Compacted, Stopping
+from anchor.system.turns import SHORTEST_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -33,6 +39,10 @@ SENDING_SECONDS = 0.002  # in one turn: a thousand may follow a large value
 
 CAUGHT_UP_BYTES = 64 << 10  # so much of the history is read in one turn, or
 CAUGHT_UP_SECONDS = 0.001
+
+_STEP_CHANGES, _STEP_BYTES = 64, 128 << 10  # are encoded without a pause
+_MERGED_BYTES = 32 << 10
+_CHANGE_BYTES = 50  # the approximate size of an encoded change without its values
 
 
 class Scope(NamedTuple):
@@ -51,11 +61,28 @@ class Scope(NamedTuple):
 class Format(Protocol):
     """How followers are told. Two that are equal make the same bytes."""
 
-    def changes(self, changes: Sequence[Change]) -> bytes:
-        """Write these down; all changes of their revisions are among them."""
+    def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
+        """Encode these changes, which are complete revisions, as pieces of one payload.
+
+        An empty piece marks a point at which the caller may pause; see :func:`in_steps`.
+        """
 
     def reached(self, revision: int) -> bytes:
         """Say that all changes up to there have been told."""
+
+
+def in_steps(changes: Sequence[Change]) -> Iterator[Sequence[Change]]:
+    """Split changes into runs that take about a millisecond to encode."""
+    start = size = 0
+    for end, change in enumerate(changes, 1):
+        size += _size_of(change)
+        if size > _STEP_BYTES or end - start == _STEP_CHANGES or end == len(changes):
+            yield changes[start:end]
+            start, size = end, 0
+
+
+def _size_of(change: Change) -> int:
+    return _CHANGE_BYTES + len(change[2] or b"") + len(change[3] or b"")
 
 
 class Follower(Protocol):
@@ -74,27 +101,29 @@ class Follower(Protocol):
 class _Group:
     """All who follow the same keys in the same format."""
 
-    __slots__ = ("followers", "form", "pending", "scope", "told_at")
+    __slots__ = ("followers", "form", "mergeable", "scope", "told_at")
 
     def __init__(self, scope: Scope, form: Format, now: float) -> None:
         self.scope = scope
         self.form = form
-        self.followers: dict[Follower, int] = {}  # and the revision they came with
-        self.pending: list[Change] = []
+        self.followers: dict[Follower, int] = {}  # and the revision up to which they are told
+        self.mergeable: _Sending | None = None  # has not begun, and suits all followers
         self.told_at = now
 
 
-class _Sending(NamedTuple):
+class _Sending:
     """What is on its way to a group, after which its followers know all up to ``revision``.
 
-    Those who came knowing more than ``known`` have no use for it.
+    It has the changes after ``after``, or reports progress if there are none.
     """
 
-    group: _Group
-    payload: bytes
-    revision: int
-    known: int
-    followers: Iterator[Follower]
+    __slots__ = ("after", "batches", "group", "revision", "size")
+
+    def __init__(self, group: _Group, after: int) -> None:
+        self.group = group
+        self.after = self.revision = after
+        self.batches: list[list[Change]] = []  # shared with the other groups of its scope
+        self.size = 0
 
 
 class Watches:
@@ -114,6 +143,8 @@ class Watches:
         self._calls: dict[Callable[[], None], int] = {}  # those of them that somebody waits for
         self._last_call = 0
         self._sendings: deque[_Sending] = deque()
+        self._steps: Iterator[None] | None = None  # of the first sending, once it has begun
+        self._is_sending_later = False
         self._is_told = False
         self._ended: NodeError | None = None
         self.count = 0  # of followers that keep up
@@ -128,6 +159,11 @@ class Watches:
         """Whether some who keep up have not been told yet what others have."""
         return bool(self._sendings)
 
+    @property
+    def _delivered(self) -> int:
+        """The revision up to which every follower has been told."""
+        return self._sendings[0].after if self._sendings else self.revision
+
     # ----------------------------------------------------------------- following
 
     def follow(self, follower: Follower, scope: Scope, form: Format, revision: int) -> bool:
@@ -140,7 +176,8 @@ class Watches:
         if revision != self.revision:
             return False
         group = self._groups.get((scope, form)) or self._begin(scope, form)
-        group.followers[follower] = self._machine.recent.told = revision
+        group.followers[follower], group.mergeable = revision, None
+        self._machine.recent.told = self._delivered
         self.count += 1
         return True
 
@@ -239,71 +276,114 @@ class Watches:
         machine, before = self._machine, self.revision
         if machine.revision == before:
             return
-        self.revision = machine.recent.told = machine.revision
+        delivered = self._delivered
+        self.revision = machine.revision
+        if self.count:
+            # A snapshot took the state's place, a store leapt, or deliveries are far behind.
+            if delivered < machine.recent.since:
+                self._leave_all_behind(delivered)
+            else:
+                self._queue_changes(before)
         self._call_awaited(self.revision)
-        if not self.count:
-            return
-        if before < machine.recent.since:  # a snapshot took the state's place, or a store leapt
-            self._leave_all_behind(before)
-            return
-        for group in self._sort_out(before):
-            payload, group.pending = group.form.changes(group.pending), []
-            self._tell_group(group, payload)
         self._send()
 
-    def _sort_out(self, before: int) -> list[_Group]:
-        """Give each change to the groups that follow its key; give those that have any."""
-        touched: list[_Group] = []
+    def _queue_changes(self, before: int) -> None:
+        """Queue the changes after this revision for the groups that follow their keys."""
+        of_keys: dict[bytes, list[Change]] = {}
+        of_prefixes: dict[bytes, list[Change]] = {}
         for changes in reversed(list(self._machine.recent.after(before))):
             for change in changes:
-                for group in self._groups_of(change[1]):
-                    if not group.pending:
-                        touched.append(group)
-                    group.pending.append(change)
-        return touched
+                key = change[1]
+                if key in self._by_key:
+                    of_keys.setdefault(key, []).append(change)
+                for size in self._prefix_sizes:
+                    if size <= len(key) and key[:size] in self._by_prefix:
+                        of_prefixes.setdefault(key[:size], []).append(change)
+        for found, groups in ((of_keys, self._by_key), (of_prefixes, self._by_prefix)):
+            for key, batch in found.items():
+                size = sum(map(_size_of, batch))
+                for group in groups[key]:
+                    sending = group.mergeable
+                    if sending is None or sending.size + size > _MERGED_BYTES:
+                        sending = group.mergeable = self._queue(group, before)
+                    sending.batches.append(batch)
+                    sending.size += size
+                    sending.revision = self.revision
 
-    def _groups_of(self, stored_key: bytes) -> Iterator[_Group]:
-        yield from self._by_key.get(stored_key, ())
-        for size in self._prefix_sizes:
-            if size <= len(stored_key):
-                yield from self._by_prefix.get(stored_key[:size], ())
+    def _queue(self, group: _Group, after: int) -> _Sending:
+        group.told_at, group.mergeable = self._clock(), None
+        self._sendings.append(_Sending(group, after))
+        return self._sendings[-1]
 
-    def _tell_group(self, group: _Group, payload: bytes, *, is_news: bool = True) -> None:
-        group.told_at = self._clock()
-        known = self.revision - is_news
-        self._sendings.append(
-            _Sending(group, payload, self.revision, known, iter(list(group.followers)))
-        )
-
-    def _send(self, seconds: float = SENDING_SECONDS) -> None:
-        """Hand out what is written down, in order, with turns for others between."""
-        deadline = self._clock() + seconds
+    def _send(self) -> None:
+        """Encode and deliver in order for ``SENDING_SECONDS``, and continue after the next poll."""
+        deadline = self._clock() + SENDING_SECONDS
         while self._sendings:
-            group, payload, revision, known, followers = self._sendings[0]
-            for follower in followers:
-                # Who fell behind meanwhile and came back has read it.
-                if group.followers.get(follower, revision + 1) > known:
-                    continue
-                if not follower.take(payload, revision):
-                    self._drop(group, follower)
+            self._steps = self._steps or self._deliver(self._sendings[0])
+            for _ in self._steps:
                 if self._clock() > deadline:
-                    get_hub().loop.run_callback(self._send)
+                    self._send_later()
+                    self._machine.recent.told = self._delivered
                     return
             self._sendings.popleft()
+            self._steps = None
+        self._machine.recent.told = self.revision
 
-    def _leave_all_behind(self, revision: int) -> None:
-        self._send(math.inf)  # or they would not be where they are thought to be
-        for group in list(self._groups.values()):
-            for follower in list(group.followers):
+    def _send_later(self) -> None:
+        """Use a timer: gevent runs dozens of callbacks in a row before it polls the sockets."""
+
+        def resume() -> None:
+            timer.close()
+            self._is_sending_later = False
+            self._send()
+
+        if not self._is_sending_later:
+            self._is_sending_later = True
+            timer = get_hub().loop.timer(SHORTEST_SECONDS)
+            timer.start(resume)
+
+    def _deliver(self, sending: _Sending) -> Iterator[None]:
+        """Encode one payload and give it to the group's followers. Yields after each step."""
+        group, revision = sending.group, sending.revision
+        if group.mergeable is sending:
+            group.mergeable = None
+        if not group.followers:
+            return
+        pieces = [] if sending.batches else [group.form.reached(revision)]
+        if sending.batches:
+            for piece in group.form.changes(list(chain.from_iterable(sending.batches))):
+                if piece:
+                    pieces.append(piece)
+                else:
+                    yield
+        payload = b"".join(pieces)
+        del pieces
+        for follower in list(group.followers):
+            # A follower that joined later has read these changes from the history.
+            if group.followers.get(follower, math.inf) > sending.after:
+                continue
+            group.followers[follower] = revision
+            if not follower.take(payload, revision):
                 self._drop(group, follower)
-                follower.fall_behind(revision)
+            yield
+
+    def _drop_sendings(self) -> None:
+        self._sendings.clear()
+        self._steps = None
+
+    def _leave_all_behind(self, delivered: int) -> None:
+        self._drop_sendings()
+        for group in list(self._groups.values()):
+            for follower, revision in list(group.followers.items()):
+                self._drop(group, follower)
+                follower.fall_behind(max(revision, delivered))
 
     def sweep(self) -> None:
         """Tell those who heard nothing for long that there was nothing. Now and then."""
         self.tell()
         now = self._clock()
         for group in [g for g in self._groups.values() if now - g.told_at >= PROGRESS_SECONDS]:
-            self._tell_group(group, group.form.reached(self.revision), is_news=False)
+            self._queue(group, self.revision)
         self._send()
 
     def end_one(self, follower: Follower, scope: Scope, form: Format, why: NodeError) -> None:
@@ -316,7 +396,7 @@ class Watches:
     def end(self, why: NodeError) -> None:
         """End all of them, and take no more until ``resume``."""
         self._ended = why
-        self._sendings.clear()
+        self._drop_sendings()
         for group in list(self._groups.values()):
             for follower in list(group.followers):
                 self._drop(group, follower)

@@ -65,7 +65,8 @@ def told(store: FakeStore) -> list[dict[str, object]]:
     """All that a watch tells of the key ``k``."""
     form = ChangeFormat(chunked=False)
     lines = b"".join(
-        form.changes(changes) for _, changes in store.machine.changes_after(1, b"kk".__eq__)
+        b"".join(form.changes(changes))
+        for _, changes in store.machine.changes_after(1, b"kk".__eq__)
     )
     return [json.loads(line) for line in lines.splitlines()]
 

@@ -27,7 +27,10 @@ class Obedient:
         return lambda request: request
 
     def watch(
-        self, requests: Iterator[pb.WatchRequest], send: Callable[[pb.WatchResponse], None]
+        self,
+        requests: Iterator[pb.WatchRequest],
+        send: Callable[[pb.WatchResponse], None],
+        **_: object,
     ) -> None:
         """Say ``created``, then obey."""
         try:

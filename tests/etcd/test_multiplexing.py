@@ -13,10 +13,10 @@ from tests.api.serving import serving
 from tests.cluster.processes import running_cluster
 from tests.cluster.secure import running_secure_cluster
 from tests.etcd.door_serving import DoorServer
-from tests.security.folders import made_in
 from tests.etcd.raw import WATCH
 from tests.etcd.test_door import call, connected, get
 from tests.etcd.test_go_client import told
+from tests.security.folders import made_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Any, cast
 
 import pytest
 from gevent.queue import Queue
@@ -356,7 +356,7 @@ def test_a_watch_is_told_only_what_its_user_may_read(etcd: Etcd) -> None:
     etcd.door.judge.admit(b"reader", "")
     watch = Watching(Member(etcd.door.judged, 1.0))
     requests: Queue[pb.WatchRequest] = Queue()
-    told: Queue[pb.WatchResponse] = Queue()
+    told: Queue[Any] = Queue()
     stream = spawn_on_behalf(watch.watch, iter(requests.get, None), told.put)
     try:
         for key, range_end in ((b"other/", b"other0"), (b"app/", b"app1"), (b"app/", b"app0")):
@@ -366,7 +366,7 @@ def test_a_watch_is_told_only_what_its_user_may_read(etcd: Etcd) -> None:
         assert [answer.canceled for answer in answers] == [True, True, False]
         assert all("PermissionDenied" in answer.cancel_reason for answer in answers[:2])
         etcd.door.store.write(encode_put(b"app/k", b"seen"), b"app/k", 1)
-        assert told.get(timeout=60).events[0].kv.value == b"seen"
+        assert pb.WatchResponse.FromString(told.get(timeout=60)).events[0].kv.value == b"seen"
         etcd.door.grant("reader", Rights())
         etcd.door.store.write(encode_put(b"app/k", b"not seen"), b"app/k", 1)
         ended = told.get(timeout=60)

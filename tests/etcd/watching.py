@@ -11,6 +11,7 @@ from gevent.event import Event
 from gevent.queue import Queue
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.errors import EtcdError
 
 if TYPE_CHECKING:
@@ -52,10 +53,15 @@ class WatchClient(Requests):
         self.greenlet = gevent.spawn(call.watch, iter(self._asked.get, None), self._take)
         self.greenlet.link(lambda _: self._is_told.set())
 
-    def _take(self, answer: pb.WatchResponse) -> None:
+    def _take(self, answer: pb.WatchResponse | bytes | ChunkedMessage) -> None:
         while len(self._told) >= self._holds:
             self._has_read.clear()
             self._has_read.wait()
+        if isinstance(answer, ChunkedMessage):
+            length, answer = answer.length, b"".join(answer.chunks)
+            assert len(answer) == length
+        if isinstance(answer, bytes):
+            answer = pb.WatchResponse.FromString(answer)
         self._told.append(answer)
         self._is_told.set()
 

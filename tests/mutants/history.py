@@ -104,8 +104,8 @@ HISTORY = (
         "snapshot-under-a-watch",
         "who keeps up misses what came with a snapshot",
         "node/watches.py",
-        "if before < machine.recent.since:",
-        "if before < 0:",
+        "if delivered < machine.recent.since:",
+        "if delivered < 0:",
         Simulated(plans.FOLLOWED, "a watch is wrong"),
     ),
     Mutant(

@@ -103,7 +103,7 @@ class Telling:
                     return
                 changes, self.revision = watches.changes_after(self.revision, self._scope)
                 if changes:
-                    self._send(self._form.changes(changes))
+                    self._send(b"".join(self._form.changes(changes)))
         except NodeError as error:
             self._finish(error)
 

@@ -199,6 +199,8 @@ class Telling:
 
     def _write(self, call: Call, data: bytes) -> bool:
         """Wait until the socket has taken these bytes. Return False if the call ends first."""
+        if data and not call.is_small:
+            self.resources.sending_time.wait()  # then this greenlet can usually send at once
         if data and not call.over:
             sent = call.sent = call.sent or Event()
             sent.clear()

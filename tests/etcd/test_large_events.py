@@ -1,0 +1,217 @@
+"""Large watch events: one shared copy, bounded memory, and short steps on the event loop."""
+
+from __future__ import annotations
+
+import json
+import struct
+from contextlib import ExitStack, closing
+from typing import TYPE_CHECKING, NamedTuple
+
+import gevent
+import pytest
+
+from anchor.api.changes import ChangeFormat
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd import fragments
+from anchor.etcd.chunked import ChunkedMessage
+from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.events import EventFormat
+from anchor.etcd.gateway import result_of
+from anchor.etcd.member import Member
+from anchor.etcd.watching import Watching
+from anchor.fsm import KEY_PREFIX, recent
+from anchor.node import catching_up, watches
+from anchor.node.watches import Scope
+from tests.cluster.processes import running_cluster
+from tests.etcd.memory import MemoryNode
+from tests.etcd.raw import DATA, END_HEADERS, HEADERS, WATCH, Raw, frame
+from tests.etcd.real import Stubs
+from tests.etcd.watching import events_of, watching
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from anchor.node.watches import Format
+    from anchor.replica.errors import NodeError
+
+MIB = 1 << 20
+EVERYTHING = Scope(KEY_PREFIX, is_prefix=True)
+
+
+class _Address(NamedTuple):
+    port: int
+
+
+def test_watchers_that_stop_reading_share_one_copy_of_an_event(tmp_path: Path) -> None:
+    """A hundred use gRPC and a hundred JSON. Afterwards a JSON client still gets every event."""
+    request = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"k")).SerializeToString()
+    with running_cluster(tmp_path, 1) as cluster, ExitStack() as stack:
+        (node,) = cluster.nodes
+        writer = stack.enter_context(Stubs(f"127.0.0.1:{node.http_port}"))
+        for _ in range(100):
+            raw = stack.enter_context(Raw(_Address(node.http_port)))
+            raw.say(frame(HEADERS, END_HEADERS, 1, raw.block(WATCH)))
+            raw.say(frame(DATA, 0, 1, struct.pack(">BL", 0, len(request)) + request))
+            assert any(kind == DATA for kind, *_ in raw.frames())
+            connection = stack.enter_context(closing(node.connection(60)))
+            connection.request("POST", "/v3/watch", b'{"create_request":{"key":"aw=="}}')
+            response = stack.enter_context(connection.getresponse())
+            assert json.loads(response.readline())["result"]["created"]
+        before = node.memory_bytes()
+        for _ in range(6):
+            writer.ask(pb.PutRequest(key=b"k", value=bytes(999_999)))
+        for version in range(1, 7):
+            (event,) = json.loads(response.readline())["result"]["events"]
+            assert (event["kv"]["version"], event["kv"]["value"]) == (str(version), "A" * 1_333_332)
+        assert node.memory_bytes() - before < 120 * MIB
+
+
+@pytest.mark.parametrize("fragment", [False, True])
+def test_json_events_equal_the_json_of_the_protobuf_events(
+    monkeypatch: pytest.MonkeyPatch, *, fragment: bool
+) -> None:
+    """Both are encoded in pieces, and again for each chunk if the cache drops them."""
+    monkeypatch.setattr(fragments, "FRAGMENT_BYTES", 150_000)
+    monkeypatch.setattr(catching_up, "KEPT_BYTES", 1)
+    node = MemoryNode()
+    call = Watching(Member(node, 1.0))
+    asked = pb.WatchCreateRequest(
+        key=b"a", range_end=b"b", prev_kv=True, watch_id=7, fragment=fragment
+    )
+    lines: list[bytes] = []
+
+    def send(response: pb.WatchResponse | bytes | ChunkedMessage) -> None:
+        if isinstance(response, ChunkedMessage):
+            lines.append(b"".join(response.chunks))
+            assert len(lines[-1]) == response.length
+        else:
+            lines.append(response if isinstance(response, bytes) else result_of(response))
+
+    requests = iter([pb.WatchRequest(create_request=asked)])
+    json_watch = gevent.spawn(call.watch, requests, send, as_json=True)
+    with watching(call) as client, gevent.Timeout(60):
+        client.ask(pb.WatchRequest(create_request=asked))
+        responses = [client.read()]
+        for size in (10, 100_000):
+            node.put_together(*((b"a%d" % each, bytes([each]) * size) for each in range(3)))
+            responses += [client.read() for _ in range(3 if fragment and size > 10 else 1)]
+            while len(lines) < len(responses):
+                gevent.sleep(0.001)
+    json_watch.kill()
+    assert lines == [result_of(each) for each in responses]
+
+
+def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
+    """No later event of that watch is sent, because the client would miss the compacted ones."""
+    node = MemoryNode()
+    call = Watching(Member(node, 1.0))
+    with watching(call, holds=1) as client:
+        for key in (b"a", b"b"):
+            client.create(key)
+            client.created()
+        for key, size in ((b"b", 1), (b"b", 1), (b"a", 100_000), (b"c", 1), (b"c", 1)):
+            node.put(key, bytes(size))
+            gevent.sleep(0.001)
+        call.parts._kept.clear()
+        node.compact(node.revision)
+        node.machine.recent.forget(node.revision)
+        assert [client.read().watch_id for _ in range(2)] == [1, 1]
+        cancelled = client.read()
+        assert (cancelled.watch_id, cancelled.compact_revision) == (0, node.revision)
+        revision = node.put(b"b")
+        assert events_of(client.read()) == [(revision, b"b", b"v")]
+
+
+def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
+    """UNAVAILABLE makes the client resume, and then it learns the compacted revision."""
+    node = MemoryNode()
+    call = Watching(Member(node, 1.0))
+
+    def send(response: pb.WatchResponse | bytes | ChunkedMessage) -> None:
+        if not isinstance(response, ChunkedMessage):
+            node.put(b"a", bytes(100_000))
+            return
+        next(response.chunks)
+        node.put(b"b")
+        node.compact(node.put(b"b"))
+        node.machine.recent.forget(node.revision)
+        call.parts._kept.clear()
+        next(response.chunks)
+
+    requests = iter([pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a"))])
+    with pytest.raises(EtcdError) as caught, gevent.Timeout(60):
+        call.watch(requests, send)
+    assert caught.value.code == Code.UNAVAILABLE
+
+
+class Recorder:
+    """A follower that records the revisions up to which it is told."""
+
+    def __init__(self) -> None:
+        self.revisions: list[int] = []
+        self.behind_at = 0
+
+    def take(self, payload: bytes, revision: int) -> bool:
+        self.revisions.append(revision)
+        return bool(payload)
+
+    def fall_behind(self, revision: int) -> None:
+        self.behind_at = revision
+
+    def end(self, why: NodeError) -> None:
+        raise why
+
+
+@pytest.fixture
+def one_step_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make delivery pause after every step."""
+    monkeypatch.setattr(watches, "SENDING_SECONDS", -1.0)
+
+
+@pytest.mark.usefixtures("one_step_at_a_time")
+@pytest.mark.parametrize("form", [EventFormat(previous=True), ChangeFormat(previous=True)])
+def test_timers_run_while_a_large_transaction_is_encoded(form: Format) -> None:
+    """The event loop polls between the steps, for the etcd and the native format."""
+    node, follower = MemoryNode(), Recorder()
+    assert node.watches.follow(follower, EVERYTHING, form, node.revision)
+    node.put_together(*((b"%d" % each, bytes(70_000)) for each in range(20)))
+    polls = 0
+    while not follower.revisions:
+        gevent.sleep(1e-6)
+        polls += 1
+    assert polls > 3
+
+
+@pytest.mark.usefixtures("one_step_at_a_time")
+def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
+    """A follower that joins meanwhile gets only the changes after its own revision."""
+    node, followers, late = MemoryNode(), [Recorder() for _ in range(50)], Recorder()
+    start = node.revision
+    for follower in followers:
+        node.watches.follow(follower, EVERYTHING, EventFormat(), start)
+    for number in range(10):
+        if number == 5:
+            assert node.watches.follow(late, EVERYTHING, EventFormat(), node.revision)
+        node.put(b"k")
+        node.watches.tell()
+    while node.watches.is_telling:
+        gevent.sleep(0.001)
+    assert all(each.revisions == [start + 1, start + 5, start + 10] for each in followers)
+    assert late.revisions == [start + 10]
+
+
+@pytest.mark.usefixtures("one_step_at_a_time")
+def test_a_backlog_of_deliveries_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each follower then continues from the history, exactly where it is."""
+    monkeypatch.setattr(recent, "MOST_BYTES", 50_000)
+    monkeypatch.setattr(recent, "UNTOLD_BYTES", 50_000)
+    node, followers = MemoryNode(), [Recorder() for _ in range(50)]
+    start = node.revision
+    for follower in followers:
+        node.watches.follow(follower, EVERYTHING, EventFormat(), start)
+    for _ in range(10):
+        node.put(b"k", bytes(10_000))
+        node.watches.tell()
+    assert not node.watches.is_telling
+    assert {each.behind_at for each in followers} == {start, start + 1}
+    assert all(each.behind_at == max([start, *each.revisions]) for each in followers)
