@@ -9,6 +9,8 @@ call failed at once.
 from __future__ import annotations
 
 import logging
+from contextlib import closing
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from gevent.event import Event
@@ -19,6 +21,7 @@ from anchor.api.environ import body_of
 from anchor.api.judge import refusal_of_call
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.calls import handler_of
+from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.errors import Code, EtcdError, failed
 from anchor.etcd.gateway import (
     MAX_BODY_BYTES,
@@ -202,6 +205,7 @@ class Watcher:
         self._served = Event()
         self._connection: Connection | None = None
         self._error: EtcdError | None = None
+        self._is_mid_response = False
         self._greenlet = spawn_on_behalf(self._call, do, requests)
 
     def begin(self) -> None:
@@ -221,6 +225,8 @@ class Watcher:
                     return
         finally:
             self._places.taken -= 1
+        if self._is_mid_response:  # only closing the connection can report the failure
+            return
         last = b"" if self._error is None else self._piece(end_of(self._error)[1])
         connection.send_patiently(last + (_END if self.chunked else b""))
         connection.linger()
@@ -233,7 +239,7 @@ class Watcher:
 
     def _call(self, do: Callable[..., None], requests: Iterator[AnyMessage]) -> None:
         try:
-            do(requests, self._send)
+            do(requests, self._send, as_json=True)
         except EtcdError as error:
             self._error = error
         except OSError:
@@ -246,11 +252,21 @@ class Watcher:
             if self._connection is not None:
                 self._connection.rouse()
 
-    def _send(self, answer: AnyMessage) -> None:
+    def _send(self, answer: AnyMessage | bytes | ChunkedMessage) -> None:
+        """Send one response. Those with events are JSON already."""
         self._begun.set()
         self._served.wait()
         assert self._connection is not None  # noqa: S101 - narrows the type
-        self._connection.send_patiently(self._piece(result_of(answer)))
+        self._is_mid_response = True
+        if not isinstance(answer, ChunkedMessage):
+            line = answer if isinstance(answer, bytes) else result_of(answer)
+            self._connection.send_patiently(self._piece(line))
+        else:
+            head, tail = (b"%x\r\n" % answer.length, b"\r\n") if self.chunked else (b"", b"")
+            with closing(answer):
+                for chunk in filter(None, chain((head,), answer.chunks, (tail,))):
+                    self._connection.send_patiently(chunk)
+        self._is_mid_response = False
 
     def _piece(self, line: bytes) -> bytes:
         return b"%x\r\n%b\r\n" % (len(line), line) if self.chunked else line

@@ -17,6 +17,7 @@ all others.
 ``leases.py``          leases, which are sessions
 ``watching.py``        streams of watches; ``watcher.py``: one of them
 ``events.py``          changes as their events; ``fragments.py``: many, in several answers
+``event_sending.py``   sends shared event payloads to one client
 ``cluster.py``         who the members are, and how this one does
 ``users.py``           users and roles, where callers are judged
 ``leadership.py``      calls that would rather fail than stay without a leader

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
+    from anchor.etcd.event_sending import Send
+
 
 class Call(NamedTuple):
     """A call: what its requests are, and which method of a Service does it."""
@@ -88,7 +90,7 @@ class Service(Protocol):
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse: ...
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse: ...
     def watch(
-        self, requests: Iterator[pb.WatchRequest], send: Callable[[pb.WatchResponse], None]
+        self, requests: Iterator[pb.WatchRequest], send: Send, *, as_json: bool = False
     ) -> None: ...
     def lease_grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse: ...
     def lease_revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse: ...
