@@ -36,7 +36,7 @@ import math
 from collections import deque
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm import encode_batch
+from anchor.fsm import CloseSession, encode_batch, encode_command
 from anchor.replica.errors import (
     CommitUnknown,
     NodeError,
@@ -85,6 +85,11 @@ class _EveryKey(set[bytes]):
 
 
 _EVERY_KEY = _EveryKey()
+
+# Closing a session deletes up to 16 MiB of values. All such commands count as writes of one key,
+# so that each gets an entry of its own and other work runs between them.
+_CLOSE_SESSION_TAG = encode_command(CloseSession(1))[:1]
+_SESSION_KEYS = b"\0keys of a session"
 
 
 MAX_ROUND_BYTES = 4 << 20
@@ -204,7 +209,7 @@ class WriteQueue:
         *,
         max_batch_bytes: int = 512 << 10,
         max_rounds: int = 2,
-        max_waiting_bytes: int = 64 << 20,
+        max_waiting_bytes: int = 96 << 20,
         pace: Pace | None = None,
         replaced_bytes: Callable[[bytes], int] = lambda _: 0,
     ) -> None:
@@ -244,6 +249,8 @@ class WriteQueue:
         writes of one key must not share it.
         """
         replaced_bytes = 0 if key is None else self._replaced_bytes(key)
+        if key is None and command[:1] == _CLOSE_SESSION_TAG:
+            key = _SESSION_KEYS
         batch = self._batch_for(len(command), replaced_bytes, (key,))
         batch.add(command, key, waiter)
 

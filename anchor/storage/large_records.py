@@ -28,6 +28,9 @@ class LargeRecords:
     def __init__(self) -> None:
         self._sizes: dict[int, int] = {}
 
+    def __len__(self) -> int:
+        return len(self._sizes)
+
     def size_of(self, key: bytes) -> int:
         """Return the size of the record of a client's key, or 0 if it is small or unknown."""
         return self._sizes.get(hash(KEY_PREFIX + key), 0) if self._sizes else 0

@@ -65,6 +65,22 @@ class DictStore:
         return ((k, v) for k, v in found if k.startswith(prefix) and k >= start)
 
 
+class Load:
+    """The load on a member's storage, as a test sets it."""
+
+    def __init__(self) -> None:
+        self.level = 0.0
+        self.sizes: dict[bytes, int] = {}
+
+    def backlog(self) -> float:
+        """Return the level."""
+        return self.level
+
+    def replaced_bytes(self, key: bytes) -> int:
+        """Return the size that was set for the key."""
+        return self.sizes.get(key, 0)
+
+
 class Outside:
     """Carries everything over a network that a test can cut."""
 
@@ -123,6 +139,7 @@ class World:
         self.prompt_disks: set[str] = set()
         self.stores = {i: DictStore() for i in IDS}
         self.logs = {i: MemoryLog() for i in IDS}
+        self.loads = {i: Load() for i in IDS}
         self.outsides = {i: Outside(self, i) for i in IDS}
         self.replicas: dict[str, Replica] = {}
         for number, member_id in enumerate(IDS):
@@ -139,6 +156,7 @@ class World:
                 origin=number + 1,
                 tick_ms=TICK_MS,
                 wall_clock=lambda: WALL_CLOCK_SECONDS,
+                load=self.loads[member_id],
             )
 
     def run(self) -> None:

@@ -1,0 +1,25 @@
+"""One call of ``apply`` processes a bounded number of bytes, and the result is the same."""
+
+from __future__ import annotations
+
+from anchor.fsm import EntryKind, StateMachine, encode_batch, revisions_suffix
+from tests.fsm.entries import command, delete, entry, put
+from tests.fsm.stores import DictStore
+
+
+def test_apply_stops_after_the_entry_that_exceeds_the_limit() -> None:
+    """The values that entries delete count, although the entries are small."""
+    keys = [b"a", b"b", b"c"]
+    setup = [
+        entry(1, EntryKind.COMMAND, encode_batch(0, 0, []) + revisions_suffix(1)),
+        command(2, *[put(key, bytes(1000)) for key in keys]),
+    ]
+    deletions = [command(index, delete(key)) for index, key in enumerate(keys, 3)]
+    bounded, unbounded = StateMachine(DictStore()), StateMachine(DictStore())
+    unbounded.apply([*setup, *deletions])
+    bounded.apply(setup)
+    bounded.max_apply_bytes = 1500
+    assert len(bounded.apply(deletions)) == 2
+    assert bounded.get(b"c") is not None
+    assert len(bounded.apply(deletions[2:])) == 1
+    assert (bounded.digest, bounded.work_bytes) == (unbounded.digest, unbounded.work_bytes)

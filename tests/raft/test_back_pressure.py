@@ -1,0 +1,41 @@
+"""The shell can pause applying and limit acknowledgements while its storage is behind."""
+
+from __future__ import annotations
+
+from anchor.raft import Entry, EntryKind, HardState
+from anchor.raft.log import Log
+from anchor.storage import MemoryLog
+from tests.raft.harness import Cluster
+
+
+def test_a_member_acknowledges_nothing_new_while_it_is_limited() -> None:
+    """The limit stays where it was first set, and a heartbeat reports the rest afterwards."""
+    cluster = Cluster()
+    leader, follower = cluster.elect("n1").raft, cluster["n2"].raft
+    limit = cluster.commit(b"before")
+    for _ in range(2):
+        follower.log.limit_acknowledgements(is_limited=True)
+        index = cluster.commit(b"meanwhile")
+        assert (follower.last_log_index, leader.progress["n2"].match_index) == (index, limit)
+    follower.log.limit_acknowledgements(is_limited=False)
+    cluster.run(leader.options.heartbeat_ticks)
+    assert leader.progress["n2"].match_index == index
+
+
+def test_entries_that_wait_to_be_applied_leave_the_cache() -> None:
+    """They are read from the storage when applying resumes."""
+    storage = MemoryLog()
+    log = Log(storage, 0, max_cache_bytes=300)
+    entries = [Entry(index, 1, EntryKind.COMMAND, bytes(100)) for index in range(1, 11)]
+    log.is_apply_paused = True
+    log.append(entries)
+    storage.append(log.take_unwritten(), HardState(1))
+    log.writing(1)
+    log.persisted(1)
+    log.commit_to(10)
+    assert not log.has_news
+    assert not log.take_committed(1 << 20)
+    log.is_apply_paused = False
+    from_storage, from_cache = log.take_committed(1 << 20), log.take_committed(1 << 20)
+    assert [*from_storage, *from_cache] == entries
+    assert len(from_cache) <= 2

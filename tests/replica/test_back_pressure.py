@@ -1,0 +1,207 @@
+"""Slow disks and large values: who waits, who does not, and how much work one turn does."""
+
+from __future__ import annotations
+
+import pytest
+
+from anchor.fsm import CloseSession, Result, encode_command, encode_put
+from anchor.raft import Options, Role
+from anchor.replica import replica as replica_module
+from anchor.replica.back_pressure import BULK_BACKLOG, FULL_BACKLOG, STUCK_ELECTION_TIMEOUTS
+from anchor.replica.errors import Overloaded
+from anchor.replica.replica import HUNG_ELECTION_TIMEOUTS, MAX_TURN_BYTES
+from anchor.replica.writes import MAX_ROUND_BYTES, WriteQueue
+from tests.replica.replicas import IDS, World, delete, put
+from tests.replica.test_writes import Client
+
+LARGE = bytes(1 << 20)
+TIMEOUT_TICKS = Options().election_timeout_ticks
+
+
+def led_by_n1() -> World:
+    """Return a cluster in which n1 leads and changes have revisions."""
+    world = World()
+    put(world.elect("n1"), b"first")
+    world.tick(10)
+    return world
+
+
+def set_backlog(world: World, member_id: str, level: float) -> None:
+    """Set a member's backlog, and let the member notice it."""
+    world.loads[member_id].level = level
+    world.replicas[member_id].sweep(0.0)
+
+
+def succeeded(client: Client) -> bool:
+    """Whether the client has received a result."""
+    return [type(outcome) for outcome in client.outcomes] == [Result]
+
+
+@pytest.mark.parametrize(("behind", "via"), [("n1", "n1"), ("n1", "n2"), ("n2", "n2")])
+def test_bulk_writes_wait_for_the_backlog_and_small_ones_do_not(behind: str, via: str) -> None:
+    """The backlog may be that of the leader or of the node that received the writes."""
+    world = led_by_n1()
+    set_backlog(world, behind, BULK_BACKLOG)
+    bulk = [put(world.replicas[via], b"%d" % number, LARGE) for number in range(8)]
+    for _ in range(3):
+        small = put(world.replicas[via], b"small")
+        world.tick(7)
+        assert succeeded(small)
+    assert not any(client.outcomes for client in bulk)
+    set_backlog(world, behind, 0)
+    world.tick(TIMEOUT_TICKS)
+    assert all(map(succeeded, bulk))
+
+
+@pytest.mark.parametrize("via", ["n1", "n2"])
+def test_a_write_that_waits_for_its_whole_timeout_is_overloaded(via: str) -> None:
+    """The error guarantees that nothing was written."""
+    world = led_by_n1()
+    set_backlog(world, "n1", BULK_BACKLOG)
+    client = put(world.replicas[via], b"k", LARGE)
+    world.tick(TIMEOUT_TICKS)
+    world.replicas[via].sweep(client.deadline)
+    assert isinstance(client.error, Overloaded)
+    set_backlog(world, "n1", 0)
+    world.tick(TIMEOUT_TICKS)
+    assert world.replicas["n1"].machine.get(b"k") is None
+
+
+def test_the_leaders_clients_do_not_starve_those_of_a_follower() -> None:
+    """When the backlog ends, a follower that was rejected is served first."""
+    world = led_by_n1()
+    put(world.replicas["n1"], b"earlier", LARGE)
+    world.run()
+    set_backlog(world, "n1", BULK_BACKLOG)
+    own, forwarded = put(world.replicas["n1"], b"a", LARGE), put(world.replicas["n2"], b"b", LARGE)
+    world.run()
+    set_backlog(world, "n1", 0)
+    world.tick(12)
+    assert (succeeded(forwarded), succeeded(own)) == (True, False)
+    world.tick(12)
+    assert succeeded(own)
+
+
+@pytest.mark.parametrize("fault", ["hung sync", "full backlog"])
+def test_a_follower_that_cannot_write_receives_one_window_and_then_catches_up(fault: str) -> None:
+    """It keeps answering heartbeats, and the others go on without it."""
+    world = led_by_n1()
+    leader, follower = world.replicas["n1"], world.replicas["n3"]
+    last_index = follower.raft.last_log_index
+    if fault == "hung sync":
+        world.slow_disks = {"n3"}
+    else:
+        set_backlog(world, "n3", FULL_BACKLOG)
+    clients = [put(leader, b"%d" % number, LARGE) for number in range(20)]
+    world.tick(2 * TIMEOUT_TICKS)
+    assert all(map(succeeded, clients))
+    assert follower.raft.last_log_index - last_index <= Options().max_inflight_bytes // len(LARGE)
+    assert follower.machine.get(b"0") is None
+    assert leader.raft.progress["n3"].recently_active
+    world.slow_disks = set()
+    set_backlog(world, "n3", 0)
+    world.tick(10)
+    assert follower.machine.digest == leader.machine.digest
+
+
+def test_a_hung_follower_does_not_collect_responses_forever(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Until its new term is durable, each heartbeat adds a response that waits for the disk."""
+    monkeypatch.setattr(replica_module, "MAX_HELD_READYS", 5)
+    world = led_by_n1()
+    world.slow_disks = {"n3"}
+    world.replicas["n1"].raft.transfer_leadership("n2")
+    world.tick(TIMEOUT_TICKS - 5)
+    follower = world.replicas["n3"]
+    assert follower.begin_sync()
+    follower.end_sync()
+    assert len(world.wire) == 5
+
+
+def test_a_leader_with_a_full_backlog_accepts_nothing_and_finally_steps_down() -> None:
+    """Its heartbeats continue meanwhile."""
+    world = led_by_n1()
+    leader = world.replicas["n1"]
+    set_backlog(world, "n1", FULL_BACKLOG)
+    clients = [put(leader, b"a"), put(world.replicas["n2"], b"b")]
+    world.tick(STUCK_ELECTION_TIMEOUTS * TIMEOUT_TICKS)
+    leader.sweep(0.0)
+    assert world.leader() is leader
+    assert not any(client.outcomes for client in clients)
+    world.tick()
+    leader.sweep(0.0)
+    assert leader.raft.role is Role.FOLLOWER
+
+
+@pytest.mark.parametrize(("slow", "timeouts"), [({"n1"}, 1), (set(IDS), HUNG_ELECTION_TIMEOUTS)])
+def test_a_leader_steps_down_early_only_if_other_disks_are_faster(
+    slow: set[str], timeouts: int
+) -> None:
+    """Otherwise every new leader would step down too, and nothing would ever be written."""
+    world = led_by_n1()
+    leader = world.replicas["n1"]
+    world.slow_disks = world.prompt_disks = slow
+    put(leader, b"k")
+    world.run()
+    world.tick(timeouts * TIMEOUT_TICKS)
+    leader.sweep(0.0)
+    assert world.leader() is leader
+    world.tick()
+    leader.sweep(0.0)
+    assert leader.raft.role is Role.FOLLOWER
+
+
+def test_small_entries_that_delete_large_values_are_applied_over_several_turns() -> None:
+    """A follower that catches up receives all of them in one message."""
+    world = led_by_n1()
+    leader, follower = world.replicas["n1"], world.replicas["n3"]
+    keys = [b"%d" % number for number in range(8)]
+    for key in keys:
+        put(leader, key, LARGE)
+    world.tick(10)
+    set_backlog(world, "n3", FULL_BACKLOG)
+    world.loads["n1"].sizes = dict.fromkeys(keys, len(LARGE))
+    for key in keys:
+        delete(leader, key)
+    world.tick(10)
+    set_backlog(world, "n3", 0)
+    has_more = True
+    while has_more:
+        before_bytes = follower.machine.work_bytes
+        has_more = follower.work()
+        assert follower.machine.work_bytes - before_bytes <= MAX_TURN_BYTES + len(LARGE)
+    assert follower.machine.digest == leader.machine.digest
+
+
+def test_batches_and_rounds_count_the_values_that_they_replace() -> None:
+    """One entry with all deletions would become one history record with all values."""
+    queue = WriteQueue(7, max_rounds=1, replaced_bytes=lambda _: len(LARGE))
+    for number in range(100):
+        queue.add(encode_put(b"%d" % number, b"v"), b"%d" % number, Client())
+    batches = queue.due("leader")
+    assert {len(batch.commands) for batch in batches} == {1}
+    assert len(batches) <= MAX_ROUND_BYTES // len(LARGE)
+
+
+def test_each_closed_session_gets_an_entry_of_its_own() -> None:
+    """Each may delete megabytes."""
+    queue = WriteQueue(7)
+    for session in (1, 2, 3):
+        queue.add(encode_command(CloseSession(session)), None, Client())
+    assert len(queue.due("leader")) == 3
+
+
+def test_a_small_write_passes_a_full_queue_and_a_round_of_bulk_writes() -> None:
+    """A lease renewal is such a write."""
+    queue = WriteQueue(7, max_rounds=1, max_waiting_bytes=8 * len(LARGE))
+    command = encode_put(b"k", LARGE)
+    queue.add(command, b"k", Client())
+    assert len(queue.due("leader")) == 1
+    for _ in range(6):
+        queue.add(command, b"k", Client())
+    with pytest.raises(Overloaded):
+        queue.add(command, b"k", Client())
+    small = encode_put(b"small", b"v")
+    queue.add(small, b"small", Client())
+    assert [batch.commands for batch in queue.due("leader")] == [[small]]
