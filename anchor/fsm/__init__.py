@@ -28,7 +28,8 @@ The caller's duties, in order
    space may be made again.
 5. **Let time pass**: when the leader's clock gets to ``nothing_ends_before_ms`` and no batch
    comes by, it proposes an empty one, so that what has run out ends; and the next one at once
-   while the machine ``has_more_to_end``.
+   while the machine ``has_more_to_end``. While it ``has_ttls``, the leader proposes one every
+   second, so that the next leader continues from the right time.
 6. **Answer** the clients of the batches in which the outcome's ``origin`` is one's own.
    ``replayed`` says that this copy of the batch did nothing. If the same number was seen applied
    before, that was it, and its clients have their answer; if not, a later batch overtook it, and
@@ -51,8 +52,8 @@ What ends
 
 A key stays, unless its write says that it :class:`Ends`: so long after it was written last, or with
 a session (``anchor.fsm.ending``). That, sessions and what is remembered end by the machine's own
-clock, which nothing but the log moves, and never back. A new leader gives all of it its whole time
-again. No change but such an end has a ``before`` that ``has_ended``.
+clock, which nothing but the log moves, and never back. An election gives sessions and keys a
+grace period (``anchor.fsm.grace``). No change but such an end has a ``before`` that ``has_ended``.
 
 A session's number alone, as etcd's clients know it, will do for what keeps it, what ends it and
 what ends with it: an id whose token is 0.
@@ -98,7 +99,8 @@ One ordered key space, all integers big-endian:
 ``j`` + expires_ms     + key's digest: ``01``
 ``mapplied``           ``01``, applied index, applied term, digest (16 bytes); or ``03``, the
                        same, clock_ms, grace_ms, number of idempotency keys; or ``04``, all of
-                       that, revision, compacted, trimmed, written_bytes (``records.Applied``)
+                       that, revision, compacted, trimmed, written_bytes; or ``05``, with
+                       elected_ms too (``records.Applied``)
 ``h`` + revision       the changes of an entry, the last of which has it (``changes.py``)
 ``d`` + size of key    (4 bytes), ``k`` + key, 2**64 - 1 - revision: when it was deleted
 ``mconfiguration``     ``01``, index of its entry, the newest configuration's payload
@@ -123,6 +125,7 @@ The files
 ``values.py``            writes of keys
 ``transacting.py``       transactions; ``transaction.py``: what they ask for
 ``sessions.py``          sessions, with ``session_records.py``
+``grace.py``             how elections delay the expiry of sessions and keys
 ``remembered_keys.py``   idempotency keys
 ``answers.py``           what is remembered of a write that may be sent again
 ``commands.py``          what an entry may ask for
@@ -144,6 +147,7 @@ from __future__ import annotations
 
 from anchor.fsm.changes import Change
 from anchor.fsm.codec import (
+    LIMITS_GRACE_SUFFIX,
     batch_takes_space,
     check_batch,
     clock_suffix,
@@ -256,6 +260,7 @@ __all__ = [
     "KEYS_MAX",
     "KEY_PREFIX",
     "KEY_TTL_MS_MAX",
+    "LIMITS_GRACE_SUFFIX",
     "MOST_HELD",
     "MOST_KEYS",
     "MOST_OPERATIONS",

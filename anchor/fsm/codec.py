@@ -71,6 +71,7 @@ _NUMBER_TAG = b"\x18"  # field 3, varint
 _CLOCK_TAG = b"\x20"  # field 4, varint
 _REVISIONS_TAG = b"\x28"  # field 5, varint
 _KEEPS_NO_PAST = b"\x30\x01"  # field 6, true
+LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.grace
 DIGEST_OF_KEY_BYTES = 16
 # Of the state machine's clock: what is reckoned from it has to fit into 64 bits too.
 CLOCK_MS_MAX = 2**62
@@ -91,6 +92,7 @@ class Batch(NamedTuple):
     others: list[Command]
     revisions_by_clock: int
     keeps_no_past: bool
+    limits_grace: bool
 
 
 More: TypeAlias = "tuple[Condition | None, InSession | ByKey | None, Ends | None]"
@@ -289,6 +291,7 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
         others,
         message.revisions_by_clock,
         message.keeps_no_past,
+        message.limits_grace,
     )
     return batch, message, rest
 
@@ -356,7 +359,7 @@ def check_batch(payload: bytes) -> None:
     batch, known, rest = _decode(payload)
     if known.SerializeToString() != rest:
         raise MalformedPayloadError("the batch is not written as batches are")
-    if batch.clock_ms or batch.revisions_by_clock or batch.keeps_no_past:
+    if batch.clock_ms or batch.revisions_by_clock or batch.keeps_no_past or batch.limits_grace:
         raise MalformedPayloadError(
             "a batch with a time, or revisions, that its leader did not put there"
         )

@@ -3,6 +3,10 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from anchor.fsm.grace import Grace
 
 
 @dataclass(slots=True)
@@ -11,5 +15,5 @@ class EntryContext:
 
     index: int
     clock_ms: int  # the state machine's
-    grace_ms: int  # every session counts as used then at least: its term began
+    grace: Grace
     trace: list[bytes]  # what the entry does, for the digest

@@ -143,7 +143,7 @@ class Draft:
         self._values = ValuesDraft(store, applied.revision, line, sessions)
         self._changes = self._values.changes
         self.applied_index, self.applied_term, self.digest = applied[:3]
-        self._clock_ms, self._grace_ms = applied.clock_ms, applied.grace_ms
+        self._clock_ms, self._grace = applied.clock_ms, applied.grace
         self.origins: dict[int, Origin] | None = None
         self.sessions = sessions
         self.keys = KeysDraft(keys, self._values, store.iterate)
@@ -175,12 +175,13 @@ class Draft:
             self.applied_term,
             self.digest,
             self._clock_ms,
-            self._grace_ms,
+            self._grace.restarted_ms,
             self.keys.count,
             self._values.revision,
             self.history.compacted,
             self.history.trimmed,
             self.history.written_bytes,
+            self._grace.elected_ms,
         )
 
     def _apply(self, entry: AppliedEntry) -> BatchOutcome | None:
@@ -188,8 +189,7 @@ class Draft:
         outcome: BatchOutcome | None = None
         trace: list[bytes] = []
         if entry.term != self.applied_term:
-            # No client could use its session while nobody led.
-            self._grace_ms = self._clock_ms
+            self._grace = self._grace.after_election(self._clock_ms)
         if entry.kind == EntryKind.COMMAND:
             outcome = self._apply_batch(entry, trace)
         elif entry.kind == EntryKind.CONFIGURATION:
@@ -229,7 +229,9 @@ class Draft:
         origin, number, clock_ms, writes, others, *_ = batch
         before_ms = self._clock_ms
         self._clock_ms = max(before_ms, clock_ms)  # whatever a leader says, it does not go back
-        context = EntryContext(index, self._clock_ms, self._grace_ms, trace)
+        if batch.limits_grace:
+            self._grace = self._grace.limited()
+        context = EntryContext(index, self._clock_ms, self._grace, trace)
         if batch.revisions_by_clock:
             is_written = bool(self._known_origins if self.origins is None else self.origins)
             self.history.begin(context, batch.revisions_by_clock, is_written=is_written)
@@ -262,7 +264,7 @@ class Draft:
         if self._values.revision:
             self.has_more_to_end = self._ending.end(clock_ms - clock_ms % EXPIRY_MS, context)
         else:  # as the released version has it
-            for called in self.sessions.due(clock_ms, context.grace_ms):
+            for called in self.sessions.due(clock_ms, context.grace):
                 self.sessions.end(called, context)
 
     def _do_writes(

@@ -163,7 +163,7 @@ class KeysThatEnd:
 
     def end(self, due_ms: int, context: EntryContext) -> bool:
         """End what ends by then, or a part of it: True if more may be left."""
-        due = self._sessions.due(due_ms, context.grace_ms, MOST_AT_ONCE)
+        due = self._sessions.due(due_ms, context.grace, MOST_AT_ONCE)
         if due:
             self._end_keys_of(due, context)
             for called in due:
@@ -193,7 +193,7 @@ class KeysThatEnd:
         stored_key = timed_key[_TIME_END:]
         record = self._values.record(stored_key) or b""
         ending = ending_of(record)
-        end_ms = max(ending.since_ms, context.grace_ms) + ending.ttl_ms
+        end_ms = context.grace.expiry_ms(ending.since_ms, ending.ttl_ms)
         if end_ms > due_ms:
             self._values.put_off(stored_key, record, ending._replace(due_ms=end_ms), context)
         else:

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from anchor.fsm import records
 from anchor.fsm.access import access_records, access_version_of
 from anchor.fsm.draft import EXPIRY_MS, AppliedEntry, BatchOutcome, Draft
-from anchor.fsm.ending import Line
+from anchor.fsm.ending import NEVER_MS, Line
 from anchor.fsm.history import forgotten_keys, history_bytes, would_forget
 from anchor.fsm.overlay import overlaid
 from anchor.fsm.past import Past
@@ -245,13 +245,13 @@ class StateMachine:
         called = self._sessions.id_of(number)
         if called is None:
             return None
-        return self._sessions.described(called, self._applied.grace_ms)
+        return self._sessions.described(called, self._applied.grace)
 
     def sessions(self) -> list[KnownSession]:
         """Give all there are, those that end first before others. 1 µs each."""
         self._put_back()
-        grace_ms = self._applied.grace_ms
-        known = [self._sessions.described(each, grace_ms) for each in self._sessions.ids()]
+        grace = self._applied.grace
+        known = [self._sessions.described(each, grace) for each in self._sessions.ids()]
         return sorted(known, key=attrgetter("end_ms", "id"))
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
@@ -272,12 +272,22 @@ class StateMachine:
             self._line.none_ends_before_ms,
         )
 
+    @property
+    def has_ttls(self) -> bool:
+        """Whether there is a session, or there may be a key with a TTL."""
+        return self._sessions.count > 0 or self._line.none_ends_before_ms < NEVER_MS
+
+    @property
+    def limits_grace(self) -> bool:
+        """Whether an election gives a limited grace period: see :mod:`anchor.fsm.grace`."""
+        return self._applied.elected_ms > 0
+
     def ends_at_ms(self, ending: Ending) -> int | None:
         """Give when a key that has this ends if nothing happens; None if its session has ended."""
-        grace_ms = self._applied.grace_ms
+        grace = self._applied.grace
         if ending.ttl_ms:
-            return max(ending.since_ms, grace_ms) + ending.ttl_ms
-        return self._sessions.end_ms(ending.session, grace_ms)
+            return grace.expiry_ms(ending.since_ms, ending.ttl_ms)
+        return self._sessions.end_ms(ending.session, grace)
 
     def digest_at(self, index: int) -> bytes | None:
         """Give the digest after the entry at ``index``, if that is among the last few thousand.

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedStateError
+from anchor.fsm.grace import Grace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -17,6 +18,7 @@ FORMAT_WITH_TTL, FORMAT_WITH_SESSION = 3, 4  # of one whose key ends
 HAS_ENDED = 0x80  # added to these: so it is found in the past
 APPLIED_FORMAT_WITH_CLOCK = 3  # 2 went with sessions stored in another way, and was never released
 APPLIED_FORMAT_WITH_REVISIONS = 4
+APPLIED_FORMAT_WITH_ELECTION = 5
 DIGEST_BYTES = 16
 
 KEY_PREFIX = b"k"
@@ -44,6 +46,7 @@ _ORIGIN = struct.Struct(">BQQ")
 _APPLIED = struct.Struct(f">BQQ{DIGEST_BYTES}s")
 _APPLIED_WITH_CLOCK = struct.Struct(f">BQQ{DIGEST_BYTES}sQQQ")
 _APPLIED_WITH_REVISIONS = struct.Struct(f">BQQ{DIGEST_BYTES}s7Q")
+_APPLIED_WITH_ELECTION = struct.Struct(f">BQQ{DIGEST_BYTES}s8Q")
 _CONFIGURATION_HEADER = struct.Struct(">BQ")
 _ACCESS_VERSION = struct.Struct(">BQ")
 _ACCESS_MARK = bytes((FORMAT,))
@@ -109,8 +112,8 @@ class KeyValue(NamedTuple):
 class Applied(NamedTuple):
     """How far the log is applied, and what goes with every entry.
 
-    ``digest`` is of all that was applied; ``clock_ms`` is the state machine's time, ``grace_ms``
-    what it was when the last term began; so many idempotency keys are remembered.
+    ``digest`` is of all that was applied; ``clock_ms`` is the state machine's time; so many
+    idempotency keys are remembered. ``grace_ms`` and ``elected_ms`` are the fields of ``grace``.
 
     ``revision`` is that of the last change, 0 while changes are not counted. What was before
     ``compacted`` is forgotten; the changes up to ``trimmed`` are removed from the store. So many
@@ -127,6 +130,12 @@ class Applied(NamedTuple):
     compacted: int = 0
     trimmed: int = 0
     written_bytes: int = 0
+    elected_ms: int = 0
+
+    @property
+    def grace(self) -> Grace:
+        """The elections that affect expiry."""
+        return Grace(self.grace_ms, self.elected_ms)
 
 
 class Origin(NamedTuple):
@@ -222,8 +231,10 @@ def decode_origin(record: bytes) -> Origin:
 
 def encode_applied(applied: Applied) -> bytes:
     """Write the applied record, as older versions know it while there is nothing new in it."""
+    if applied.elected_ms:
+        return _APPLIED_WITH_ELECTION.pack(APPLIED_FORMAT_WITH_ELECTION, *applied)
     if applied.revision:
-        return _APPLIED_WITH_REVISIONS.pack(APPLIED_FORMAT_WITH_REVISIONS, *applied)
+        return _APPLIED_WITH_REVISIONS.pack(APPLIED_FORMAT_WITH_REVISIONS, *applied[:10])
     if not any(applied[3:]):
         return _APPLIED.pack(FORMAT, *applied[:3])
     return _APPLIED_WITH_CLOCK.pack(APPLIED_FORMAT_WITH_CLOCK, *applied[:6])
@@ -241,6 +252,7 @@ def decode_applied(record: bytes) -> Applied:
 _APPLIED_LAYOUTS = {
     bytes((APPLIED_FORMAT_WITH_CLOCK,)): _APPLIED_WITH_CLOCK,
     bytes((APPLIED_FORMAT_WITH_REVISIONS,)): _APPLIED_WITH_REVISIONS,
+    bytes((APPLIED_FORMAT_WITH_ELECTION,)): _APPLIED_WITH_ELECTION,
 }
 
 

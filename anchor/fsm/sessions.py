@@ -3,11 +3,11 @@
 Its sequence numbers follow each other without a gap, so the answers that a session holds are those
 of the last few numbers, in order.
 
-A session ends when its ttl has passed, by the state machine's clock, since it was used last, or
-since the last term began if that was later: while nobody leads, no client can use its session. If
-there are too many, the one unused for longest ends, of those that hold no keys
-(:mod:`anchor.fsm.ending`). Each has the entry that used it last (``used_at``), so that is the same
-one on all members; of those that share an entry, it is the one with the lowest id.
+A session ends when its ttl has passed, by the state machine's clock, since it was used last. An
+election may delay that by a grace period (:mod:`anchor.fsm.grace`). If there are too many, the one
+unused for longest ends, of those that hold no keys (:mod:`anchor.fsm.ending`). Each has the entry
+that used it last (``used_at``), so that is the same one on all members; of those that share an
+entry, it is the one with the lowest id.
 
 A session's number is its place in the log, which no other ever has; but it may be given any. No two
 that there are at the same time have the same: whoever asks for one that is taken gets no session,
@@ -43,6 +43,7 @@ from anchor.fsm.commands import (
     Status,
     session_id,
 )
+from anchor.fsm.grace import NO_GRACE, Grace
 from anchor.fsm.records import SESSION_PREFIX
 from anchor.fsm.session_records import (
     ANSWERS_KEPT,
@@ -178,7 +179,7 @@ class Sessions:
         self.end(called, context)
         return SessionResult(command.session, 0)
 
-    def due(self, due_ms: int, grace_ms: int, most: Held | None = None) -> list[bytes]:
+    def due(self, due_ms: int, grace: Grace, most: Held | None = None) -> list[bytes]:
         """Give those that end by then, which the caller has to ``end``, in the order of their ids.
 
         They are those that end first, and hold about as much as ``most`` says, or one of them more:
@@ -192,7 +193,7 @@ class Sessions:
             session = self._known.get(called)
             if session is None or called in due:
                 continue
-            end_ms = _end_ms(session, grace_ms)
+            end_ms = _end_ms(session, grace)
             if end_ms > said_ms:
                 self._put_off.append(said)
                 heappush(ends, (end_ms, called))
@@ -263,14 +264,16 @@ class Sessions:
 
     def _line_up(self, called: bytes, session: SessionFields) -> None:
         """Have the heaps know of it."""
-        heappush(self._ends, (_end_ms(session, 0), called))
+        heappush(self._ends, (_end_ms(session, NO_GRACE), called))
         heappush(self._uses, (session[2], called))
         if max(len(self._ends), len(self._uses)) > 2 * len(self._known) + 100:
             self._order()
 
     def _order(self) -> None:
         """Have them know what there is, and nothing else."""
-        self._ends = [(_end_ms(session, 0), called) for called, session in self._known.items()]
+        self._ends = [
+            (_end_ms(session, NO_GRACE), called) for called, session in self._known.items()
+        ]
         self._uses = [(session[2], called) for called, session in self._known.items()]
         heapify(self._ends)
         heapify(self._uses)
@@ -293,15 +296,15 @@ class Sessions:
 
     # ----------------------------------------------------------------- calls, and the store
 
-    def end_ms(self, called: bytes, grace_ms: int) -> int | None:
+    def end_ms(self, called: bytes, grace: Grace) -> int | None:
         """Give when it will end if nobody uses it; None if it has."""
         session = self._known.get(called)
-        return None if session is None else _end_ms(session, grace_ms)
+        return None if session is None else _end_ms(session, grace)
 
-    def described(self, called: bytes, grace_ms: int) -> KnownSession:
+    def described(self, called: bytes, grace: Grace) -> KnownSession:
         """Say how it is."""
         session = self._known[called]
-        return KnownSession(called, session[0], _end_ms(session, grace_ms), session[3])
+        return KnownSession(called, session[0], _end_ms(session, grace), session[3])
 
     def ids(self) -> list[bytes]:
         """Give all ids."""
@@ -355,9 +358,9 @@ def _put_back(before: list[tuple[bytes, Fields | None]], known: dict[bytes, Fiel
     before.clear()
 
 
-def _end_ms(session: SessionFields, grace_ms: int) -> int:
+def _end_ms(session: SessionFields, grace: Grace) -> int:
     ttl_ms, used_ms, *_ = session
-    return max(used_ms, grace_ms) + ttl_ms
+    return grace.expiry_ms(used_ms, ttl_ms)
 
 
 def _earlier(session: SessionFields, kept: int) -> tuple[int | bytes, ...]:

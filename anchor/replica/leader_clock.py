@@ -4,13 +4,16 @@ It is nobody's wall clock. It goes on from where the state machine's stands when
 applied an entry of its own term, by the ticks that pass while it leads. So it stands still while
 nobody leads, and no host's clock, however wrong, and none that jumps, moves it. A leader that was
 paused counts no more of the pause than an election takes: its clients could not reach it.
+
+A new leader knows only the time that is in the log. So while any session or key has a TTL, an idle
+leader proposes an empty entry every second as a checkpoint, and a failover loses at most a second.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import EXPIRY_MS, clock_suffix
+from anchor.fsm import EXPIRY_MS, LIMITS_GRACE_SUFFIX, clock_suffix
 from anchor.raft import Role
 
 if TYPE_CHECKING:
@@ -18,6 +21,7 @@ if TYPE_CHECKING:
     from anchor.raft import Raft
 
 SESSIONS_PROTOCOL = 3  # the first in which entries have a time, and commands have conditions
+LIMITED_GRACE_PROTOCOL = 5  # the first in which an election does not restart every TTL
 
 
 class LeaderClock:
@@ -30,23 +34,32 @@ class LeaderClock:
         self._most_ticks = raft.options.election_timeout_ticks
         self._term = 0  # in which it goes
         self._now_ms = 0.0
-        self._heard_ms = self._ticks_since = 0  # what entries said last, and how long ago
+        # The time and term of the last applied entry, and the ticks with a leader since then.
+        self._heard = (machine.clock_ms, machine.applied_term)
+        self._ticks_since = 0
         self._suffix = (0, b"")  # the last one, and its time
 
     def tick(self, elapsed_ticks: int) -> None:
         if self.now_ms() is not None:
             self._now_ms += min(elapsed_ticks, self._most_ticks) * self._tick_ms
-        elif self._machine.clock_ms != self._heard_ms:
-            self._heard_ms, self._ticks_since = self._machine.clock_ms, 0
-        else:
+        elif not self._resynchronize() and self._raft.leader_id is not None:
             self._ticks_since += elapsed_ticks
+
+    def _resynchronize(self) -> bool:
+        """Restart the estimate if the log has a newer time or leader; return whether it has."""
+        heard = (self._machine.clock_ms, self._machine.applied_term)
+        if heard == self._heard:
+            return False
+        self._heard, self._ticks_since = heard, 0
+        return True
 
     def about_ms(self) -> float:
         """Give the time that the leader may have by now, for people: nothing is decided by it."""
         now_ms = self.now_ms()
-        return (
-            self._machine.clock_ms + self._ticks_since * self._tick_ms if now_ms is None else now_ms
-        )
+        if now_ms is not None:
+            return now_ms
+        self._resynchronize()
+        return self._machine.clock_ms + self._ticks_since * self._tick_ms
 
     def now_ms(self) -> int | None:
         """The time in ms, at least 1; None unless this member leads and may say it.
@@ -74,16 +87,21 @@ class LeaderClock:
             return b""
         if now_ms != self._suffix[0]:
             self._suffix = (now_ms, clock_suffix(now_ms))
+        if not self._machine.limits_grace and self._raft.cluster_speaks(LIMITED_GRACE_PROTOCOL):
+            return self._suffix[1] + LIMITS_GRACE_SUFFIX
         return self._suffix[1]
 
     def is_due(self) -> bool:
         """Whether a key, a session or an idempotency key may have run out since the last entry.
 
-        Or that one has left some.
+        Or that one has left some, or a checkpoint of the time is due.
         """
         now_ms, machine = self.now_ms(), self._machine
         if now_ms is None:
             return False
         second_ms = now_ms - now_ms % EXPIRY_MS
-        has_passed = second_ms >= machine.nothing_ends_before_ms and second_ms > machine.clock_ms
-        return has_passed or machine.has_more_to_end
+        if second_ms <= machine.clock_ms or machine.has_more_to_end:
+            return machine.has_more_to_end
+        return second_ms >= machine.nothing_ends_before_ms or (
+            machine.has_ttls and self._raft.cluster_speaks(LIMITED_GRACE_PROTOCOL)
+        )

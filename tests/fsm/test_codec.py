@@ -296,7 +296,7 @@ def test_an_operation_of_a_newer_version_is_refused() -> None:
 @pytest.mark.parametrize(
     "addition",
     [
-        pytest.param(lambda batch: batch + b"\x38\x01", id="in the batch"),
+        pytest.param(lambda batch: batch + b"\x78\x01", id="in the batch"),
         pytest.param(
             lambda _: encode_batch(1, 1, [b"\x0a\x05\x0a\x01k\x18\x09"]), id="in an operation"
         ),
@@ -422,7 +422,7 @@ def test_a_batch_is_written_in_one_way_only() -> None:
     """A shorter one leaves room for what this version does not know."""
     unpacked = b"\x32\x02\x08\x05"  # one byte less than a packed list of one
     commands = [encode_put(key, b"v") + unpacked for key in (b"a", b"b")]
-    unknown = b"\x38\x01"
+    unknown = b"\x78\x01"
     with pytest.raises(MalformedPayloadError, match="not written as batches are"):
         check_batch(encode_batch(1, 1, commands) + unknown)
 

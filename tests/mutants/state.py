@@ -78,7 +78,7 @@ STATE = (
         "keys-end-while-nobody-leads",
         "a new leader gives keys no more than what is left of their time",
         "fsm/ending.py",
-        "end_ms = max(ending.since_ms, context.grace_ms) + ending.ttl_ms",
+        "end_ms = context.grace.expiry_ms(ending.since_ms, ending.ttl_ms)",
         "end_ms = ending.since_ms + ending.ttl_ms",
         Tested(
             "tests/fsm/test_ending.py::test_a_new_leader_gives_each_key_its_whole_time_again",

@@ -80,7 +80,7 @@ def test_an_idle_cluster_writes_nothing_to_pass_time() -> None:
 
 
 def test_a_session_ends_though_nobody_writes() -> None:
-    """The leader lets one entry pass, and then no more."""
+    """The leader proposes a checkpoint each second until then, and afterwards nothing."""
     world, leader = elected()
     ask(world, "n2", OpenSession(TTL_MS, 1, 10))
     last = leader.raft.last_log_index
@@ -91,7 +91,7 @@ def test_a_session_ends_though_nobody_writes() -> None:
         world.run()
     assert agreed(world)
     assert leader.machine.session_count == 0
-    assert leader.raft.last_log_index == last + 1
+    assert leader.raft.last_log_index == last + TTL_MS // 1000 + 1
 
 
 def test_only_time_that_somebody_leads_counts() -> None:
@@ -157,6 +157,9 @@ def leader_with(**others: object) -> Leader:
         "clock_ms": 500,
         "nothing_ends_before_ms": 0,
         "has_more_to_end": False,
+        "has_ttls": False,
+        "limits_grace": True,
+        "leader_id": "n1",
     }
     return Leader(**{**facts, **others})
 
@@ -200,12 +203,13 @@ def test_a_follower_knows_about_what_time_it_is() -> None:
     """By what entries say, and how long ago the last one did: to tell people when a key ends."""
     follower = leader_with(role=Role.FOLLOWER)
     clock = follower.clock()
-    clock.tick(1)
     assert clock.about_ms() == 500
     clock.tick(3)
     assert clock.about_ms() == 500 + 3 * TICK_MS
     follower.clock_ms = 2000
-    clock.tick(1)
+    assert clock.about_ms() == 2000
+    follower.leader_id = None
+    clock.tick(3)
     assert clock.about_ms() == 2000
     leader = leader_with()
     clock = leader.clock()

@@ -56,6 +56,7 @@ class Chronicle:
         batch = decode_batch(entry.payload)
         if batch.revisions_by_clock:
             self.model.begin(batch.revisions_by_clock)
+        self.endings.limits_grace |= batch.limits_grace
         self.endings.pass_time(batch.clock_ms)
         self.model.is_written |= bool(batch.origin)
         if outcome.replayed:

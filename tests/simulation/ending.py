@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from tests.simulation.plan import Plan
 
 SECOND_MS = 1000
+GRACE_MS = 3000
 KEYS_OF_CLIENTS = b"k"  # so they begin, and no others
 REQUEST_MS = 2500.0
 _NOT_USED = (
@@ -58,7 +59,8 @@ class Endings:
         self.tenants: dict[bytes, Tenant] = {}
         self._model = model
         self._sessions: dict[bytes, tuple[int, int]] = {}  # their ttl, and when they were used
-        self._term = self._grace_ms = 0
+        self._term = self._restarted_ms = self._elected_ms = 0
+        self.limits_grace = False
 
     def keys(self) -> list[bytes]:
         """All there are that end."""
@@ -82,9 +84,17 @@ class Endings:
         ]
 
     def see_term(self, term: int) -> None:
-        """Everything has its whole time again."""
+        """Note an election, which restarts every TTL unless the grace period is limited."""
         if term != self._term:
-            self._term, self._grace_ms = term, self._model.clock_ms
+            self._term, self._elected_ms = term, self._model.clock_ms
+            if not self.limits_grace:
+                self._restarted_ms = self._elected_ms
+
+    def _expiry_ms(self, renewed_ms: int, ttl_ms: int) -> int:
+        deadline_ms = max(renewed_ms, self._restarted_ms) + ttl_ms
+        grace_ms = min(ttl_ms, GRACE_MS)
+        elected_ms = max(self._elected_ms, int(self.limits_grace))  # the clock begins at 1
+        return min(max(deadline_ms, elected_ms + grace_ms), deadline_ms + grace_ms)
 
     def pass_time(self, clock_ms: int) -> None:
         """End what is due."""
@@ -94,7 +104,7 @@ class Endings:
         if not model.revision:
             due_ms = model.clock_ms if due_ms > before_ms else 0
         for called, (ttl_ms, used_ms) in sorted(self._sessions.items()):
-            if max(used_ms, self._grace_ms) + ttl_ms <= due_ms:
+            if self._expiry_ms(used_ms, ttl_ms) <= due_ms:
                 self._end_session(called)
         self._end_timed(due_ms)
 
@@ -106,7 +116,7 @@ class Endings:
         for _, key in sorted(in_line):
             held = self._model.keys[key]
             assert held.ending is not None
-            end_ms = max(held.ending.since_ms, self._grace_ms) + held.ending.ttl_ms
+            end_ms = self._expiry_ms(held.ending.since_ms, held.ending.ttl_ms)
             if end_ms <= due_ms:
                 self._end([key])
             else:

@@ -1,0 +1,42 @@
+"""The grace period that an election gives to sessions and to keys with a TTL.
+
+The state machine's clock advances only while there is a leader, so an outage uses up no TTL. After
+an election, a client still needs time to find the new leader. Nothing therefore expires within
+``GRACE_MS`` of an election, or within its own TTL if that is shorter. Grace periods do not add up:
+however many elections happen, expiry is at most one grace period later than without them.
+
+Before protocol 5, every election restarted every TTL in full. That rule applies until a leader
+marks a batch with ``limits_grace``. What it has granted until then remains valid: an expiry time
+never moves backwards, which the expiry queues in ``sessions.py`` and ``ending.py`` rely on.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+GRACE_MS = 3000  # All members must use the same value: changing it needs a new protocol.
+
+
+class Grace(NamedTuple):
+    """The elections that affect expiry, as times of the state machine's clock."""
+
+    restarted_ms: int = 0  # the last election that restarted every TTL
+    elected_ms: int = 0  # the last election since grace is limited; 0 while it is not limited
+
+    def after_election(self, clock_ms: int) -> Grace:
+        """Return the state after a new term has begun."""
+        if self.elected_ms:
+            return Grace(self.restarted_ms, max(self.elected_ms, clock_ms))
+        return Grace(clock_ms)
+
+    def limited(self) -> Grace:
+        """Return the state in which later elections give a limited grace period."""
+        return Grace(self.restarted_ms, self.elected_ms or 1)
+
+    def expiry_ms(self, renewed_ms: int, ttl_ms: int) -> int:
+        """Return when a session or key expires unless it is renewed again."""
+        deadline_ms = max(renewed_ms, self.restarted_ms) + ttl_ms
+        return max(deadline_ms, min(self.elected_ms, deadline_ms) + min(ttl_ms, GRACE_MS))
+
+
+NO_GRACE = Grace()
