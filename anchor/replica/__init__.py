@@ -8,6 +8,7 @@
 ``pace.py``           when the next round of either begins
 ``judging.py``        whether writes were judged by all rights that count
 ``leader_clock.py``   the time that a leader puts into its entries: sessions end by it
+``resigning.py``      how a leader with a hung disk hands over
 ``forgetting.py``     when changes are counted, and when old ones are forgotten
 ``errors.py``         what clients are told instead of a result
 ====================  ==============================================================================

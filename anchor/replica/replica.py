@@ -29,6 +29,7 @@ from anchor.replica.judging import JudgedEarly, check_judged, judged_by, knows_r
 from anchor.replica.leader_clock import LeaderClock
 from anchor.replica.pace import AtOnce
 from anchor.replica.reads import ReadQueue
+from anchor.replica.resigning import resign
 from anchor.replica.writes import Batch, Pending, WriteQueue
 from anchor.system.crash import point
 
@@ -185,7 +186,7 @@ class Replica:
         self._forget_what_is_due()
         others = self.raft.configuration.voters - {self.raft.id}
         if self.raft.role is Role.LEADER and others and self._another_should_lead():
-            self.raft.step_down()
+            resign(self.raft)
 
     def _another_should_lead(self) -> bool:
         """Whether this disk is much slower than those of a majority, or does not respond at all.
