@@ -72,7 +72,6 @@ class Monitor:
     def __init__(self, hosts: Sequence[Host]) -> None:
         self._hosts = hosts
         self._peaks = {host.node_id: Peaks() for host in hosts}
-        self._last_stalls: dict[str, dict[str, float]] = {host.node_id: {} for host in hosts}
         self._cpu_seconds: dict[int, float] = {}
         self._lock = threading.Lock()
         self._stopped = threading.Event()
@@ -120,10 +119,5 @@ class Monitor:
 
     def _sample_stalls(self, host: Host) -> None:
         status, _, body = host.request("GET", "/metrics", timeout=SCRAPE_TIMEOUT_SECONDS)
-        if status != 200:
-            return
-        stalls, last = stalls_in(body.decode()), self._last_stalls[host.node_id]
-        self._last_stalls[host.node_id] = stalls
-        # The gauge repeats a stall for 60 s. Only the step in which it first appears is charged.
-        new = {clock: 0.0 if last.get(clock) == each else each for clock, each in stalls.items()}
-        self._peaks[host.node_id].add(Peaks(stalls=new))
+        if status == 200:
+            self._peaks[host.node_id].add(Peaks(stalls=stalls_in(body.decode())))

@@ -73,6 +73,7 @@ class Round:
         self._monitor = monitor
         self._chance = random.Random(name)
         self._term = 0
+        self._stalls_seen: set[tuple[str, float]] = set()  # the gauge repeats each for 60 s
         self._history: list[Operation] = []
         self._anomalies: list[Violation] = []
 
@@ -121,7 +122,9 @@ class Round:
                 log = host.log_path.read_bytes()[size:].decode(errors="replace")
                 totals.peaks.add(peaks)
                 totals.violations += check_memory(node, peaks.memory)
-                totals.violations += check_stall(node, peaks.stalls.get("cpu", 0.0), log)
+                if (stall := (node, peaks.stalls.get("cpu", 0.0))) not in self._stalls_seen:
+                    self._stalls_seen.add(stall)
+                    totals.violations += check_stall(*stall, log)
                 totals.violations += check_log(node, log)
             self._note(f"{name} took {time.monotonic() - began:.1f} s: {totals}")
             self.totals.add(totals, name)
