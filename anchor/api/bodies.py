@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+from collections import Counter
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from anchor.api.answers import Problem, bad_request
+from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 PIECE_BYTES = 64 << 10
-_DEEP = 64  # brackets; what is asked here has one pair
+MAX_JSON_DEPTH = 64
+MAX_JSON_VALUES = 10_000  # The largest valid transaction has about half as many.
 
 
 class Readable(Protocol):
@@ -58,15 +61,22 @@ def parse_object(body: bytes, fields: Mapping[str, type]) -> dict[str, object]:
     return check_object(parse(body), fields, "the body")
 
 
-def parse(body: bytes, brackets: int = _DEEP) -> object:
-    """Parse JSON in which nothing is there twice, of so many parts; raises a Problem."""
-    if body.count(b"{") + body.count(b"[") > brackets:
-        raise bad_request("the body is nested too deep")
+def check_limits(text: bytes, what: str) -> None:
+    """Raise a Problem if JSON text is too deep or has too many values to be worth parsing."""
+    try:
+        check_json_limits(text, MAX_JSON_DEPTH, MAX_JSON_VALUES)
+    except JsonLimitError as error:
+        raise bad_request(f"{what} {error}") from None
+
+
+def parse(body: bytes) -> object:
+    """Parse JSON that is within the limits and repeats no field; raises a Problem."""
+    check_limits(body, "the body")
     try:
         return json.loads(
             body.decode("utf-8"), object_pairs_hook=_without_repetition, parse_constant=_refuse
         )
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         raise bad_request(f"the body is not JSON: {error}") from None
 
 
@@ -90,8 +100,8 @@ _NAMES = {str: "string", bool: "boolean", list: "list", float: "number", dict: "
 def _without_repetition(pairs: list[tuple[str, object]]) -> dict[str, object]:
     parsed = dict(pairs)
     if len(parsed) != len(pairs):
-        names = [name for name, _ in pairs]
-        twice = next(name for name in names if names.count(name) > 1)
+        counts = Counter(name for name, _ in pairs)
+        twice = next(name for name, count in counts.items() if count > 1)
         raise bad_request(f"the field {_shown(twice)} is there twice")
     return parsed
 

@@ -25,6 +25,7 @@ _CSV = (
 )
 _MAP = "it is an object of many keys; a line for each makes it right: jq -c 'to_entries[]'"
 _TYPES = {int: "a number", float: "a number", bool: "true or false"}
+_END_CHARACTERS = 1000  # Only the two ends of a longer line are examined.
 
 # How files begin that are no text.
 _FILES = (
@@ -69,6 +70,8 @@ def cure_of_text(line: bytes) -> str:
         return _CODE_PAGE
     if "\r" in text:
         return OLD_MAC
+    if len(text) > 2 * _END_CHARACTERS:  # The patterns take 200 bytes of memory per character.
+        text = text[:_END_CHARACTERS] + text[-_END_CHARACTERS:]
     return next((cure for looks, cure in _CURES if re.match(looks, text)), "")
 
 

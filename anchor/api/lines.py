@@ -24,6 +24,7 @@ from binascii import a2b_base64
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 from anchor.api.answers import Problem, bad_request
+from anchor.api.bodies import MAX_JSON_DEPTH, MAX_JSON_VALUES
 from anchor.api.cures import cure_of_fields, cure_of_text
 from anchor.api.documents import named
 from anchor.api.ending import NAMES as ENDING_NAMES
@@ -31,6 +32,7 @@ from anchor.api.ending import ends_of_texts
 from anchor.api.keys import wrong_key
 from anchor.api.kv import value_too_large
 from anchor.fsm import encode_delete, encode_ends, encode_put
+from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -44,6 +46,7 @@ _FIELDS_OF_PUT = {"key", "value", "key_encoding", "encoding", *ENDING_NAMES}
 _FIELDS_OF_DELETE = {"delete", "key_encoding"}
 
 PIECE_CHARACTERS = 512 << 10
+_UNCHECKED_BYTES = 128 << 10  # A block is longer only if it has a long line.
 
 _decode = json.JSONDecoder(object_pairs_hook=tuple).decode
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
@@ -136,6 +139,8 @@ def _parse_all(block: bytes) -> list[_Pairs] | None:
     if block[:1] != b"{" or block[-2:] != b"}\n" or block.count(b"}\n{") != lines - 1:
         return None
     try:
+        if len(block) > _UNCHECKED_BYTES:
+            check_json_limits(block, MAX_JSON_DEPTH, MAX_JSON_VALUES)
         objects: list[_Pairs] = _decode("[" + block[:-1].decode().replace("\n", ",\n") + "]")
     except (ValueError, RecursionError):
         return None
@@ -144,11 +149,14 @@ def _parse_all(block: bytes) -> list[_Pairs] | None:
 
 def _parse(line: bytes) -> _Pairs:
     try:
+        check_json_limits(line, MAX_JSON_DEPTH, MAX_JSON_VALUES)
         parsed = _decode(line.decode())
+    except JsonLimitError as error:
+        why = f"it {error}"
     except json.JSONDecodeError as error:
         what = error.msg.removesuffix(" at")  # as some end
         why = f"it is not JSON: {what} at character {error.pos + 1}"
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         why = f"it is not JSON: {error}"
     else:
         if type(parsed) is tuple:

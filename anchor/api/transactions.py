@@ -65,7 +65,7 @@ class Transactions:
         """Do it; raises a Problem or a NodeError."""
         refuse_query(req)
         body = body_of(req, _TOO_LARGE, _BODY_BYTES)
-        transaction = Reading(self._limits).transaction_of(parse(body, _BODY_BYTES))
+        transaction = Reading(self._limits).transaction_of(parse(body))
         check_history(self._store, self._limits.request_timeout)
         conditions = asked_of(req.env).conditions
         result = transact(self._store, transaction, conditions, self._limits.request_timeout)

@@ -15,6 +15,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.txn_limits import parse_txn
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -30,6 +31,11 @@ class Call(NamedTuple):
     request: type[Message]
     name: str
     streams: bool = False
+
+    @property
+    def parse(self) -> Callable[[bytes], Message]:
+        """The function that parses a request. It raises DecodeError or an EtcdError."""
+        return parse_txn if self.request is pb.TxnRequest else self.request.FromString
 
 
 CALLS = {

@@ -240,7 +240,7 @@ def test_many_lines_make_few_entries(client: TestClient, store: FakeStore) -> No
         ('{"delete": "' + 5000 * "a" + '"}', "key_too_large", "line 3: the key has 5000 bytes"),
         (line("a", 2000 * "a"), "value_too_large", "line 3: a value may have at most 1000 bytes"),
         (150_000 * " ", "bad_request", "line 3: it has more than 30704 bytes"),
-        ("[" * 20_000, "bad_request", "line 3: it is not JSON"),
+        ("[" * 20_000, "bad_request", "line 3: it is nested too deep: the limit is 64"),
     ],
 )
 def test_what_comes_before_a_bad_line_is_done_and_nothing_after(

@@ -25,7 +25,7 @@ PARSERS = (
         "json-of-any-kind",
         "a body that is no JSON is a fault of anchor's",
         "api/bodies.py",
-        "    except (ValueError, RecursionError) as error:",
+        "    except ValueError as error:",
         "    except RecursionError as error:",
         _found_by("routes", "a traceback was logged"),
     ),

@@ -10,7 +10,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
 
-from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.fsm import MOST_OPERATIONS
+from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 
 MAX_MESSAGE_BYTES = 2 << 20  # etcd's, of a request as gRPC carries it
 MAX_BODY_BYTES = MAX_MESSAGE_BYTES * 3 // 2  # the same in base64, with what stands around it
+MAX_JSON_VALUES = 50_000  # enough for the 8,000 operations that nested transactions may have
 
 _M = TypeVar("_M", bound="Message")
 _Reader: TypeAlias = "Callable[[Any], Any]"
@@ -36,6 +39,10 @@ def request_of(kind: type[_M], body: bytes) -> _M:
 
 def requests_of(kind: type[_M], body: bytes) -> Iterator[_M]:
     """Read one request after the other; raises an EtcdError at the first that is none."""
+    try:
+        check_json_limits(body, 2 * _DEEPEST, MAX_JSON_VALUES)  # Lists are levels here too.
+    except JsonLimitError as error:
+        raise _senseless(f"it {error}") from None
     text = body.decode(errors="replace")
     may_be_deep = body.count(b"{") > _DEEPEST
     begin = _skip_blanks(text, 0)
@@ -90,7 +97,7 @@ class _Field(NamedTuple):
 def _check_depth(parsed: object, left: int = _DEEPEST) -> None:
     """Raise a ValueError if other members could not read what this becomes."""
     if left == 0:
-        raise ValueError("it is nested too deep")
+        raise ValueError(f"it is nested too deep: the limit is {_DEEPEST} levels of messages")
     if isinstance(parsed, dict):
         for value in parsed.values():
             _check_depth(value, left - 1)
@@ -143,6 +150,8 @@ def _reader_of(field: FieldDescriptor) -> _Reader:
     def read_all(parsed: Any) -> list[Any]:  # noqa: ANN401 - any JSON
         if type(parsed) is not list:
             raise ValueError("it is not a list")
+        if len(parsed) > MOST_OPERATIONS and field.containing_type.name == "TxnRequest":
+            raise failed(Code.INVALID_ARGUMENT, "too many operations in txn request")
         return [read(each) for each in parsed]
 
     return read_all

@@ -1,0 +1,68 @@
+"""Counts the operations of an encoded ``TxnRequest`` before it is parsed.
+
+An empty operation takes two bytes on the wire and many times that in memory.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.errors import Code, failed
+from anchor.fsm.transaction import MOST_OPERATIONS, MOST_STEPS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+_UNCHECKED_BYTES = 16 << 10
+_MAX_FIELDS = 3 * MOST_STEPS  # A step is at most two fields: in its list and in a ``RequestOp``.
+_VARINT, _FIXED_64, _LENGTH_DELIMITED, _FIXED_32 = 0, 1, 2, 5
+_OPERATION_LISTS = pb.TxnRequest.SUCCESS_FIELD_NUMBER, pb.TxnRequest.FAILURE_FIELD_NUMBER
+
+
+def parse_txn(encoded: bytes) -> pb.TxnRequest:
+    """Parse a request. Raises an EtcdError for too many operations, or protobuf's DecodeError."""
+    if len(encoded) > _UNCHECKED_BYTES:
+        with suppress(IndexError, ValueError):  # It is malformed, which the parser reports.
+            _check_operations(encoded)
+    return pb.TxnRequest.FromString(encoded)
+
+
+def _check_operations(encoded: bytes) -> None:
+    pending, total = [(True, 0, len(encoded))], 0  # Each is a ``TxnRequest`` or a ``RequestOp``.
+    while pending:
+        is_txn, start, end = pending.pop()
+        for count, (number, *content) in enumerate(_fields(encoded, start, end), 1):
+            total += 1
+            if count > 3 * MOST_OPERATIONS or total > _MAX_FIELDS:
+                raise failed(Code.INVALID_ARGUMENT, "too many operations in txn request")
+            if is_txn and number in _OPERATION_LISTS:
+                pending.append((False, content[0], content[1]))
+            elif not is_txn and number == pb.RequestOp.REQUEST_TXN_FIELD_NUMBER:
+                pending.append((True, content[0], content[1]))
+
+
+def _fields(encoded: bytes, at: int, end: int) -> Iterator[tuple[int, int, int]]:
+    """Yield the number of each field and the bounds of its content, which a scalar lacks."""
+    while at < end:
+        tag, at = _varint(encoded, at)
+        wire_type, size = tag & 7, 0
+        if wire_type == _LENGTH_DELIMITED:
+            size, at = _varint(encoded, at)
+        elif wire_type == _VARINT:
+            _, at = _varint(encoded, at)
+        else:
+            at += {_FIXED_64: 8, _FIXED_32: 4}.get(wire_type, 0)
+        yield tag >> 3, at, at + size
+        at += size
+
+
+def _varint(encoded: bytes, at: int) -> tuple[int, int]:
+    number = 0
+    for count in range(10):
+        byte = encoded[at + count]
+        number |= (byte & 0x7F) << 7 * count
+        if byte < 0x80:
+            return number, at + count + 1
+    raise ValueError("a varint has more than 10 bytes")

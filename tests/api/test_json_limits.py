@@ -1,0 +1,91 @@
+"""Requests with too many parts are rejected before they are parsed."""
+
+from __future__ import annotations
+
+import json
+import tracemalloc
+from typing import TYPE_CHECKING
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from anchor.api.answers import Problem
+from anchor.api.bodies import parse
+from anchor.api.limits import Limits
+from anchor.api.lines import Lines
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.calls import CALLS
+from anchor.etcd.errors import EtcdError
+from anchor.etcd.gateway import request_of
+from anchor.system import json_limits
+from anchor.system.json_limits import JsonLimitError, check_json_limits
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+PARSERS: dict[str, Callable[[bytes], object]] = {
+    "native": parse,
+    "lines": lambda body: list(Lines(Limits()).read(body + b"\n")),
+    "gateway": lambda body: request_of(pb.TxnRequest, body),
+}
+BODIES = {
+    "objects": b'{"success":[' + b"{}," * 1_000_000 + b"{}]}",
+    "numbers": b'{"success":[' + b"1.5," * 750_000 + b"1]}",
+    "lists": b'{"success":' + b"[" * 100_000 + b"]" * 100_000 + b"}",
+    "nesting": b'{"a":' * 2000 + b"1" + b"}" * 2000,
+}
+_TEXTS = st.text('\\"{}[],x', max_size=8)
+_JSON = st.recursive(
+    _TEXTS, lambda inner: st.lists(inner, min_size=1) | st.dictionaries(_TEXTS, inner, min_size=1)
+)
+
+
+@pytest.mark.parametrize("body", BODIES)
+@pytest.mark.parametrize("parser", PARSERS)
+def test_json_over_a_limit_is_rejected_cheaply(parser: str, body: str) -> None:
+    """The error names the limit, and the parser takes no more than a few copies of the text."""
+    tracemalloc.start()
+    try:
+        with pytest.raises((Problem, EtcdError), match=r"the limit is \d+"):
+            PARSERS[parser](BODIES[body])
+        assert tracemalloc.get_traced_memory()[1] < 4 * len(BODIES[body]) + (1 << 20)
+    finally:
+        tracemalloc.stop()
+
+
+def _shape(value: object) -> tuple[int, int]:
+    """Return the depth of a value and the number of values in it."""
+    if not isinstance(value, list | dict):
+        return 0, 0
+    shapes = [_shape(each) for each in (value.values() if isinstance(value, dict) else value)]
+    return 1 + max(depth for depth, _ in shapes), sum(1 + count for _, count in shapes)
+
+
+@given(_JSON, st.integers(1, 9))
+def test_only_structure_outside_of_strings_counts(value: object, window_bytes: int) -> None:
+    """Escapes may be split between the windows of the check."""
+    text, (depth, count) = json.dumps([value]).encode(), _shape([value])
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(json_limits, "_WINDOW_BYTES", window_bytes)
+        check_json_limits(text + text, depth, count)
+        for limits in ((depth - 1, count), (depth, count - 1)):
+            with pytest.raises(JsonLimitError):
+                check_json_limits(text, *limits)
+
+
+def _nested(inner: pb.TxnRequest, count: int) -> pb.TxnRequest:
+    return pb.TxnRequest(failure=[pb.RequestOp(request_txn=inner)] * count)
+
+
+def test_protobuf_operations_are_counted_before_they_are_parsed() -> None:
+    """They may be in one list, in a nested one, or spread over many."""
+    parse_txn = CALLS["/etcdserverpb.KV/Txn"].parse
+    flat = pb.TxnRequest.FromString(b"\x12\x00" * 100_000)
+    short = pb.TxnRequest(success=[pb.RequestOp()] * 40)
+    for request in (flat, _nested(flat, 1), _nested(_nested(short, 40), 40)):
+        with pytest.raises(EtcdError, match="too many operations"):
+            parse_txn(request.SerializeToString())
+    put = pb.RequestOp(request_put=pb.PutRequest(key=b"k", value=b"\x12\x00"))
+    valid = _nested(pb.TxnRequest(success=[put] * 63, failure=[put] * 63), 62)
+    assert parse_txn(valid.SerializeToString()) == valid
