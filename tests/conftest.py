@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from hypothesis import is_hypothesis_test, settings
 
-from tests import detours
+from tests import detours, stages
 from tests.order import long_ones_first
 from tests.tracing import is_traced
 
@@ -42,6 +42,11 @@ os.environ["XDG_CONFIG_HOME"] = _configuration.name
 # What a test finds does not depend on how many cores there are.
 if os.environ.setdefault("ANCHOR_WORKERS", "0") != "0":
     os.environ[detours.VARIABLE] = "1"
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Let ``.ci/run`` split the tests between an unprivileged user and root."""
+    config.pluginmanager.register(stages)
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
