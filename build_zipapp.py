@@ -201,6 +201,7 @@ def install(python: Path, lock: str, *, target: "Path | None" = None) -> None:
     pip = [str(python), "-m", "pip", "-v", "--disable-pip-version-check", "--no-input"]
     how = ["--retries", "4", "--no-compile", "--no-warn-script-location", "--only-binary", ":all:"]
     how += ["--no-build-isolation"]  # what has no wheel is made with what tools.txt lists
+    how += ["--use-pep517"]  # or Debian 12's pip runs a setup.py that cannot import its own modules
     where = ["--target", str(target)] if target else []
     what = ["--require-hashes", "--no-deps", "-r", str(LOCKS / f"{lock}.txt")]
     fetch([*pip, "install", *how, *where, *what])

@@ -23,6 +23,6 @@ def test_clients_notice_little_while_pods_come_and_go(pyz: Path) -> None:
     except NotFoundError as error:
         obstacle, failed = str(error), 0
     if obstacle:
-        assert "CI" not in os.environ, obstacle
+        assert "CI" not in os.environ or os.geteuid() != 0, obstacle  # CI tries again as root
         pytest.skip(obstacle)
     assert not failed, "see what it printed"

@@ -27,6 +27,7 @@ def index_that_never_answers(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
         monkeypatch.setenv("PIP_INDEX_URL", url)
         monkeypatch.setenv("PIP_CONFIG_FILE", "/dev/null")
         monkeypatch.setenv("PIP_FIND_LINKS", "")
+        monkeypatch.delenv("PIP_EXTRA_INDEX_URL", raising=False)
         yield listener
 
 
