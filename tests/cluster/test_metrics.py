@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
 from typing import TYPE_CHECKING
@@ -28,6 +29,7 @@ ELSEWHERE = {
     "anchor_disk_free_bytes",
     "anchor_disk_full",
     "anchor_disk_reserve_bytes",
+    "anchor_event_loop_stall_max_seconds",
     "anchor_network_snapshot_send_failures",
     "anchor_server_dead_members_removed",
     "anchor_server_id",
@@ -218,3 +220,20 @@ def test_every_metric_changes_with_what_it_measures(tmp_path: Path) -> None:
         hand_over(watch, leader)
         lose_the_quorum(watch, cluster, cluster.leader())
     assert watch.families - watch.changed == ELSEWHERE
+
+
+def test_a_paused_node_reports_a_stall_on_the_wall_clock_only(tmp_path: Path) -> None:
+    """A pause uses no CPU time, so it does not raise the alert."""
+    with running_cluster(tmp_path, 1) as cluster:
+        (node,) = cluster.nodes
+        node.pause()
+        time.sleep(1.5)  # the length of the pause
+        node.resume()
+
+        def stalls() -> dict[str, float]:
+            families = text_string_to_metric_families(node.request("GET", "/metrics")[2].decode())
+            (family,) = (each for each in families if "event_loop_stall" in each.name)
+            return {sample.labels["clock"]: sample.value for sample in family.samples}
+
+        eventually("the pause is reported", lambda: stalls()["wall"] > 1)
+        assert 0 < stalls()["cpu"] < 1
