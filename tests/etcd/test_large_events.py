@@ -48,6 +48,7 @@ def test_watchers_that_stop_reading_share_one_copy_of_an_event(tmp_path: Path) -
     with running_cluster(tmp_path, 1) as cluster, ExitStack() as stack:
         (node,) = cluster.nodes
         writer = stack.enter_context(Stubs(f"127.0.0.1:{node.http_port}"))
+        responses = []
         for _ in range(100):
             raw = stack.enter_context(Raw(_Address(node.http_port)))
             raw.say(frame(HEADERS, END_HEADERS, 1, raw.block(WATCH)))
@@ -55,13 +56,13 @@ def test_watchers_that_stop_reading_share_one_copy_of_an_event(tmp_path: Path) -
             assert any(kind == DATA for kind, *_ in raw.frames())
             connection = stack.enter_context(closing(node.connection(60)))
             connection.request("POST", "/v3/watch", b'{"create_request":{"key":"aw=="}}')
-            response = stack.enter_context(connection.getresponse())
-            assert json.loads(response.readline())["result"]["created"]
+            responses.append(stack.enter_context(connection.getresponse()))
+            assert json.loads(responses[-1].readline())["result"]["created"]
         before = node.memory_bytes()
         for _ in range(6):
             writer.ask(pb.PutRequest(key=b"k", value=bytes(999_999)))
         for version in range(1, 7):
-            (event,) = json.loads(response.readline())["result"]["events"]
+            (event,) = json.loads(responses[0].readline())["result"]["events"]
             assert (event["kv"]["version"], event["kv"]["value"]) == (str(version), "A" * 1_333_332)
         assert node.memory_bytes() - before < 120 * MIB
 

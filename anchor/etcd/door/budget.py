@@ -41,7 +41,7 @@ class Budget:
             return True
         granted: AsyncResult[bool] = AsyncResult()
         self._queue[call] = size, granted
-        return granted.get()
+        return bool(granted.get())
 
     def release(self, size: int) -> None:
         """Return bytes to the budget, and grant them to waiting calls."""
