@@ -85,7 +85,7 @@ class Door:
         )
         self._handlers = {
             path.encode(): Handler(
-                call.request.FromString,
+                call.parse,
                 handler_of(service, call.name),
                 call.streams,
                 call.name,
