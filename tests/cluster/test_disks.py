@@ -95,7 +95,8 @@ def test_a_leader_with_a_full_disk_hands_over_serves_what_it_has_and_comes_back(
         assert answer(other, "PUT", "/kv/k2") == (200, "")
         assert answer(full, "GET", "/kv/k", **{"X-Consistency": "stale"}) == (200, "")
         # It has not got k2 and cannot: it says so rather than answer without it.
-        assert answer(full, "GET", "/kv/k2") == (504, "timeout")
+        assert answer(full, "GET", "/kv/k2") == (503, "overloaded")
+        assert answer(full, "GET", "/watch?key=k2&since=1") == (503, "overloaded")
         # Its vote is one of the two that a new leader needs.
         other.kill()
         third = next(node for node in cluster.nodes if node not in {full, other})

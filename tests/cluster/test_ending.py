@@ -6,6 +6,7 @@ import json
 import time
 from typing import TYPE_CHECKING
 
+from anchor.fsm.grace import GRACE_MS
 from tests.cluster.processes import Cluster, NodeProcess, eventually
 from tests.cluster.test_exactly_once import open_session
 from tests.stopwatch import Stopwatch
@@ -30,7 +31,7 @@ def write_all(node: NodeProcess) -> None:
 
 
 def test_no_key_ends_before_its_time_though_the_leader_dies(tmp_path: Path) -> None:
-    """The next one gives each its whole time again, and then all end, on all members."""
+    """The next one gives each a grace period, and then all end, on all members."""
     cluster = Cluster(tmp_path, 3)
     try:
         for node in cluster.nodes:
@@ -51,12 +52,12 @@ def test_no_key_ends_before_its_time_though_the_leader_dies(tmp_path: Path) -> N
             return ended() == 0 and time.monotonic() < began + TTL_SECONDS / 4
 
         eventually("all are there, and next to nothing of their time is over", are_new)
-        time.sleep(TTL_SECONDS / 4)  # so that to end them at their old time would be too early
+        time.sleep(TTL_SECONDS - GRACE_MS / 1000)  # at most a grace period is left
         leader.kill()
         killed_at = time.monotonic()
         with Stopwatch() as watch:
             eventually("some have ended", ended)
-            assert time.monotonic() - killed_at >= TTL_SECONDS
+            assert time.monotonic() - killed_at >= GRACE_MS / 1000
             eventually("all have", lambda: ended() == 40)
         assert watch.seconds < TTL_SECONDS + LATE_SECONDS
         leader.start()

@@ -101,15 +101,15 @@ def test_a_node_without_any_room_serves_nobody_who_has_lost_the_right(tmp_path: 
         as_it_is = {"Authorization": f"Bearer {deploy['token']}", "X-Consistency": "stale"}
         assert full.request("GET", "/kv/app/k", None, as_it_is)[0] == 200
         # Before it refuses anybody it waits for what is new; and there may be what it cannot have.
-        assert ask(full, "wrong", "GET", "/kv/app/k") in {401, 504}
-        assert ask(full, deploy["token"], "DELETE", "/kv/k") in {403, 504}
-        assert full.request("DELETE", f"/tokens/{deploy['id']}")[0] in {504, 507}
+        assert ask(full, "wrong", "GET", "/kv/app/k") in {401, 503, 504}
+        assert ask(full, deploy["token"], "DELETE", "/kv/k") in {403, 503, 504}
+        assert full.request("DELETE", f"/tokens/{deploy['id']}")[0] in {503, 504, 507}
         eventually(
             "it is gone", lambda: other.request("DELETE", f"/tokens/{deploy['id']}")[0] < 500
         )
         assert ask(other, deploy["token"], "GET", "/kv/app/k") == 401
-        assert ask(full, deploy["token"], "GET", "/kv/app/k") in {401, 504}
-        assert ask(full, deploy["token"], "DELETE", "/kv/app/k") in {401, 504, 507}
+        assert ask(full, deploy["token"], "GET", "/kv/app/k") in {401, 503, 504}
+        assert ask(full, deploy["token"], "DELETE", "/kv/app/k") in {401, 503, 504, 507}
         filling.unlink()
         eventually("it hears", lambda: ask(full, deploy["token"], "GET", "/kv/app/k") == 401)
         eventually("it serves", lambda: ask(full, billing["token"], "GET", "/kv/app/k") == 200)

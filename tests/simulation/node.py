@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, cast
 
 from anchor.fsm import StateMachine
 from anchor.fsm.recent import RecentChanges
+from anchor.node.apply_stall import ApplyStall
 from anchor.node.consistency import Consistency
 from anchor.node.distance import Distance, Spaced
 from anchor.node.forwarding import Forwarding
@@ -180,6 +181,12 @@ class Node(Machine):
         transport = cast("Transport", self)
         self._distance = Distance(self.replica, transport, (writes, reads, lease_reads))
         self.forwarding = Forwarding(self.replica, transport)
+        self._apply_stall = ApplyStall(
+            self.replica,
+            election_timeout_ms / 1000,
+            lambda reason: self._trace.count("stalled" if reason else "stall ended"),
+            lambda: self.clock_ms() / 1000,
+        )
         self.recalling = Recalling(self, self._cluster.nodes)
         if not self.recalling.ask_first():
             return
@@ -315,7 +322,8 @@ class Node(Machine):
         self.replica.sweep(self._clock_ms / 1000)
         self.watches.sweep()
         self.raft.set_eager(self.watches.is_any_here)
-        self._out_of_touch.look()
+        self._apply_stall.update(self.raft.commit_index)
+        self._out_of_touch.look(self._apply_stall.reason)
         self._distance.look()
         if len(self.replica.writes._batches_in_round) > 1:
             self._trace.count("rounds overlap")

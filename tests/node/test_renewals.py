@@ -1,0 +1,133 @@
+"""A follower answers renewals from the leader's result, or falls back to an ordinary write."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, cast
+
+import gevent
+import pytest
+
+from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
+from anchor.node.forwarding import Forwarding
+from anchor.replica.errors import CommitUnknown
+from anchor.transport import ForwardRequest, TransportError
+from tests.replica.replicas import World
+from tests.replica.test_leader_clock import ask
+
+if TYPE_CHECKING:
+    from anchor.fsm import Command
+    from anchor.transport import Transport
+
+TTL_MS = 8000
+SESSION, TOKEN = 7, 1
+RENEWED = SessionResult(SESSION, TTL_MS)
+
+
+class Pair:
+    """The leader n1, the follower n2 with a hung disk, and the forward stream between them."""
+
+    leader_id, closed = "n1", False
+
+    def __init__(self, protocol_version: int = 5) -> None:
+        self.world = World(protocol_version)
+        leader = self.world.elect("n1")
+        ask(self.world, "n2", OpenSession(TTL_MS, TOKEN, 10, SESSION))
+        self.world.slow_disks = {"n2"}
+        transport = cast("Transport", SimpleNamespace(forward=lambda _: self))
+        self.leader = Forwarding(leader, transport)
+        self.follower = Forwarding(self.world.replicas["n2"], transport)
+        self.requests = 0
+
+    def renew(self, number: int, batch: bytes, judged_by: int) -> None:
+        """Deliver a request in the event loop's next iteration, as the stream."""
+        if self.closed:
+            raise TransportError("closed")
+        self.requests += 1
+        request = ForwardRequest("n2", number, (batch,), judged_by, renewals=True)
+        reply = partial(self.follower.answered, "n1")
+        gevent.get_hub().loop.run_callback(self.leader.asked, request, reply)
+
+    def begin(
+        self, *commands: Command, deadline: float = math.inf
+    ) -> list[gevent.Greenlet[..., SessionResult | CommitUnknown | None]]:
+        """Let one client for each command call the follower; nothing is replicated yet."""
+
+        def call(command: Command) -> SessionResult | CommitUnknown | None:
+            try:
+                return self.follower.renewals.renew(encode_command(command), deadline)
+            except CommitUnknown as error:
+                return error
+
+        clients = [gevent.spawn(call, command) for command in commands]
+        gevent.idle()
+        return clients
+
+
+def test_concurrent_renewals_share_a_request_and_only_known_sessions_succeed() -> None:
+    """The response waits for the commit. A wrong token renews nothing, and is not told a TTL."""
+    pair = Pair()
+    pair.world.tick(50)
+    before = pair.world.leader().machine.sessions()[0].end_ms
+    clients = pair.begin(
+        KeepAlive(SESSION, TOKEN), KeepAlive(SESSION, 0), KeepAlive(SESSION, 2), KeepAlive(8, 0)
+    )
+    assert not any(client.ready() for client in clients)
+    pair.world.run()
+    assert [client.get(timeout=10) for client in clients] == [RENEWED, RENEWED, None, None]
+    assert pair.requests == 1
+    assert pair.world.leader().machine.sessions()[0].end_ms > before
+
+
+@pytest.mark.parametrize(
+    ("protocol_version", "command"), [(4, KeepAlive(SESSION, TOKEN)), (5, CloseSession(SESSION))]
+)
+def test_older_clusters_and_other_commands_use_ordinary_writes(
+    protocol_version: int, command: Command
+) -> None:
+    """A leader of the previous release would never respond."""
+    pair = Pair(protocol_version)
+    assert pair.begin(command)[0].get(timeout=10) is None
+    assert pair.requests == 0
+
+
+@pytest.mark.parametrize("fault", ["closed", "refused", "broken", "new leader"])
+def test_a_renewal_falls_back_when_the_leader_cannot_respond(fault: str) -> None:
+    """The client does not wait for its deadline."""
+    pair = Pair()
+    if fault == "refused":
+        pair.world.leader().raft.step_down()
+    elif fault == "closed":
+        pair.closed = True
+    (client,) = pair.begin(KeepAlive(SESSION, TOKEN))
+    if fault == "broken":
+        pair.follower.broken("n1")
+    elif fault == "new leader":
+        raft = pair.world.replicas["n2"].raft
+        raft.become_follower(raft.term + 1, "n3")
+        pair.follower.renewals.sweep(0)
+    assert client.get(timeout=10) is None
+
+
+def test_a_deposed_leader_does_not_confirm_a_renewal_that_was_overwritten() -> None:
+    """It applies another entry at the same index, and the session still exists."""
+    pair = Pair()
+    world = pair.world
+    world.slow_disks, world.cut = set(), {"n1"}
+    (client,) = pair.begin(KeepAlive(SESSION, TOKEN))
+    world.tick(500)
+    assert world.leader().raft.id != "n1"
+    assert not client.ready()
+    world.cut = set()
+    world.tick(20)
+    assert client.get(timeout=10) is None
+
+
+def test_an_unanswered_renewal_fails_at_its_deadline() -> None:
+    """The leader may have applied it."""
+    pair = Pair()
+    (client,) = pair.begin(KeepAlive(SESSION, TOKEN), deadline=5)
+    pair.follower.renewals.sweep(5)
+    assert isinstance(client.get(timeout=10), CommitUnknown)
