@@ -11,11 +11,12 @@ import random
 import re
 import shutil
 import tempfile
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.raft import EntryKind
+from anchor.storage import CorruptionError
 from tests.fuzzing.choices import Choices
 from tests.fuzzing.opener import Opener
 from tests.fuzzing.opening import digest_of
@@ -164,8 +165,10 @@ def _of_a_node(heard: Path, root: Path) -> Victim:
     torn = log.read_bytes()[:-1]
     shutil.copytree(path, root / "torn")
     (root / "torn" / "raft.db" / log.name).write_bytes(torn)
-    less = _digest_of_a_copy(root / "torn", root / "copy")
-    return Victim(path, {whole, less}, [heard / "node2"])
+    may_hold = {whole}
+    with suppress(CorruptionError):  # The last record is required if it was synced.
+        may_hold.add(_digest_of_a_copy(root / "torn", root / "torn-copy"))
+    return Victim(path, may_hold, [heard / "node2"])
 
 
 def _digest_of_a_copy(path: Path, copy: Path) -> str:

@@ -58,7 +58,7 @@ STORAGE = (
         "a node discards acknowledged writes behind a hole when the sync mark is stale",
         "storage/inspection.py",
         "max([synced, *database.receipts_in(log)])",
-        "min([synced, *database.receipts_in(log)])",
+        "max([synced])",
         Tested(
             "tests/storage/test_torn_tails.py::test_a_hole_in_any_synced_page_is_refused",
             "DID NOT RAISE",
