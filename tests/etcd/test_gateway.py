@@ -232,8 +232,10 @@ def test_as_deep_as_others_read_is_not_too_deep() -> None:
     body = b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth
     read = request_of(pb.TxnRequest, body)
     assert pb.TxnRequest.FromString(read.SerializeToString()) == read
-    many = b'{"success":[%b]}' % b",".join([b'{"request_put":{"key":"YQ=="}}'] * 1000)
-    assert len(request_of(pb.TxnRequest, many).success) == 1000
+    many = b'{"success":[%b]}' % b",".join([b'{"request_put":{"key":"YQ=="}}'] * 128)
+    assert len(request_of(pb.TxnRequest, many).success) == 128
+    with pytest.raises(EtcdError, match="too many operations in txn request"):
+        request_of(pb.TxnRequest, many.replace(b"[", b"[{},"))
 
 
 def test_a_request_that_is_too_large_is_refused(client: TestClient, service: Answering) -> None:
