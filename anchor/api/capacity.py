@@ -35,6 +35,11 @@ class Capacity:
         self._taken_bytes = 0
         self._line: deque[_Waiting] = deque()
 
+    @property
+    def is_contended(self) -> bool:
+        """Whether any request waits."""
+        return bool(self._line)
+
     def take(self, size: int, patience_seconds: float = 0.0) -> None:
         """Take this much; raises a Problem if so much is not free in time.
 

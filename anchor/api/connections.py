@@ -42,6 +42,9 @@ RECEIVE_BYTES = 64 << 10
 SWEEP_SECONDS = 0.2
 LINGER_SECONDS = 2.0
 LINGER_PAUSE_SECONDS = 0.005
+STALLED_SECONDS = (
+    3.0  # A client that reads nothing for this long loses its large response to others.
+)
 NEVER = math.inf
 ENDED_A_TURN = 16  # connections whose time is up; others are heard in between
 _SMALL_BYTES = 64 << 10
@@ -83,6 +86,7 @@ class Connections:
     def discard(self, connection: Connection) -> None:
         self._open.discard(connection)
         connection.let_go()
+        connection.release_response()
 
     def flush_soon(self, connection: Speaker) -> None:
         """Send this connection's answer at the end of the hub's turn, together with others.
@@ -115,6 +119,10 @@ class Connections:
             seconds = self.limits.crowded_idle_timeout
             self._expire([each for each in self._open if each.is_idle_since(seconds)])
         self.bodies.expire()
+        if self.answers.is_contended:
+            stalled = self.now - STALLED_SECONDS
+            self._expire([each for each in self._open if each.last_sent_at <= stalled])
+            self.answers.expire()
 
     def _expire(self, due: list[Connection]) -> None:
         """End these waits, a few at a time: who came with thousands ends with thousands."""
@@ -162,7 +170,9 @@ class Connection:
         "held_bytes",
         "is_encrypted",
         "is_taken",
+        "last_sent_at",
         "raw",
+        "reserved_bytes",
         "sending",
         "served",
         "served_before",
@@ -182,6 +192,8 @@ class Connection:
         self.serving = False
         self.sending = False
         self.held_bytes = 0  # of a body
+        self.reserved_bytes = 0  # for a large response
+        self.last_sent_at = NEVER  # when the client last took a part of a large response
         self.served = self.served_before = 0  # the latter: when somebody last looked
         self.is_encrypted = False
         self.is_taken = False  # what was asked is dealt with while the greenlet sleeps
@@ -364,17 +376,35 @@ class Connection:
             self.connections.bodies.give_back(self.held_bytes)
             self.held_bytes = 0
 
+    def reserve_response(self, size: int, *, wait: bool = False) -> None:
+        """Reserve memory for the large response that is sent next; raises a Problem."""
+        timeout_seconds = self.connections.limits.send_timeout if wait else 0.0
+        self.connections.answers.take(size, timeout_seconds)
+        self.reserved_bytes = size
+
+    def release_response(self) -> None:
+        """Return what ``reserve_response`` reserved, if anything."""
+        size, self.reserved_bytes, self.last_sent_at = self.reserved_bytes, 0, NEVER
+        if size:
+            self.connections.answers.give_back(size)
+
     def send(self, payload: bytes) -> None:
         """Send all of it; raises a Problem, with nothing sent, if too many large ones are."""
         size = len(payload)
         if size <= _SMALL_BYTES:
             self._send(payload)
             return
-        self.connections.answers.take(size)
+        if not self.reserved_bytes:
+            self.reserve_response(size)
         try:
-            self._send(payload)
+            self.allow_to_send(size)
+            unsent = memoryview(payload)
+            while unsent:
+                self.last_sent_at = self.connections.now
+                unsent = unsent[self.sock.send(unsent) :]
+            self.deadline = NEVER
         finally:
-            self.connections.answers.give_back(size)
+            self.release_response()
 
     def send_now(self, payload: bytes | memoryview) -> int:
         """Send what the client takes at once; give how much that was. Never waits, nor raises."""

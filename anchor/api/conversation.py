@@ -13,6 +13,7 @@ import logging
 import time
 from contextlib import closing
 from email.utils import formatdate
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import unquote
 
@@ -37,7 +38,8 @@ from anchor.api.plain import (
     recognise,
 )
 from anchor.api.traffic import NO_ROUTE
-from anchor.system.turns import give_way
+from anchor.node.reads.context import INLINE_BYTES
+from anchor.system.turns import give_way, line_up
 
 if TYPE_CHECKING:
     import socket
@@ -222,7 +224,7 @@ class Conversations:
                 continue
         return buffer, None
 
-    def _serve_plain(  # noqa: C901 - every small request comes by here, and calls cost time
+    def _serve_plain(  # noqa: C901, PLR0912 - every small request comes by here; calls cost time
         self, connection: Connection, buffer: bytes, plain: Plain
     ) -> bytes | None:
         method, target, asked, body_bytes, head_bytes, close, token = plain
@@ -253,6 +255,12 @@ class Conversations:
             answer = self._calls.handle(target[len(CALL_PREFIX) :].decode(), read_body)
         else:
             answer = self._key_values.handle(method, target, asked, read_body)
+            if len(answer.body) > INLINE_BYTES and method == b"GET":
+                size = len(answer.body)
+                if not _reserve_at_once(connection, size):
+                    del answer  # The request waits without the value, and reads it again.
+                    read = partial(self._key_values.handle, method, target, asked, read_body)
+                    answer = self._read_when_reserved(connection, size, read)
         if is_call:
             self._traffic.answered(CALL_ROUTE, answer.status)
         else:
@@ -264,6 +272,7 @@ class Conversations:
             self._stream(connection, answer, close=close)
             return None if close else buffer[end:]
         payload = on_the_wire(answer, self._date_line, without_body=method == b"HEAD", close=close)
+        del answer  # A slow client shall not keep a second copy of a large value.
         if close or len(buffer) > end or len(payload) > TOGETHER_BYTES:
             self._send(connection, payload, is_call=is_call)
         else:
@@ -293,6 +302,24 @@ class Conversations:
             if is_call:
                 raise self._calls.untold() from None
             raise
+
+    def _read_when_reserved(
+        self, connection: Connection, size: int, read: Callable[[], Answer]
+    ) -> Answer:
+        """Wait until there is memory for a response of about this size, and then read it."""
+        try:
+            connection.reserve_response(size, wait=True)
+        except Problem as problem:
+            return self._key_values.refuse(problem)
+        line_up()
+        is_large = False
+        try:
+            answer = read()
+            is_large = len(answer.body) > INLINE_BYTES
+            return answer
+        finally:
+            if not is_large:
+                connection.release_response()
 
     def _stream(self, connection: Connection, answer: StreamedAnswer, *, close: bool) -> None:
         """Send a response in chunks, as fast as the client takes them. Raises OSError."""
@@ -396,6 +423,16 @@ class Conversations:
             body.taken_over = answer.endless
             return answer
         return answer if isinstance(answer, list) else body.paced(answer)
+
+
+def _reserve_at_once(connection: Connection, size: int) -> bool:
+    """Reserve memory for a large response if there is any, and let other requests run."""
+    try:
+        connection.reserve_response(size)
+    except Problem:
+        return False
+    line_up()
+    return True
 
 
 def _wants_close(request: Request) -> bool:

@@ -23,6 +23,7 @@ from anchor.node.listing import (
     read_locks,
     read_page,
 )
+from anchor.node.reads.context import INLINE_BYTES
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.snapshots.backups import Backups, BackupStream
 from anchor.node.waiting import Waiter
@@ -39,6 +40,7 @@ from anchor.replica.errors import (
 )
 from anchor.storage import StorageError
 from anchor.storage.backup import StateView
+from anchor.system.time_slice import TimeSlice
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -48,6 +50,8 @@ if TYPE_CHECKING:
     from anchor.node.node import Node
     from anchor.node.parts import Parts
     from anchor.node.reads.context import ReadContext
+
+MAX_READ_BYTES_PER_STEP = 4 << 20
 
 
 class Serving:
@@ -61,6 +65,8 @@ class Serving:
         self._alone = node.membership.alone  # looked at with each request: a call would be dear
         self._requests = requests
         self._backups = Backups(parts.directory, parts.version)
+        self._large_bytes = 0  # of the large values read since a reader last yielded
+        self._time_slice = TimeSlice()
         self._scanning: WeakSet[ReadContext] = WeakSet()
 
     def write(
@@ -177,13 +183,20 @@ class Serving:
                 self._node.attend()
             waiter.wait()
             self._requests.reads.add(time.monotonic() - waiter.deadline + timeout_seconds)
+            if self._large_bytes > MAX_READ_BYTES_PER_STEP:
+                self._time_slice.wait()  # One read index can wake many readers of large values.
+                self._large_bytes = 0
+                self._node.check_serving()
         else:
             self._requests.read_at_once()
         try:
-            return self._machine.get(key)
+            found = self._machine.get(key)
         except (StorageError, FsmError) as error:
             self._node.die(str(error))
             raise Stopping("the node is stopping; nothing was read") from None
+        if found is not None and len(found.value) > INLINE_BYTES:
+            self._large_bytes += len(found.value)
+        return found
 
     def read_as_of(
         self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float

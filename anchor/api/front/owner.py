@@ -19,6 +19,7 @@ from anchor.api.front.store import (
     CONSISTENCIES,
     DONE,
     FOUND,
+    NOT_READ,
     READ,
     STATE,
     TOLD,
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 STATE_SECONDS = 0.2  # how old what a front process knows of the node may be, if it asks nothing
+MAX_BATCH_BYTES = 4 << 20  # of the records in the response to one batch of reads
+_KEYS_PER_LOOKUP = 16
 _CHANGED = said(RightsChanged("rights have changed meanwhile; nothing was written"))
 _OF_SOME = DiskFull, QuotaExceeded  # errors that others of a group may not meet: deletions
 _BROKEN = NodeError("something went wrong here; the node's log says what")
@@ -236,15 +239,20 @@ class Front:
 
     def _read_slowly(self, number: int, place: int, timeout: float, keys: list[bytes]) -> None:
         """Have keys read as if nobody had gathered them: as they are once the first may be read."""
-        records: list[tuple[Any, ...] | None] = []
+        records: list[tuple[Any, ...] | bool | None] = []
+        size = 0
         for key, consistency in [(keys[0], CONSISTENCIES[place])] + [
             (key, Consistency.STALE) for key in keys
         ]:
+            if size > MAX_BATCH_BYTES:
+                records.append(NOT_READ)
+                continue
             found = self._outcome_of(partial(self._node.read, key, consistency, timeout))
             if isinstance(found, NodeError):
                 self._failed.append((number, found))
                 self._answer_soon()
                 return
+            size += len(found.value) if found else 0
             ending = found and found.ending and tuple(found.ending)
             records.append(None if found is None else (*found[:-1], ending))
         self.answer()  # and nothing has changed since the first stale one
@@ -283,7 +291,7 @@ class Front:
         for number, keys, began in found:
             assert together is not None  # noqa: S101 - narrows the type: it said so
             try:
-                say((FOUND, number, together.get(keys)))
+                say((FOUND, number, _records_within_limit(together, keys)))
             except NodeError as error:
                 self._failed.append((number, error))
             together.count_reads(began, len(keys))
@@ -306,3 +314,16 @@ class Front:
         if state != self._state:
             self._state = state
             self._channel.say((STATE, *state))
+
+
+def _records_within_limit(together: Together, keys: list[bytes]) -> list[bytes | bool | None]:
+    """Read a batch until it has ``MAX_BATCH_BYTES``; the remaining keys are ``NOT_READ``."""
+    records: list[bytes | bool | None] = []
+    size = 0
+    for start in range(0, len(keys), _KEYS_PER_LOOKUP):
+        for record in together.get(keys[start : start + _KEYS_PER_LOOKUP]):
+            records.append(record)
+            size += len(record) if record else 0
+            if size > MAX_BATCH_BYTES:
+                return records + [NOT_READ] * (len(keys) - len(records))
+    return records

@@ -25,6 +25,9 @@ WRITE, READ, ASK = range(3)
 STATE, ACCESS, DONE, FOUND, TOLD = range(5)
 """What the owner says: how the node is, who may do what, and answers by these numbers."""
 
+NOT_READ = False
+"""Stands for a record that did not fit into its batch. The owner serves that request itself."""
+
 CONSISTENCIES = tuple(Consistency)
 _PLACES = {consistency: place for place, consistency in enumerate(CONSISTENCIES)}
 
@@ -100,13 +103,15 @@ class FrontStore:
         self._check()
         waiter = Waiter(0)
         self._reads.add(waiter, (consistency, timeout_seconds), key)
-        record: bytes | tuple[Any, ...] | None
+        record: bytes | tuple[Any, ...] | bool | None
         # The owner may have said more meanwhile: then the state is newer than the record.
         record, self.revision_read = waiter.wait()
         if isinstance(record, bytes):
             return decode_value(record)
         if record is None:
             return None
+        if isinstance(record, bool):
+            raise Elsewhere("read")
         *fields, ending = record
         return KeyValue._make((*fields, None if ending is None else Ending(*ending)))
 
