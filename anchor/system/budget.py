@@ -8,7 +8,7 @@ from typing import Protocol
 
 from gevent.event import Event
 
-_POLL_SECONDS = 0.05
+_POLL_SECONDS = 0.005
 
 
 class Holder(Protocol):

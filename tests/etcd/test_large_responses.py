@@ -193,6 +193,29 @@ def test_stalled_clients_do_not_starve_others_and_can_continue(service: EtcdServ
         )
 
 
+def test_a_long_queue_shortens_the_time_that_a_stalled_client_gets(
+    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With the full time for each, only four of them would get their turn."""
+    service.put(pb.PutRequest(key=b"a", value=bytes(100_000)))
+    monkeypatch.setattr(CACHE_BYTES, "limit", 1)
+    monkeypatch.setattr(context, "STALL_SECONDS", PATIENCE_SECONDS / 4)
+    monkeypatch.setattr(context, "SLOW_SECONDS", PATIENCE_SECONDS)
+    messages: list[ChunkedMessage] = []
+    get = pb.RangeRequest(key=b"a")
+    readers = [
+        gevent.spawn(lambda: messages.append(_chunked(service.streamed_range(get))))
+        for _ in range(400)
+    ]
+    try:
+        with gevent.Timeout(PATIENCE_SECONDS):
+            assert len(gevent.wait(readers, count=6)) == 6
+    finally:
+        gevent.killall(readers)
+        for message in messages:
+            message.close()
+
+
 def test_small_requests_pass_and_writes_go_first_while_large_reads_wait(
     service: EtcdService, monkeypatch: pytest.MonkeyPatch
 ) -> None:

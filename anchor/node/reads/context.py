@@ -27,6 +27,7 @@ MAX_WAIT_SECONDS = 120.0
 # its revision is compacted, gets more time.
 STALL_SECONDS, SLOW_SECONDS = 0.25, 2.0
 FINAL_STALL_SECONDS, FINAL_SLOW_SECONDS = 5.0, 60.0
+_SHORT_QUEUE, _MIN_STALL_SHARE = 8, 0.02
 
 # One process serves one node, and these limit the memory of the process.
 SCAN_SLOTS = Budget(8)
@@ -43,6 +44,7 @@ class ReadContext:
     __slots__ = (
         "__weakref__",
         "_budget",
+        "_has_resumed",
         "_idle_since",
         "_share",
         "_waited_seconds",
@@ -65,6 +67,7 @@ class ReadContext:
         self.turns = Turns()
         self._budget: Budget | None = None
         self._share: tuple[Budget, int] | None = None  # what it holds, or held until suspended
+        self._has_resumed = False
         self._idle_since: float | None = None
         self._waited_seconds = 0.0
 
@@ -116,6 +119,7 @@ class ReadContext:
             self._waited_seconds += time.monotonic() - self._idle_since
             self._idle_since = None
         if self._budget is None and self._share is not None:
+            self._has_resumed = True
             self.after_write = False  # A slow client has no claim to the head of the queue.
             self._acquire(*self._share)
 
@@ -127,6 +131,9 @@ class ReadContext:
         stall, slow = STALL_SECONDS, SLOW_SECONDS
         if self.snapshot is not None and not self.snapshot.can_be_reopened():
             stall, slow = FINAL_STALL_SECONDS, FINAL_SLOW_SECONDS
+        elif self._budget is not None and not self._has_resumed:
+            # A long queue may be full of stalled clients, which must not each take the full time.
+            stall *= max(_MIN_STALL_SHARE, min(1.0, _SHORT_QUEUE / max(1, self._budget.waiting)))
         if idle_seconds >= stall or self._waited_seconds + idle_seconds >= slow:
             self.close()
 
