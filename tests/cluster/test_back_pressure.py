@@ -1,0 +1,43 @@
+"""A real node whose flushes hang slows large writes down, and serves everything else."""
+
+from __future__ import annotations
+
+import json
+import random
+from contextlib import ExitStack
+from typing import TYPE_CHECKING
+
+from tests.cluster.processes import Cluster, eventually, found_alone
+from tests.cluster.shims import compiled
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+MAX_ACCEPTED_MIB = 32
+
+
+def test_large_writes_wait_for_hung_flushes_while_probes_and_small_writes_succeed(
+    tmp_path: Path,
+) -> None:
+    """A RocksDB write stall would freeze the process until the flushes continue."""
+    fault, value = tmp_path / "hung", random.randbytes(1 << 20)
+    cluster = Cluster(tmp_path, 1, "--request-timeout", "2s")
+    (node,) = cluster.nodes
+    with ExitStack() as stack:
+        stack.callback(cluster.kill_all)
+        found_alone(node)
+        node.start(LD_PRELOAD=str(compiled("hung_flushes", tmp_path)), HUNG_FLUSHES=str(fault))
+        cluster.wait_until_whole()
+        fault.touch()
+        for number in range(MAX_ACCEPTED_MIB):
+            key = f"/kv/{number}"
+            status, _, body = node.request("PUT", key, value)
+            if status == 503:
+                break
+        problem = json.loads(body)
+        assert (status, problem["code"], problem["retryable"]) == (503, "overloaded", True)
+        assert node.request("GET", "/livez")[0] == 200
+        assert node.request("GET", key)[0] == 404
+        eventually("a small write succeeds", lambda: node.request("PUT", "/kv/k", b"v")[0] == 200)
+        fault.unlink()
+        eventually("the large write succeeds", lambda: node.request("PUT", key, value)[0] == 200)
