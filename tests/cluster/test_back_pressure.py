@@ -29,13 +29,11 @@ def test_large_writes_wait_for_hung_flushes_while_probes_and_small_writes_succee
         node.start(LD_PRELOAD=str(compiled("hung_flushes", tmp_path)), HUNG_FLUSHES=str(fault))
         cluster.wait_until_whole()
         fault.touch()
-        for number in range(MAX_ACCEPTED_MIB):
-            key = f"/kv/{number}"
-            status, _, body = node.request("PUT", key, value)
-            if status == 503:
-                break
+        keys = (f"/kv/{number}" for number in range(MAX_ACCEPTED_MIB))
+        responses = ((key, node.request("PUT", key, value)) for key in keys)
+        key, (_, _, body) = next(each for each in responses if each[1][0] == 503)
         problem = json.loads(body)
-        assert (status, problem["code"], problem["retryable"]) == (503, "overloaded", True)
+        assert (problem["code"], problem["retryable"]) == ("overloaded", True)
         assert node.request("GET", "/livez")[0] == 200
         assert node.request("GET", key)[0] == 404
         eventually("a small write succeeds", lambda: node.request("PUT", "/kv/k", b"v")[0] == 200)

@@ -19,7 +19,7 @@ def test_a_member_acknowledges_nothing_new_while_it_is_limited() -> None:
         assert (follower.last_log_index, leader.progress["n2"].match_index) == (index, limit)
     follower.log.limit_acknowledgements(is_limited=False)
     cluster.run(leader.options.heartbeat_ticks)
-    assert leader.progress["n2"].match_index == index
+    assert leader.progress["n2"].match_index == leader.last_log_index > limit
 
 
 def test_entries_that_wait_to_be_applied_leave_the_cache() -> None:
