@@ -31,6 +31,7 @@ The files
 ``space.py``        free disk space and the quota: which writes are refused
 ``storage_load.py`` the backlog of the databases, for back-pressure
 ``shortage.py``     what is done about it, with ``tidying.py`` and ``thrift.py``
+``reclamation.py``  returns the disk space of deleted and overwritten data
 ``watches.py``      tells those who follow changes; ``out_of_touch.py`` sends them elsewhere
 ``catching_up.py``  what those are told who are behind
 ``waiting.py``      how greenlets wait for each other

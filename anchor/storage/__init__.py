@@ -95,6 +95,7 @@ The files
 ``inspection.py``         looks for damage in ``raft.db`` before RocksDB may repair it
 ``raft_database.py``      ``raft.db``
 ``stable.py``             its records beside the log: identity, term and vote, snapshot
+``formats.py``            raises the directory format when a protocol needs that
 ``rocks_log.py``          the log in it
 ``memory_log.py``         a log in memory, for tests
 ``log_checks.py``         what both logs check
