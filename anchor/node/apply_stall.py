@@ -52,6 +52,8 @@ class ApplyStall:
         """Measure progress against the highest commit index that a leader has reported."""
         replica, now = self._replica, self._clock()
         step_seconds, self._updated_at = min(now - self._updated_at, MAX_STEP_SECONDS), now
+        # A leader that has just stepped down has not heard from its successor yet.
+        commit_index = max(commit_index, replica.raft.commit_index)
         applied_index = replica.machine.applied_index
         if applied_index != self._applied_index or not self._was_behind:
             self._waited_seconds = 0.0

@@ -162,15 +162,23 @@ def test_anchors_client_fails_over_and_keeps_its_lock(cluster: Cluster, role: st
         assert not lock.lost
 
 
-def test_the_go_client_fails_over_and_keeps_its_lease(cluster: Cluster) -> None:
+@pytest.mark.parametrize(("role", "ttl_seconds"), [("follower", 4), ("leader", 8)])
+def test_the_go_client_fails_over_and_keeps_its_lease(
+    cluster: Cluster, role: str, ttl_seconds: int
+) -> None:
     """Its watch misses no event, and none of its writes fails."""
-    node, leader = follower_of(cluster), cluster.leader()
-    with told("stalled", endpoints_of(*cluster.nodes), endpoints_of(node), str(KEYS)) as program:
+    node = cluster.leader() if role == "leader" else follower_of(cluster)
+    others = [each for each in cluster.nodes if each is not node]
+    arguments = endpoints_of(*cluster.nodes), endpoints_of(node), str(KEYS), str(ttl_seconds)
+    with (
+        Client(endpoints_of(*others), timeout=ANSWER_SECONDS) as writer,
+        told("stalled", *arguments) as program,
+    ):
         assert program.stdin is not None
         assert program.stdout is not None
         assert program.stdout.readline() == "watching\n"
         with hung(node):
             print(file=program.stdin, flush=True)
             for number in range(KEYS):
-                assert leader.request("PUT", f"/kv/stalled/{number}", b"v")[0] == 200
+                writer.put(f"stalled/{number}", "v")
             program.wait(ANSWER_SECONDS)

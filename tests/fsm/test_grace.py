@@ -96,7 +96,7 @@ def test_grace_periods_do_not_add_up() -> None:
 
 
 def test_a_ttl_that_was_restarted_before_protocol_5_is_not_shortened() -> None:
-    """Clients may have been told that expiry time."""
+    """Clients may have received that expiry time."""
     log = Log(8000, limits_grace=False)
     log.elect(START_MS + 7000)
     assert not log.machine.limits_grace

@@ -67,6 +67,16 @@ def test_a_node_that_receives_no_entries_is_stalled() -> None:
     assert node.stall.reason
 
 
+def test_an_outdated_report_does_not_restart_the_wait() -> None:
+    """After stepping down, a leader has only the commit index that its predecessor reported."""
+    node = Follower()
+    node.world.slow_disks = {"n2"}
+    put(node.leader, b"k")
+    node.wait(MIN_STALL_SECONDS / 2)
+    node.wait(MIN_STALL_SECONDS / 2 + STEP_SECONDS, lag=-1)
+    assert node.stall.reason
+
+
 def test_a_pause_of_the_process_is_no_stall() -> None:
     """The node had no chance to apply anything."""
     node = Follower()
@@ -77,7 +87,7 @@ def test_a_pause_of_the_process_is_no_stall() -> None:
 
 
 def test_time_without_a_leader_is_no_stall() -> None:
-    """Clients are told that there is no leader instead."""
+    """Clients get the error ``no_leader`` instead."""
     node = Follower()
     node.world.cut = {"n1", "n3"}
     node.replica.raft.become_follower(node.replica.raft.term, None)

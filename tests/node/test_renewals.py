@@ -67,7 +67,7 @@ class Pair:
 
 
 def test_concurrent_renewals_share_a_request_and_only_known_sessions_succeed() -> None:
-    """The response waits for the commit. A wrong token renews nothing, and is not told a TTL."""
+    """The response waits for the commit. A wrong token renews nothing, and gets no TTL."""
     pair = Pair()
     pair.world.tick(50)
     before = pair.world.leader().machine.sessions()[0].end_ms

@@ -17,9 +17,9 @@ func init() {
 }
 
 // stalled opens a watch and a keepalive stream on one node, whose disk the test then hangs.
-// The arguments are that node's endpoint and the number of keys that the test writes.
+// The arguments are that node's endpoint, the number of keys that the test writes, and the TTL.
 func stalled(ctx context.Context, all *clientv3.Client, arguments []string) {
-	const ttlSeconds = 4
+	ttlSeconds := must(strconv.ParseInt(arguments[2], 10, 64))
 	client := connect(arguments[:1])
 	defer client.Close()
 	lease := must(client.Grant(ctx, ttlSeconds)).ID
@@ -32,7 +32,7 @@ func stalled(ctx context.Context, all *clientv3.Client, arguments []string) {
 	fmt.Println("watching")
 
 	must(bufio.NewReader(os.Stdin).ReadString('\n')) // the disk hangs from now on
-	leaseWouldExpire := time.After((ttlSeconds + 1) * time.Second)
+	leaseWouldExpire := time.After(time.Duration(ttlSeconds+1) * time.Second)
 	for seen := 0; seen < must(strconv.Atoi(arguments[1])); {
 		response, isOpen := <-events
 		same(isOpen, true)
