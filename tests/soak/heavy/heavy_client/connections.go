@@ -9,10 +9,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 
 	"go.etcd.io/etcd/clientv3"
 	"go.uber.org/zap"
@@ -23,12 +25,29 @@ var (
 	trust      *tls.Config
 	token      string
 	scheme     = "http://"
-	transport  = &http.Transport{MaxIdleConnsPerHost: 32}
+	transport  = &http.Transport{MaxIdleConnsPerHost: 32, DialContext: dial}
 	httpClient = &http.Client{Transport: transport}
 
 	sharedLock    sync.Mutex
 	sharedClients = map[string]*clientv3.Client{}
 )
+
+// ethernet marks the context of a request whose connection uses Ethernet's segment size. With the
+// 64 KiB segments of loopback, the kernel buffers 4 MiB for each client that does not read, and the
+// node would spend seconds on filling these buffers before it could notice a stalled watcher.
+type ethernet struct{}
+
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	var dialer net.Dialer
+	if ctx.Value(ethernet{}) != nil {
+		dialer.Control = func(_, _ string, socket syscall.RawConn) error {
+			return socket.Control(func(fd uintptr) {
+				syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1460)
+			})
+		}
+	}
+	return dialer.DialContext(ctx, network, address)
+}
 
 type bearer struct{}
 

@@ -111,7 +111,7 @@ func watchHTTP(ctx context.Context, j job, node string, deliver func(record)) er
 
 // stall opens Count watches, reports, and never reads from them.
 func stall(j job) {
-	ctx, node := context.Background(), j.Nodes[0]
+	ctx, node := context.WithValue(context.Background(), ethernet{}, true), j.Nodes[0]
 	// A fixed window keeps grpc-go from buffering megabytes for each stream.
 	client := connect(node, grpc.WithInitialWindowSize(1<<16))
 	var err error
