@@ -1,0 +1,43 @@
+"""A slice of the heavy profile: one cluster, less data, and no pauses."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+from tests.cluster.power import obstacle
+from tests.golang import built
+from tests.soak.heavy.client import SOURCE
+from tests.soak.heavy.cluster import HeavyHosts, Variant
+from tests.soak.heavy.dataset import Dataset
+from tests.soak.heavy.monitor import Monitor
+from tests.soak.heavy.rounds import Round
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+STEPS = (
+    "bursts",
+    "largest-values",
+    "full-listings",
+    "repeated-gets",
+    "stalled-watchers",
+    "fan-out",
+    "hung-follower",
+    "power-cuts-all",
+)
+
+
+@pytest.mark.long
+def test_heavy_clients_and_bad_disks_harm_no_other_client(tmp_path: Path) -> None:
+    """One of the three nodes has front-end processes."""
+    if (reason := obstacle()) is not None:
+        pytest.skip(reason)
+    with HeavyHosts(tmp_path, Variant("mixed", (0, 0, 1))) as hosts, Monitor(hosts.all) as monitor:
+        built(SOURCE)
+        finished = Round("slice", hosts, Dataset(scale=0.25), monitor)
+        finished.run(STEPS, is_first=True)
+    print(*(text for _, text in finished.diary), hosts.cluster.logs(), sep="\n")
+    assert not finished.totals.violations, "\n".join(finished.totals.violations)
+    assert finished.totals.peaks.stalls["cpu"] > 0, "the stalls were not measured"
