@@ -52,6 +52,9 @@ class Portion:
 
 NO_PORTION = Portion(0, 0, (), 0)
 
+MAX_READ_BYTES = 1 << 20
+"""One Ready reads this much from the storage for a member that catches up, or an append more."""
+
 
 class Leadership:
     """The leader's volatile state (Figure 2), and the rules for leaders."""
@@ -293,8 +296,11 @@ class Leadership:
             self._portion = NO_PORTION
 
     def _send_due(self, member_id: str, progress: Progress) -> bool:
-        sent = False
+        sent, max_read_bytes = False, self._log.read_bytes + MAX_READ_BYTES
         while progress.next_index <= self._log.last_index and progress.may_send_entries:
+            if self._log.read_bytes >= max_read_bytes:
+                self.may_owe = True
+                break
             if not self._send_entries(member_id, progress):
                 self._send_snapshot(member_id, progress)
                 break

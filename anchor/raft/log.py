@@ -48,6 +48,7 @@ class Log:
         self.commit_index = applied_index  # what was applied was committed
         self.handed_out_index = applied_index
         self.applied_index = applied_index
+        self.read_bytes = 0  # of the entries that were read from the storage to be sent
         self.is_apply_paused = False  # set by the shell: committed entries are not handed out
         self.acknowledgement_limit: int | None = None  # see ``limit_acknowledgements``
 
@@ -113,7 +114,9 @@ class Log:
     def entries(self, low: int, max_bytes: int) -> Sequence[Entry]:
         """From ``low``, which is in the log, on: as many as fit, and at least one; or Compacted."""
         if low < self._offset:
-            return self._storage.entries(low, self._offset - 1, max_bytes)
+            stored = self._storage.entries(low, self._offset - 1, max_bytes)
+            self.read_bytes += size_of(stored)
+            return stored
         return self._slice(low, self.last_index, max_bytes)
 
     def _slice(self, low: int, high: int, max_bytes: int) -> list[Entry]:

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
 # With ``max_committed_bytes`` this bounds how long heartbeats may have to wait for a turn.
 READYS_PER_TURN = 8
 # A turn applies no further entry once it has processed this many bytes of payloads and of replaced
-# or compacted records.
+# or compacted records. It ends once it has read as much of the log for other members.
 MAX_TURN_BYTES = 1 << 20
 # With this many Readys waiting for a sync, messages are dropped: each could add another response.
 MAX_HELD_READYS = 4096
@@ -362,6 +362,7 @@ class Replica:
         """Carry out what can be done now; True if there is more: let others have a turn first."""
         machine, back_pressure = self.machine, self.back_pressure
         turn_ends_bytes = machine.work_bytes + MAX_TURN_BYTES
+        reading_ends_bytes = self.raft.log.read_bytes + MAX_TURN_BYTES
         if self._postponed and not back_pressure.is_full and not self._may_postpone():
             self._apply_postponed()
         for _ in range(READYS_PER_TURN):
@@ -381,6 +382,8 @@ class Replica:
             self._carry_out(self.raft.ready())
             if self.machine.has_more_to_end:
                 self.end_what_is_due()
+            if self.raft.log.read_bytes >= reading_ends_bytes:
+                break
         self._hand_out()
         return True
 

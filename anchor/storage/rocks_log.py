@@ -103,6 +103,8 @@ class RocksLog:
                 found.append(Entry.decode(index, encoded))
             except ValueError as error:
                 raise CorruptionError(self._database.path, str(error)) from None
+            if max_bytes <= 0:
+                break  # without reading the next entry, which may be large too
         return found
 
     def configuration_entries(self) -> list[Entry]:

@@ -27,7 +27,9 @@ _TRIM_THRESHOLD_BYTES = 64 << 20
 CHECK_SECONDS = 0.2
 MAX_GROWTH_BYTES = 32 << 20
 """Free memory is returned when the process has grown by this much since the last trim."""
-IDLE_CHECKS = 50
+RETAINED_BYTES = 192 << 20
+"""Growth up to this much starts no trim: under load the memory would only be faulted in again."""
+IDLE_CHECKS = 300
 """A process that has grown is also trimmed at this interval: it may have freed memory since."""
 
 
@@ -62,7 +64,9 @@ def trim_periodically() -> None:
     while True:
         gevent.sleep(beat.until(CHECK_SECONDS))
         checks += 1
-        base_bytes = initial_bytes if checks % IDLE_CHECKS == 0 else trimmed_bytes
+        base_bytes = initial_bytes
+        if checks % IDLE_CHECKS:
+            base_bytes = max(trimmed_bytes, initial_bytes + RETAINED_BYTES)
         if resident_bytes() > base_bytes + MAX_GROWTH_BYTES:
             gevent.get_hub().threadpool.apply(malloc_trim, (ctypes.c_size_t(0),))
             trimmed_bytes = resident_bytes()

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from anchor.raft import Entry, EntryKind, HardState
+from dataclasses import replace
+
+from anchor.raft import AppendEntries, Entry, EntryKind, HardState
+from anchor.raft.leadership import MAX_READ_BYTES
 from anchor.raft.log import Log
 from anchor.storage import MemoryLog
-from tests.raft.harness import Cluster
+from tests.raft.harness import OPTIONS, Cluster
 
 
 def test_a_member_acknowledges_nothing_new_while_it_is_limited() -> None:
@@ -20,6 +23,28 @@ def test_a_member_acknowledges_nothing_new_while_it_is_limited() -> None:
     follower.log.limit_acknowledgements(is_limited=False)
     cluster.run(leader.options.heartbeat_ticks)
     assert leader.progress["n2"].match_index == leader.last_log_index > limit
+
+
+def test_one_ready_reads_little_from_the_storage() -> None:
+    """A member that catches up still receives everything."""
+    options = replace(
+        OPTIONS, max_log_cache_bytes=0, max_inflight_appends=64, max_inflight_bytes=1 << 30
+    )
+    cluster = Cluster(options=options)
+    leader = cluster.elect("n1").raft
+    cluster.isolate("n3")
+    leader.disconnected("n3")
+    for _ in range(8):
+        cluster.commit(bytes(MAX_READ_BYTES))
+    progress = leader.progress["n3"]
+    progress.become_replicate()
+    leader.tick()
+    counts = []
+    while leader.has_ready():
+        appends = [each for each in leader.ready().messages if isinstance(each, AppendEntries)]
+        counts.append(sum(len(each.entries) for each in appends))
+    assert counts == [1] * 8
+    assert progress.next_index == leader.last_log_index + 1
 
 
 def test_entries_that_wait_to_be_applied_leave_the_cache() -> None:

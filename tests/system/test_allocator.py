@@ -12,6 +12,7 @@ import pytest
 SCRIPT = """
 import gevent
 from anchor.system import allocator
+allocator.RETAINED_BYTES = 0
 allocator.configure()
 gevent.spawn(allocator.trim_periodically)
 gevent.sleep(0)
