@@ -9,7 +9,7 @@ from anchor.raft import Options, Role
 from anchor.replica import replica as replica_module
 from anchor.replica.back_pressure import BULK_BACKLOG, FULL_BACKLOG, STUCK_ELECTION_TIMEOUTS
 from anchor.replica.errors import Overloaded
-from anchor.replica.replica import HUNG_ELECTION_TIMEOUTS, MAX_TURN_BYTES
+from anchor.replica.replica import HUNG_ELECTION_TIMEOUTS, MAX_TURN_BYTES, Replica
 from anchor.replica.writes import MAX_ROUND_BYTES, WriteQueue
 from tests.replica.replicas import IDS, World, delete, put
 from tests.replica.test_writes import Client
@@ -30,6 +30,11 @@ def set_backlog(world: World, member_id: str, level: float) -> None:
     """Set a member's backlog, and let the member notice it."""
     world.loads[member_id].level = level
     world.replicas[member_id].sweep(0.0)
+
+
+def is_resigning(leader: Replica) -> bool:
+    """Whether the leader has stepped down or is transferring its leadership."""
+    return leader.raft.role is not Role.LEADER or leader.raft.transferring_to is not None
 
 
 def succeeded(client: Client) -> bool:
@@ -119,7 +124,7 @@ def test_a_hung_follower_does_not_collect_responses_forever(
     assert len(world.wire) == 5
 
 
-def test_a_leader_with_a_full_backlog_accepts_nothing_and_finally_steps_down() -> None:
+def test_a_leader_with_a_full_backlog_accepts_nothing_and_finally_resigns() -> None:
     """Its heartbeats continue meanwhile."""
     world = led_by_n1()
     leader = world.replicas["n1"]
@@ -127,18 +132,18 @@ def test_a_leader_with_a_full_backlog_accepts_nothing_and_finally_steps_down() -
     clients = [put(leader, b"a"), put(world.replicas["n2"], b"b")]
     world.tick(STUCK_ELECTION_TIMEOUTS * TIMEOUT_TICKS)
     leader.sweep(0.0)
-    assert world.leader() is leader
+    assert not is_resigning(leader)
     assert not any(client.outcomes for client in clients)
     world.tick()
     leader.sweep(0.0)
-    assert leader.raft.role is Role.FOLLOWER
+    assert is_resigning(leader)
 
 
 @pytest.mark.parametrize(("slow", "timeouts"), [({"n1"}, 1), (set(IDS), HUNG_ELECTION_TIMEOUTS)])
-def test_a_leader_steps_down_early_only_if_other_disks_are_faster(
+def test_a_leader_resigns_early_only_if_other_disks_are_faster(
     slow: set[str], timeouts: int
 ) -> None:
-    """Otherwise every new leader would step down too, and nothing would ever be written."""
+    """Otherwise every new leader would resign too, and nothing would ever be written."""
     world = led_by_n1()
     leader = world.replicas["n1"]
     world.slow_disks = world.prompt_disks = slow
@@ -146,10 +151,10 @@ def test_a_leader_steps_down_early_only_if_other_disks_are_faster(
     world.run()
     world.tick(timeouts * TIMEOUT_TICKS)
     leader.sweep(0.0)
-    assert world.leader() is leader
+    assert not is_resigning(leader)
     world.tick()
     leader.sweep(0.0)
-    assert leader.raft.role is Role.FOLLOWER
+    assert is_resigning(leader)
 
 
 def test_small_entries_that_delete_large_values_are_applied_over_several_turns() -> None:
