@@ -398,6 +398,7 @@ def test_a_background_sync_is_covered_by_the_mark_and_by_a_receipt(tmp_path: Pat
         if not directory.log.begin_sync():
             pytest.skip("the kernel cannot sync in the background here")
         append(directory, 10)
+        assert directory.log.synced_event is not None
         select.select([directory.log.synced_event], [], [])
         directory.log.end_sync()
         append(directory, 10)
