@@ -56,6 +56,8 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 LARGE_RECEIVE_BYTES = 256 << 10
+# Larger bodies are received and processed one per event-loop iteration: each takes milliseconds.
+PACED_BODY_BYTES = 256 << 10
 # Pipelined requests can be served for ever without anybody having to wait for anything.
 TURN_REQUESTS = 64
 TOGETHER_BYTES = 16 << 10  # an answer up to this size may be sent together with others
@@ -333,6 +335,9 @@ class Conversations:
     def _await_body(self, connection: Connection, buffer: bytes, end: int) -> bytes:
         connection.awaited = "the body"
         connection.hold(end)
+        is_large = end > PACED_BODY_BYTES
+        if is_large:
+            line_up()
         began = self.connections.now + self._limits.body_timeout
         pieces, missing = [buffer], end - len(buffer)
         while missing > 0:
@@ -343,6 +348,8 @@ class Conversations:
             pieces.append(more)
             missing -= len(more)
         connection.deadline = NEVER
+        if is_large:
+            line_up()
         return b"".join(pieces)
 
     def _refuse(self, connection: Connection, problem: Problem) -> None:
