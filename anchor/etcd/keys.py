@@ -28,7 +28,6 @@ from anchor.etcd.transactions import (
     transaction_of,
 )
 from anchor.fsm import (
-    MOST_KEYS,
     Compact,
     DeleteRange,
     Impossible,
@@ -61,6 +60,9 @@ if TYPE_CHECKING:
 
 MOST_BYTES = 3 << 19
 """1.5 MiB of a request, as with etcd."""
+
+# Every member applies a part of a long deletion in one step of its event loop.
+_PART_KEYS, _PART_BYTES = 1000, 2 << 20
 
 _M = TypeVar("_M", bound="Message")
 
@@ -224,9 +226,9 @@ class Keys:
         """
         replaced = Replaced(self._store, ReadContext(after_write=True))
         parts: list[Part] = []
-        start, count, deleted = request.key, 1, 0
+        start, count, deleted, limit = request.key, 1, 0, _PART_KEYS
         while count:
-            part = DeleteRange(start, request.range_end, MOST_KEYS)
+            part = DeleteRange(start, request.range_end, limit)
             try:
                 result = self._transact(Transaction((), (part,)))
             except NodeError:
@@ -236,7 +238,7 @@ class Keys:
             if count:
                 parts.append((result.revision, 0, count))
                 read = replaced.at if request.prev_kv else partial(replaced_at, self._store)
-                start = read(result.revision)[-1][0] + b"\0"
+                start, limit = _next_part(read(result.revision))
         header = self._member.header(result.revision)
         answer = pb.DeleteRangeResponse(header=header, deleted=deleted)
         if request.prev_kv:
@@ -282,6 +284,12 @@ class Keys:
         except NodeError as error:
             raise refusal_of(error) from None
         return pb.CompactionResponse(header=self._member.header())
+
+
+def _next_part(deleted: list[tuple[bytes, bytes | None]]) -> tuple[bytes, int]:
+    """Return the first key and the key limit of the part that follows these deleted records."""
+    size = sum([len(key) + len(record or b"") for key, record in deleted])
+    return deleted[-1][0] + b"\0", max(1, min(_PART_KEYS, len(deleted) * _PART_BYTES // size))
 
 
 def _is_plain(request: pb.RangeRequest) -> bool:

@@ -12,6 +12,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
+from gevent.lock import BoundedSemaphore
+
 from anchor.fsm import BatchOutcome, FsmError
 from anchor.node.consistency import Consistency
 from anchor.node.listing import (
@@ -53,6 +55,9 @@ if TYPE_CHECKING:
 
 MAX_READ_BYTES_PER_STEP = 4 << 20
 
+MAX_LISTINGS = 8
+"""This many pages of keys or locks are read at a time. Each pins blocks of the state in memory."""
+
 
 class Serving:
     """Serves the clients of one node."""
@@ -67,6 +72,7 @@ class Serving:
         self._backups = Backups(parts.directory, parts.version)
         self._large_bytes = 0  # of the large values read since a reader last yielded
         self._time_slice = TimeSlice()
+        self._listings = BoundedSemaphore(MAX_LISTINGS)
         self._scanning: WeakSet[ReadContext] = WeakSet()
 
     def write(
@@ -237,7 +243,10 @@ class Serving:
     ) -> KeyPage:
         """List keys as of one moment, as fresh as asked, or as they were. Raises a NodeError."""
         self._await_moment(revision, consistency, timeout_seconds)
-        with self._reading():
+        with self._listings, self._reading():
+            self._node.check_serving()
+            if 0 < revision < self._machine.compacted:  # The request may have waited.
+                raise Compacted(self._machine.compacted)
             return read_page(
                 self._directory,
                 asked,
@@ -292,7 +301,8 @@ class Serving:
     ) -> LockPage:
         """List locks as of one moment, as fresh as asked. Raises a NodeError."""
         self.read(b"", consistency, timeout_seconds)
-        with self._reading():
+        with self._listings, self._reading():
+            self._node.check_serving()
             moment = Moment(self._machine.applied_index, self._machine.revision)
             return read_locks(self._directory, asked, limit, moment, self._node.check_serving)
 

@@ -6,7 +6,7 @@ import json
 import random
 import socket
 from base64 import b64decode, b64encode
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING
 
@@ -103,3 +103,14 @@ def test_gets_of_large_values_wait_for_memory_instead_of_failing(node: NodeProce
         with ThreadPoolExecutor(len(VALUES)) as pool:
             for _ in range(5):
                 assert list(pool.map(lambda path: _ask(node, "GET", path), paths)) == VALUES
+
+
+def test_many_listings_of_large_values_take_the_memory_of_a_few(node: NodeProcess) -> None:
+    """Each listing pins the values that it passes over."""
+    before = peak = node.memory_bytes()
+    with ThreadPoolExecutor(100) as pool:
+        listings = [pool.submit(_ask, node, "GET", "/kv?prefix=k") for _ in range(100)]
+        while wait(listings, timeout=0.01).not_done:
+            peak = max(peak, node.memory_bytes())
+    assert {json.loads(each.result())["entries"][0]["key"] for each in listings} == {"k00"}
+    assert peak - before < 100 * MIB

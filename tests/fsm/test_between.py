@@ -87,3 +87,16 @@ def test_a_transaction_tells_which_keys_it_may_write() -> None:
     assert keys_of(Transaction((), (inner,), (Store(b"c", b""),))) == frozenset((b"a", b"b", b"c"))
     all_of_them = Transaction((), (DeleteRange(b"a", ALL_BEHIND),))
     assert keys_of(Transaction((), (inner, all_of_them))) is None
+
+
+def test_a_copy_of_the_recent_changes_ignores_later_ones() -> None:
+    """A read snapshot undoes the changes between its revision and the one that is read."""
+    member = Member()
+    member.do(Write(b"a", b"1"))
+    machine, revision = member.machine, member.machine.revision
+    member.do(Write(b"a", b"2"))
+    member.do(Write(b"a", b"3"))
+    copy = machine.recent.copy_after(revision)
+    member.do(Write(b"b", b"later"))
+    assert copy.since == revision
+    assert copy.undone(revision) == {b"ka": machine.record_as_of(b"a", revision)}
