@@ -71,10 +71,10 @@ class Transactions:
         result = transact(self._store, transaction, conditions, self._limits.request_timeout)
         with ReadContext(after_write=any(decode_counts(result.counts))) as context:
             results = results_of(self._store, transaction, result, context)
-            content = {"succeeded": result.existed, "revision": result.revision}
+            content: dict[str, object] = {"succeeded": result.existed, "revision": result.revision}
             if any(isinstance(each, LargeGet) for each in results):
-                body = stream_of(content, results, context)
-                send(StreamedAnswer(_answer(content, result).headers, body), resp)
+                chunks = stream_of(content, results, context)
+                send(StreamedAnswer(_answer(content, result).headers, chunks), resp)
             else:
                 context.close()
                 send(_answer({**content, "results": results}, result), resp)

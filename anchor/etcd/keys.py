@@ -226,19 +226,20 @@ class Keys:
         """
         replaced = Replaced(self._store, ReadContext(after_write=True))
         parts: list[Part] = []
-        start, count, deleted, limit = request.key, 1, 0, _PART_KEYS
-        while count:
+        start, deleted, limit = request.key, 0, _PART_KEYS
+        while True:
             part = DeleteRange(start, request.range_end, limit)
             try:
                 result = self._transact(Transaction((), (part,)))
             except NodeError:
                 raise failed(Code.UNAVAILABLE, "request timed out") from None
             (count,) = decode_counts(result.counts)
+            if not count:
+                break
             deleted += count
-            if count:
-                parts.append((result.revision, 0, count))
-                read = replaced.at if request.prev_kv else partial(replaced_at, self._store)
-                start, limit = _next_part(read(result.revision))
+            parts.append((result.revision, 0, count))
+            read = replaced.at if request.prev_kv else partial(replaced_at, self._store)
+            start, limit = _next_part(read(result.revision))
         header = self._member.header(result.revision)
         answer = pb.DeleteRangeResponse(header=header, deleted=deleted)
         if request.prev_kv:

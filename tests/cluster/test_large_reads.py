@@ -71,12 +71,15 @@ def _range_by_grpc(node: NodeProcess) -> list[bytes]:
         authority = (node.directory.parent / "secure" / "ca.crt").read_bytes()
         channel = grpc.secure_channel(address, grpc.ssl_channel_credentials(authority), options)
     with channel:
-        response = channel.unary_unary("/etcdserverpb.KV/Range")(
-            pb.RangeRequest(key=b"k", range_end=b"l").SerializeToString(),
-            timeout=TIMEOUT_SECONDS,
-            metadata=[("token", node.token)] if node.token else [],
+        call = channel.unary_unary(
+            "/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, pb.RangeResponse.FromString
         )
-    return [each.value for each in pb.RangeResponse.FromString(response).kvs]
+        response = call(
+            pb.RangeRequest(key=b"k", range_end=b"l"),
+            timeout=TIMEOUT_SECONDS,
+            metadata=(("token", node.token),) if node.token else (),
+        )
+    return [each.value for each in response.kvs]
 
 
 def test_clients_that_stop_reading_take_little_memory_and_starve_nobody(node: NodeProcess) -> None:

@@ -227,8 +227,9 @@ def test_small_requests_pass_and_writes_go_first_while_large_reads_wait(
     finished: list[str] = []
     put = pb.RequestOp(request_put=pb.PutRequest(key=b"z"))
     write = pb.TxnRequest(success=[put, pb.RequestOp(request_range=EVERYTHING)])
-    reading = gevent.spawn(lambda: (service.range(EVERYTHING), finished.append("read"))[0])
-    writing = gevent.spawn(lambda: (service.txn(write), finished.append("write")))
+    reading, writing = gevent.spawn(service.range, EVERYTHING), gevent.spawn(service.txn, write)
+    reading.rawlink(lambda _: finished.append("read"))
+    writing.rawlink(lambda _: finished.append("write"))
     with gevent.Timeout(PATIENCE_SECONDS):
         while SCAN_SLOTS.waiting < 2:
             assert service.range(pb.RangeRequest(key=b"a", range_end=b"b")).count == 1

@@ -1,12 +1,12 @@
 """etcd's calls in JSON, as its gateway has them.
 
-================  ==========================================
+================  ==============================================
 ``paths.py``      which call is at which path
 ``decoding.py``   what is asked: JSON becomes a request
 ``encoding.py``   what is answered: an answer becomes JSON
 ``streaming.py``  a large response becomes JSON, in chunks
 ``errors.py``     how it fails
-================  ==========================================
+================  ==============================================
 
 Numbers of 64 bits are written as text, since JavaScript would round them; bytes in base64; enums by
 name. What is zero, false or empty is left out. Names are those of the definition; in requests they

@@ -150,7 +150,7 @@ def _reader_of(field: FieldDescriptor) -> _Reader:
     def read_all(parsed: Any) -> list[Any]:  # noqa: ANN401 - any JSON
         if type(parsed) is not list:
             raise ValueError("it is not a list")
-        if len(parsed) > MOST_OPERATIONS and field.containing_type.name == "TxnRequest":
+        if len(parsed) > MOST_OPERATIONS and field.full_name.startswith("etcdserverpb.TxnRequest."):
             raise failed(Code.INVALID_ARGUMENT, "too many operations in txn request")
         return [read(each) for each in parsed]
 

@@ -54,7 +54,7 @@ class ResponseStream:
         """Return up to ``size`` bytes of the current block, and advance."""
         section = self._sections[self._index]
         if isinstance(section, bytes):
-            piece = section[self._offset : self._offset + size]
+            piece: bytes = section[self._offset : self._offset + size]
             self._offset += len(piece)
             if self._offset == len(section):
                 self._index, self._offset = self._index + 1, 0
