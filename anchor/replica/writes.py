@@ -117,6 +117,7 @@ class Batch:
         "payload",
         "replaced_bytes",
         "round",
+        "since",
         "size_bytes",
         "waiters",
         "was_doubtful",
@@ -134,6 +135,7 @@ class Batch:
         self.payload = b""
         self.judged_by = 0  # see judging.py; 0 until it is handed out
         self.round = 0
+        self.since: float | None = None  # when ``expire`` first saw it gathering, or in flight
         self.handed_to: Hashable = None
         # Handed to somebody who may have proposed it: its fate is unknown until applied.
         self.doubtful = False
@@ -228,6 +230,8 @@ class WriteQueue:
         self._batches_in_round: dict[int, int] = {}
         self._answered = 0  # since a round ended
         self._last_number = 0
+        self._now = 0.0  # of the last ``expire``
+        self._bulk_round_seconds = 0.0  # how long the last bulk batch was in flight
         self._handed_to: Hashable = None
 
     def __len__(self) -> int:
@@ -365,7 +369,7 @@ class WriteQueue:
             lane.in_flight_bytes += batch.size_bytes + batch.replaced_bytes
             self._last_number += 1
             batch.number = self._last_number
-            batch.round = self._round
+            batch.round, batch.since = self._round, None
             batch.payload = encode_batch(self._origin, batch.number, batch.commands)
             self._in_flight[batch.number] = batch
         return taken
@@ -424,6 +428,8 @@ class WriteQueue:
             self._gather_again(batch)
             return
         results = [outcome] if batch.is_whole else outcome.results
+        if batch.is_bulk:
+            self._bulk_round_seconds = 0.0 if batch.since is None else self._now - batch.since
         self._answered += len(batch.commands)
         # Who handed it on may remember it for long: not with all its values.
         batch.commands, batch.payload = [], b""
@@ -468,9 +474,14 @@ class WriteQueue:
         """Answer the writes whose time is up, and forget batches nobody waits for any more."""
         if not self:
             return
+        self._now = now
+        for batch in (*self._bulk, *self._in_flight.values()):
+            if batch.since is None:
+                batch.since = now
         for batch in self._gathering:
-            if batch.waiters[0].deadline <= now:
-                self._gathering_bytes -= self._expire_in(batch, now, leader_known)
+            due = now + self._margin_seconds(batch)
+            if batch.waiters[0].deadline <= due:
+                self._gathering_bytes -= self._expire_in(batch, due, leader_known)
         self._forget_answered()
         late = [b for b in self._in_flight.values() if b.waiters[0].deadline <= now]
         for batch in late:
@@ -482,6 +493,16 @@ class WriteQueue:
                 if waiter.deadline <= now:
                     waiter.resolve(self._too_late(batch, leader_known))
                     batch.waiters[place] = _ANSWERED
+
+    def _margin_seconds(self, batch: Batch) -> float:
+        """Return how long before their deadline the writes of a gathering batch fail.
+
+        A bulk write that left with less time than a round takes would load the slow disk, and its
+        client would get ``commit_unknown`` instead of an error that it can simply retry.
+        """
+        if batch.since is None:
+            return 0.0
+        return min(self._bulk_round_seconds, max(0.0, batch.waiters[0].deadline - batch.since) / 2)
 
     def _forget_answered(self) -> None:
         for lane in (self._small, self._bulk):

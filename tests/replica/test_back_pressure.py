@@ -12,7 +12,7 @@ from anchor.replica.errors import Overloaded
 from anchor.replica.replica import HUNG_ELECTION_TIMEOUTS, MAX_TURN_BYTES, Replica
 from anchor.replica.writes import MAX_ROUND_BYTES, WriteQueue
 from tests.replica.replicas import IDS, World, delete, put
-from tests.replica.test_writes import Client
+from tests.replica.test_writes import Client, done
 
 LARGE = bytes(1 << 20)
 TIMEOUT_TICKS = Options().election_timeout_ticks
@@ -187,6 +187,21 @@ def test_batches_and_rounds_count_the_values_that_they_replace() -> None:
     batches = queue.due("leader")
     assert {len(batch.commands) for batch in batches} == {1}
     assert len(batches) <= MAX_ROUND_BYTES // len(LARGE)
+
+
+def test_a_bulk_write_fails_as_overloaded_once_a_round_would_outlast_its_timeout() -> None:
+    """If it were sent, its outcome would be unknown."""
+    queue, command, client = WriteQueue(7, max_rounds=1), encode_put(b"k", LARGE), Client(10.0)
+    queue.add(command, b"k", Client())
+    (batch,) = queue.due("leader")
+    queue.add(command, b"k", client)
+    queue.expire(0.0, lambda: True)
+    queue.expire(3.0, lambda: True)
+    queue.applied(done(batch))
+    queue.expire(6.9, lambda: True)
+    assert not client.outcomes
+    queue.expire(7.0, lambda: True)
+    assert isinstance(client.error, Overloaded)
 
 
 def test_each_closed_session_gets_an_entry_of_its_own() -> None:
