@@ -8,7 +8,8 @@ from anchor.raft import AppendEntries, Entry, EntryKind, HardState
 from anchor.raft.leadership import MAX_READ_BYTES
 from anchor.raft.log import Log
 from anchor.storage import MemoryLog
-from tests.raft.harness import OPTIONS, Cluster
+from tests.raft.harness import Cluster
+from tests.raft.server import OPTIONS
 
 
 def test_a_member_acknowledges_nothing_new_while_it_is_limited() -> None:
