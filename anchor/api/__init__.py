@@ -71,6 +71,7 @@ The files
 ``quantities.py``         numbers and times in a query
 ``transactions.py``       ``/txn``, ``/compact``, and many deletions at once
 ``transaction_text.py``   transactions as JSON
+``transaction_gets.py``   streams the results of the gets in a transaction
 ``watching.py``           ``/watch``
 ``places.py``             how many may follow changes, or wait for one
 ``changes.py``            changes as lines, or as events

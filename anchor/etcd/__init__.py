@@ -14,6 +14,11 @@ all others.
 ``single_keys.py``     reads and writes of one key, for many at a time
 ``ranges.py``          chooses what a range answers; ``transactions.py``: reads what is asked for
 ``results.py``         what a transaction did, told from the history
+``large_responses.py`` produces large responses in chunks (``chunked.py``)
+``key_values.py``      encodes stored records as ``KeyValue`` messages
+``sorting.py``         sorts a range in bounded memory
+``previous.py``        reads previous values for ``prev_kv``
+``txn_limits.py``      counts the operations of a transaction before it is parsed
 ``leases.py``          leases, which are sessions
 ``watching.py``        streams of watches; ``watcher.py``: one of them
 ``events.py``          changes as their events; ``fragments.py``: many, in several answers

@@ -35,6 +35,7 @@ The files
 ``watches.py``      tells those who follow changes; ``out_of_touch.py`` sends them elsewhere
 ``catching_up.py``  what those are told who are behind
 ``waiting.py``      how greenlets wait for each other
+``reads/``          large reads: chunked responses within node-wide budgets
 ``membership/``     who belongs to the cluster, who leads it, and every change of either
 ``snapshots/``      snapshots: taken, sent, received; and backups
 ``backups/``        backups that a node makes by itself, in a folder of their own

@@ -105,6 +105,7 @@ The files
 ``sync_receipt.py``       records in the write-ahead log which writes were synced
 ``torn_tails.py``         discards the unsynced writes that a power cut left incomplete
 ``state.py``              the state's database
+``large_records.py``      the sizes of its large values, for splitting batches
 ``state_cache.py``        its cache
 ``snapshots.py``          takes, finds and removes snapshots
 ``snapshot_manifest.py``  the list of a snapshot's files

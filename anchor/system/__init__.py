@@ -7,6 +7,9 @@
 ``durable.py``    syncs files, and the directories that have their names
 ``beat.py``       has greenlets that look round now and then do it at the same moment
 ``turns.py``      has long work pause so that others get a turn
+``time_slice.py`` lets a loop yield after a fixed time
+``budget.py``     a resource that requests wait for, and that stalled holders give up
+``json_limits.py`` checks the depth and size of JSON before it is parsed
 ``on_behalf.py``  spawns a greenlet that knows who asks, as the one does that spawns it
 ``ending.py``     ends a process, at once or with its parent
 ``cycles.py``     has Python look less often for cycles of objects
