@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
@@ -14,7 +15,6 @@ if TYPE_CHECKING:
 Record: TypeAlias = tuple[bytes, bytes]
 """A key and its stored record."""
 
-_ONE_BYTE = [bytes((number,)) for number in range(0x80)]
 _VARINT_BYTES = [max(1, (bits + 6) // 7) for bits in range(65)]  # by the number of bits
 
 
@@ -31,10 +31,9 @@ def key_value_of(key: bytes, found: KeyValue) -> pb.KeyValue:
     )
 
 
+@lru_cache(maxsize=4096)  # Sizes and versions repeat.
 def varint(number: int) -> bytes:
     """Encode a non-negative integer as protobuf does."""
-    if number < 0x80:
-        return _ONE_BYTE[number]
     encoded = bytearray()
     while number >= 0x80:
         encoded.append(number & 0x7F | 0x80)

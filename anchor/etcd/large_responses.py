@@ -74,7 +74,7 @@ class PartialMessage(NamedTuple):
 
 
 class LargeResponse(NamedTuple):
-    """The result of a call that is sent in chunks. Whoever sends it closes the context."""
+    """The result of a call that is sent in chunks. The sender closes the context."""
 
     root: PartialMessage
     context: ReadContext
@@ -94,11 +94,11 @@ def collect(
     """
     kept: list[Record] = []
     size, remaining = 0, iter(records)
-    room = MAX_CACHED_BYTES - context.cached_bytes
+    free_bytes = MAX_CACHED_BYTES - context.cached_bytes
     for each in remaining:
         kept.append(each)
         size += len(each[0]) + len(each[1])
-        if size > INLINE_BYTES and size + _RECORD_OVERHEAD_BYTES * len(kept) > room:
+        if size > INLINE_BYTES and size + _RECORD_OVERHEAD_BYTES * len(kept) > free_bytes:
             break
     else:
         if not kept or (in_order and context.inline_bytes + size <= INLINE_BYTES):
@@ -112,7 +112,7 @@ def collect(
             take_turns()
     described.count = len(kept)
     size += _RECORD_OVERHEAD_BYTES * len(kept)
-    if in_order and size <= room:
+    if in_order and size <= free_bytes:
         context.cache[described] = kept
         context.cached_bytes += size
         return described

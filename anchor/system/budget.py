@@ -46,7 +46,7 @@ class Budget:
         deadline, turn, queue = time.monotonic() + timeout_seconds, Event(), self._queue
         queue.insert(0 if first else len(queue), turn)
         try:
-            while not (queue[0] is turn and self._make_room(size)):
+            while not (queue[0] is turn and self._reclaim_until_fits(size)):
                 left = deadline - time.monotonic()
                 if left <= 0:
                     return False
@@ -64,7 +64,7 @@ class Budget:
         self.used -= self._shares.pop(holder, 0)
         self._wake()
 
-    def _make_room(self, size: int) -> bool:
+    def _reclaim_until_fits(self, size: int) -> bool:
         for holder in list(self._shares):
             if self._fits(size):
                 break

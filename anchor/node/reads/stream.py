@@ -34,19 +34,19 @@ class ResponseStream:
         return self
 
     def __next__(self) -> bytes:
-        context, pieces, room = self._context, [], CHUNK_BYTES
+        context, pieces, free_bytes = self._context, [], CHUNK_BYTES
         if self._index >= len(self._sections):
             raise StopIteration
         context.resume()
         context.turns.take_turns()
-        while room and self._index < len(self._sections):
-            piece = self._take(room)
+        while free_bytes and self._index < len(self._sections):
+            piece = self._take(free_bytes)
             pieces.append(piece)
-            room -= len(piece)
+            free_bytes -= len(piece)
         if self._index >= len(self._sections):
             context.close()
         context.pause()
-        if room == CHUNK_BYTES:  # An empty chunk would end a chunked HTTP body.
+        if free_bytes == CHUNK_BYTES:  # An empty chunk would end a chunked HTTP body.
             raise StopIteration
         return b"".join(pieces)
 
