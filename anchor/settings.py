@@ -23,6 +23,8 @@ VERSION = "0.1.0"
 # 1: the first. 2: a member says when its disk has no room. 3: sessions, and what goes with them.
 # 4: revisions, transactions, and a past.
 # 5: the data directory has format 2, which older versions refuse (anchor.storage.formats).
+#    An election gives leases a limited grace period (anchor.fsm.grace), and the leader reports
+#    the result of renewals (anchor.node.renewals).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 NEWEST_PROTOCOL = 5
