@@ -61,12 +61,11 @@ def run_stage(project: Path, stage: int, *arguments: str) -> subprocess.Complete
 
 def test_each_test_runs_in_one_stage_or_is_listed(project: Path) -> None:
     """The tests run in a worker process, as they do in CI."""
-    for stage in (1, 2):
-        done = run_stage(project, stage, "--numprocesses=1")
-        assert done.returncode == 0, done.stdout + done.stderr
+    first, second = (run_stage(project, stage, "--numprocesses=1") for stage in (1, 2))
+    assert (first.returncode, second.returncode) == (0, 0), first.stdout + second.stdout
     ran = sorted((project / "ran").read_text().splitlines())
     assert ran == ["1 anywhere", "2 as root", "2 reduced", "2 whole file"]
-    listed = done.stdout.partition("skipped in both stages")[2].splitlines()[1:-1]
+    listed = second.stdout.partition("skipped in both stages")[2].splitlines()[1:-1]
     assert listed == ["tests/test_some.py::test_nowhere"]
 
 
