@@ -8,6 +8,8 @@ commit, beside the present one:
 - ``test_upgrade.py``: a cluster goes over to this version one node at a time, and back, under load.
 - ``test_answers.py``: one scenario for both versions, over HTTP, by the verbs and by a program that
   uses all of ``anchor.client``; and the old verbs and the old client at a cluster of this version.
+- ``test_history.py``: the same for history, transactions, watches, users and the etcd API.
+- ``test_newer_data.py``: a release refuses data of a newer protocol as newer, and leaves it intact.
 
 What to do when
 ===============

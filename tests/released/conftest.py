@@ -1,4 +1,4 @@
-"""Each test runs for all released versions."""
+"""Each test runs for all released versions, unless it names some."""
 
 from __future__ import annotations
 
@@ -11,6 +11,9 @@ from tests.released.versions import RELEASED, NoHistoryError, Released, sources_
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
+"""Marks a test of something that only the oldest release lacks."""
 
 
 @pytest.fixture(params=RELEASED, ids=str)

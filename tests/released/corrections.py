@@ -34,6 +34,7 @@ _PLANS = {
     "--id n1 --tui --theme light --ascii --read-only": ["behind/settings"],
     "snapshot restore f --id n1 --port 9001 --http-port 8001 --dir /d": ["settings"],
 }
+_WITH_ALL_FLAGS = {name: ["settings"] for name in ("all flags", "all variables", "a file")}
 
 OF_THE_INTERFACE: dict[str, Sequence[Correction]] = {
     "ada5cf3": tuple(
@@ -44,7 +45,16 @@ OF_THE_INTERFACE: dict[str, Sequence[Correction]] = {
         )
         for asked, places in _PLANS.items()
         for place in places
-    )
+    ),
+    "48be48a": tuple(
+        Correction(
+            asked,
+            "By default a node is not pinned, which the plan states as the newest protocol.",
+            f"/plan/{place}/stay_at_protocol",
+        )
+        for asked, places in (_PLANS | _WITH_ALL_FLAGS).items()
+        for place in places
+    ),
 }
 """Of ``anchor.client`` and of command lines, by the released version that has it otherwise."""
 
@@ -61,18 +71,18 @@ OF_ANSWERS: dict[str, Sequence[Correction]] = {
 """Of routes, verbs and calls of the client, likewise."""
 
 _NEWER_BACKUP = "It holds what the released version does not know, and says which does."
-OF_ANSWERS_TO_OLD_VERBS: dict[str, Sequence[Correction]] = {
-    "ada5cf3": (
-        Correction(
-            "snapshot restore <files>/backup --id one --port 9001 --dir <files>/restored",
-            _NEWER_BACKUP,
-        ),
-        Correction("recover --show --dir <files>/restored", _NEWER_BACKUP),
-        Correction("recover --show --json --dir <files>/restored", _NEWER_BACKUP),
-        Correction(
-            "recover --members one=127.0.0.1:9001 --yes --dir <files>/restored", _NEWER_BACKUP
-        ),
+_ON_A_NEWER_BACKUP = tuple(
+    Correction(f"{command} --dir <files>/restored", _NEWER_BACKUP)
+    for command in (
+        "snapshot restore <files>/backup --id one --port 9001",
+        "recover --show",
+        "recover --show --json",
+        "recover --members one=127.0.0.1:9001 --yes",
     )
+)
+OF_ANSWERS_TO_OLD_VERBS: dict[str, Sequence[Correction]] = {
+    "ada5cf3": _ON_A_NEWER_BACKUP,
+    "48be48a": _ON_A_NEWER_BACKUP,
 }
 """Of what the released version's own verbs make of it."""
 

@@ -23,7 +23,8 @@ except ModuleNotFoundError:  # the released version has it elsewhere
 
 VERBS = (
     "get", "put", "del", "ls", "import", "export", "status", "members", "leader", "dashboard",
-    "snapshot", "recover",
+    "snapshot", "recover", "watch", "txn", "lock", "elect", "ready", "token", "user", "secure",
+    "install", "uninstall",
 )  # fmt: skip
 
 # Every flag, with a value that is not the default; a switch has none.

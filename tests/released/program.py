@@ -1,8 +1,9 @@
 """A program that uses all there is in ``anchor.client``, as it was released.
 
-``python …/program.py ENDPOINTS MEMBER ADDRESS HTTP_ADDRESS`` runs with the packages of any version,
-at a cluster without keys, led by ``node1``, in which MEMBER is a learner, then as before. Prints
-what each call gives, as JSON, and what it left out. With ENDPOINTS alone nobody leads there.
+``python …/program.py PROTOCOL ENDPOINTS MEMBER ADDRESS HTTP_ADDRESS`` uses what the release with
+that protocol has. It runs with the packages of that or any later version, at a cluster without
+keys, led by ``node1``, in which MEMBER is a learner, then as before. Prints what each call gives,
+as JSON, and what it left out. Without a MEMBER nobody leads there.
 """
 
 from __future__ import annotations
@@ -92,6 +93,39 @@ def use_keys(client: Using) -> None:
     client.delete(key="a", timeout=BUSY)
 
 
+def use_history(client: Using, endpoint: str) -> None:
+    """Use TTLs, past revisions, transactions and watches."""
+    from anchor.client import Key  # noqa: PLC0415 - the oldest release does not have it
+
+    first = client.put("h/a", "1", ttl=3600)
+    revision = client.entry("h/a").mod_revision
+    client.put_if("h/a", "2", first, ttl=3600)
+    client.get("h/a", revision=revision)
+    client.entry("h/a", revision=revision)
+    client.keys("h/", revision=revision)
+    key = Key("h/b")
+    for _ in range(2):
+        client.txn(if_=[key.version == 0], then=[key.put("3")], else_=[key.get()], timeout=BUSY)
+    client.txn_json(transaction=b'{"then": [{"delete": "h/b"}]}', timeout=BUSY)
+    client.delete_prefix(prefix="h/", timeout=BUSY)
+    with client.watch(
+        key=None, prefix="h/", since=revision, previous=True, on_lost=None, on_quiet=None
+    ) as watch:
+        said[-1] = ("watch", [next(watch) for _ in range(4)])
+    client.see_that_it_works(endpoint=endpoint)
+    client.why_not_ready(endpoint=endpoint, timeout=BUSY)
+    client.administer(method="POST", path="/users/app", content={}, timeout=BUSY)
+
+
+def use_locks(client: Using) -> None:
+    """Hold a lock and win an election."""
+    with client.lock(name="job", wait=BUSY, ttl=BUSY, value="me", on_lost=None) as lock:
+        said[-1] = ("lock", [lock.lost, lock.token > 0])
+    election = client.election(name="job", ttl=BUSY)
+    with election.campaign("me", wait=BUSY):
+        said[-1] = ("election", election.leader().value)
+
+
 def use_members(client: Using, endpoint: str, member: str, address: str, http_address: str) -> None:
     """Ask how they are, and change them."""
     client.status(endpoint=endpoint, timeout=BUSY)
@@ -161,12 +195,15 @@ def plain(value: object) -> object:
     return value.decode("latin-1") if isinstance(value, bytes) else str(value)
 
 
-def main(endpoints: str, *extra: str) -> None:
+def main(protocol: str, endpoints: str, *extra: str) -> None:
     """Use it, and print what came of it."""
     with Client(endpoints, timeout=6, patience=6, sessions=bool(extra), sleep=time.sleep) as client:
         using = Using(client)
         if extra:
             use_keys(using)
+            if int(protocol) >= 4:
+                use_history(using, client.endpoints[0])
+                use_locks(using)
             use_members(using, client.endpoints[0], *extra)
             use_errors()
             said.append(("attributes", [client.endpoints, client.timeout, client.patience]))

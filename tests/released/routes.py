@@ -39,9 +39,10 @@ class Routes:
     ) -> tuple[dict[str, str], Any]:
         """Ask one thing; in the names of header fields ``_`` stands for ``-``."""
         headers = {name.replace("_", "-"): value for name, value in fields.items()}
-        connection = http.client.HTTPConnection(node.host, node.http_port, timeout=60)
+        connection = node.connection(60)
+        token = {"Authorization": f"Bearer {node.token}"} if node.token else {}
         try:
-            connection.request(method, target, body, headers)
+            connection.request(method, target, body, token | headers)
             response = connection.getresponse()
             answer = response.read()
         finally:

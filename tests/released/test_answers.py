@@ -61,8 +61,8 @@ def test_everybody_is_answered_as_by_the_released_version(
         running_cluster(of_new, 3, *FLAGS) as new_cluster,
         ThreadPoolExecutor(2) as pool,  # they wait a lot
     ):
-        before = pool.submit(answers_of, old_cluster, of_old, [sources])
-        after = pool.submit(answers_of, new_cluster, of_new, [sources, None])
+        before = pool.submit(answers_of, old_cluster, of_old, [sources], released)
+        after = pool.submit(answers_of, new_cluster, of_new, [sources, None], released)
         old, new = before.result(), after.result()
     (expected,) = old.to_programs
     to_old, to_new = (differences(expected, answers) for answers in new.to_programs)
@@ -79,12 +79,14 @@ class Answers(NamedTuple):
     to_programs: list[list[Step]]  # of each version
 
 
-def answers_of(cluster: Cluster, directory: Path, versions: Sequence[Path | None]) -> Answers:
+def answers_of(
+    cluster: Cluster, directory: Path, versions: Sequence[Path | None], released: Released
+) -> Answers:
     """Ask it, and let the programs of these versions ask it too."""
     nodes = list(cluster.nodes)
     routes = Routes()
     programs = [
-        Programs(version, nodes, directory / f"files{number}")
+        Programs(version, nodes, directory / f"files{number}", released.protocol)
         for number, version in enumerate(versions)
     ]
     for each in programs:
@@ -114,7 +116,10 @@ def answers_of(cluster: Cluster, directory: Path, versions: Sequence[Path | None
 class Programs:
     """The verbs of a version, and a program that uses its ``anchor.client``."""
 
-    def __init__(self, sources: Path | None, nodes: list[NodeProcess], directory: Path) -> None:
+    def __init__(
+        self, sources: Path | None, nodes: list[NodeProcess], directory: Path, protocol: int
+    ) -> None:
+        self._protocol = protocol  # of the release; the program uses what that one has
         self.steps: list[Step] = []
         self.directory = directory
         self._sources = sources
@@ -135,7 +140,9 @@ class Programs:
         self.steps += run_verbs(self._sources, without_a_leader(self._endpoints))
 
     def _call(self, *extra: str) -> None:
-        outcome = json.loads(run_script(self._sources, "program.py", self._endpoints, *extra))
+        outcome = json.loads(
+            run_script(self._sources, "program.py", self._protocol, self._endpoints, *extra)
+        )
         if self._sources and extra:
             assert not outcome["left out"]  # it uses all that was released
         self.steps += [Step(f"client.{name}", answer) for name, answer in outcome["said"]]

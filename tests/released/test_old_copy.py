@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
 from tests.cluster.test_membership import post
 from tests.cluster.test_old_copy import put_back, refuses_to_start, write
+from tests.released.conftest import only_oldest
 from tests.released.test_upgrade import restart
 
 if TYPE_CHECKING:
@@ -15,6 +16,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.cluster.processes import Cluster
+
+pytestmark = only_oldest
 
 
 @contextmanager

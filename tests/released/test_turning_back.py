@@ -11,6 +11,7 @@ from anchor.settings import NEWEST_PROTOCOL
 from tests.cluster.processes import READY_SECONDS, NodeProcess, eventually, found_alone
 from tests.cluster.test_turning_back import check_is_told, write
 from tests.ports import free_ports
+from tests.released.conftest import only_oldest
 from tests.released.test_data import verb
 
 if TYPE_CHECKING:
@@ -43,6 +44,7 @@ def start(node: NodeProcess, sources: Path | None, protocol: int) -> None:
     eventually("it speaks as it should", speaks)
 
 
+@only_oldest
 def test_whoever_followed_a_cluster_is_told_though_its_backup_is_older_than_revisions(
     tmp_path: Path, released: Released, sources: Path, node: NodeProcess
 ) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from anchor.settings import NEWEST_PROTOCOL
@@ -11,7 +12,7 @@ from tests.cluster.counting import Counting
 from tests.cluster.load import Writers
 from tests.cluster.membership import missing_anywhere
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
-from tests.released.versions import RELEASED
+from tests.released.conftest import only_oldest
 from tests.security.folders import made_in
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ def test_a_cluster_goes_over_node_by_node_and_back_under_load(
                 (three, old, replace),
                 (two, old, restart), (one, old, restart),
                 (one, new, restart), (two, new, restart),
-                (three, new, hold), (two, old, restart), (two, new, restart),
+                (three, new, partial(hold, released)), (two, old, restart), (two, new, restart),
             ):  # fmt: skip
                 action(node, version)
                 cluster.wait_until_whole()
@@ -59,6 +60,7 @@ def test_a_cluster_goes_over_node_by_node_and_back_under_load(
         assert clients.wrong() == []
 
 
+@only_oldest  # later releases support TLS
 def test_members_of_two_versions_pass_orders_on(tmp_path: Path, sources: Path) -> None:
     """Who does not lead asks the leader, of whichever version, to hand over.
 
@@ -102,9 +104,9 @@ def restart(node: NodeProcess, sources: Path | None) -> None:
     node.start()
 
 
-def hold(node: NodeProcess, sources: Path | None) -> None:
+def hold(released: Released, node: NodeProcess, sources: Path | None) -> None:
     """Start a node as a version that stays at the protocol of the released one."""
-    node._flags = (*FLAGS, f"--stay-at-protocol={RELEASED[-1].protocol}")
+    node._flags = (*FLAGS, f"--stay-at-protocol={released.protocol}")
     restart(node, sources)
     node._flags = FLAGS
 

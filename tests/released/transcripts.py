@@ -18,13 +18,16 @@ import re
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Container, Iterator, Mapping, Sequence
 
 Json: TypeAlias = Any  # what json.loads gives
 
 INDEXES = {"mod_index", "create_index", "ETag"}
 
-ANY = {
+REVISIONS = {"X-Revision", "revision", "create_revision", "mod_revision", "oldest_revision"}
+"""These are equal in two runs only if both make the same changes to a new cluster."""
+
+ANY = REVISIONS | {
     # of the log and the cluster
     "term", "X-Raft-Term", "X-Applied-Index", "commit_index", "applied_index", "last_log_index",
     "first_log_index", "snapshot_index", "snapshot_time", "configuration_index", "match_index",
@@ -33,7 +36,7 @@ ANY = {
     # of the moment and the machine
     "Date", "time", "created", "uptime_seconds", "last_contact_ms", "round_trip_ms", "requests",
     "disk", "sessions", "number", "bytes",
-    "leaderless_seconds",
+    "leaderless_seconds", "ends",
     # of the version
     "protocol_version", "newest_protocol", "oldest_protocol",
     # for people: a sentence may always be said better
@@ -95,15 +98,18 @@ def _between(old: Json, new: Json, asked: str, where: str) -> Iterator[Differenc
         yield Difference(asked, where, old, new)
 
 
-def equalised(steps: Sequence[Step], names: Mapping[str, str]) -> list[Step]:
+def equalised(
+    steps: Sequence[Step], names: Mapping[str, str], varying: Container[str] = ANY
+) -> list[Step]:
     """Make what differs from run to run equal; ``names`` says what words stand for."""
-    equal = _Equaliser(names)
+    equal = _Equaliser(names, varying)
     return [equal.step(number, step) for number, step in enumerate(steps)]
 
 
 class _Equaliser:
-    def __init__(self, names: Mapping[str, str]) -> None:
+    def __init__(self, names: Mapping[str, str], varying: Container[str]) -> None:
         self._names = names
+        self._varying = varying
         longest_first = sorted(names, key=len, reverse=True)
         self._known = re.compile("|".join(map(re.escape, longest_first)) or r"(?!)")
         self._indexes: dict[str, str] = {}
@@ -117,18 +123,18 @@ class _Equaliser:
         return self._known.sub(lambda found: self._names[found[0]], text)
 
     def _equal(self, value: Json, field: str) -> Json:
-        if isinstance(value, dict) and field not in ANY:
+        if isinstance(value, dict) and field not in self._varying:
             return {
                 self._named(str(name)): self._equal(each, field if field == "rows" else str(name))
                 for name, each in value.items()
             }
-        if isinstance(value, list) and field not in ANY:
+        if isinstance(value, list) and field not in self._varying:
             return [self._equal(each, field) for each in value]
         if field in INDEXES and (number := re.search("[1-9][0-9]*", str(value))):
             return str(value).replace(number[0], self._index(number[0]))
         if field in {"rows", "words"} and VALUE.fullmatch(self._named(value)):
             return "a value"
-        if field in ANY or isinstance(value, MEASURED.get(field, ())):
+        if field in self._varying or isinstance(value, MEASURED.get(field, ())):
             return _kind(value, field)
         return self._named(value) if isinstance(value, str) else value
 

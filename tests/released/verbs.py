@@ -85,7 +85,7 @@ def run_verbs(sources: Path | None, lines: list[tuple[str, str]]) -> list[Step]:
 
 def read(words: list[str], said: str) -> dict[str, Any]:
     """Read output as scripts do: of a table the columns by their places, of sentences the words."""
-    if "--json" in words and said:
+    if ("--json" in words or words[0] == "txn") and said:
         return {"json": json.loads(said)}
     if words[0] in TABLES:
         return {"rows": [dict(enumerate(line.split())) for line in said.splitlines()]}

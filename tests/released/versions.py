@@ -25,7 +25,10 @@ class Released(NamedTuple):
         return self.commit[:7]
 
 
-RELEASED = (Released("ada5cf324aefb75b504d42c6e78f9933180a37a5", protocol=3),)
+RELEASED = (
+    Released("ada5cf324aefb75b504d42c6e78f9933180a37a5", protocol=3),
+    Released("48be48a2d0c67b3bc6852571734b7bb6b4627cd8", protocol=4),
+)
 
 
 class NoHistoryError(Exception):

@@ -1,0 +1,126 @@
+"""History, transactions, watches, users and the etcd API work as in the releases that have them."""
+
+from __future__ import annotations
+
+import random
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import TYPE_CHECKING
+
+import pytest
+
+from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
+from tests.cluster.processes import NodeProcess, found_alone
+from tests.cluster.secure import make_secure
+from tests.etcd.real import Stubs
+from tests.etcd.requests import Drawing
+from tests.etcd.test_like_etcd import _answer
+from tests.ports import free_ports
+from tests.released.history import history_commands, read_history, write_history
+from tests.released.routes import Routes
+from tests.released.test_turning_back import start
+from tests.released.transcripts import ANY, REVISIONS, Step, differences, equalised
+from tests.released.verbs import run_verbs
+from tests.released.versions import RELEASED
+from tests.security.folders import made_in
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+    from tests.released.versions import Released
+
+pytestmark = pytest.mark.parametrize(
+    "released", [each for each in RELEASED if each.protocol >= HISTORY_PROTOCOL], ids=str
+)
+
+VARYING = (ANY - REVISIONS) | {"member_id", "raft_term"}
+ETCD_REQUESTS = 300
+
+
+@contextmanager
+def single_node(
+    directory: Path, sources: Path | None, protocol: int, certificates: Path | None = None
+) -> Iterator[NodeProcess]:
+    """Run the only member of a new cluster."""
+    http_port, port = free_ports(2)
+    directory.mkdir()
+    node = NodeProcess("node1", (port, http_port), directory / "node1", [])
+    found_alone(node, protocol)
+    if certificates is not None:
+        make_secure(node, certificates)
+    try:
+        start(node, sources, protocol)
+        yield node
+    finally:
+        if node.process is not None:
+            node.kill()
+
+
+def test_routes_and_subcommands_respond_as_released(
+    tmp_path: Path, released: Released, sources: Path
+) -> None:
+    """This version serves the released subcommands, and its own print the same."""
+    certificates = made_in(tmp_path / "certificates", "node1")
+
+    def transcript(name: str, server: Path | None, client: Path | None) -> list[Step]:
+        protocol = released.protocol if server else NEWEST_PROTOCOL
+        with single_node(tmp_path / name, server, protocol, certificates) as node:
+            routes = Routes()
+            read_history(routes, node, write_history(routes, node))
+            steps = routes.steps + run_verbs(client, history_commands(node, certificates))
+            names = routes.names | {f"{node.host}:{node.http_port}": "<node>"}
+            return equalised(steps, names, VARYING)
+
+    with ThreadPoolExecutor(3) as pool:
+        servers, clients = (sources, None, None), (sources, sources, None)
+        expected, *others = pool.map(transcript, ("old", "mixed", "new"), servers, clients)
+    for found in others:
+        assert list(differences(expected, found)) == []
+
+
+def test_stored_history_and_users_survive_a_downgrade_and_an_upgrade(
+    tmp_path: Path, released: Released, sources: Path
+) -> None:
+    """Each version reads what the other wrote, as long as the protocol is pinned."""
+    certificates = made_in(tmp_path / "certificates", "node1")
+
+    def read(node: NodeProcess, token: str) -> list[Step]:
+        routes = Routes()
+        read_history(routes, node, token)
+        return equalised(routes.steps, {}, VARYING)
+
+    def restart(node: NodeProcess, version: Path | None, protocol: int) -> None:
+        node.kill()
+        node._flags = (f"--secure={certificates / 'node1'}", f"--stay-at-protocol={protocol}")
+        start(node, version, protocol)
+
+    for name, writer, reader in (("up", sources, None), ("down", None, sources)):
+        with single_node(tmp_path / name, sources, released.protocol, certificates) as node:
+            restart(node, writer, released.protocol)
+            token = write_history(Routes(), node)
+            written = read(node, token)
+            restart(node, reader, released.protocol)
+            old, new = (written, read(node, token))[:: 1 if writer else -1]
+            assert list(differences(old, new)) == []
+            restart(node, None, NEWEST_PROTOCOL)
+            assert list(differences(old, read(node, token))) == []
+
+
+def test_etcd_requests_get_the_released_responses(
+    tmp_path: Path, released: Released, sources: Path
+) -> None:
+    """Random requests over gRPC get equal responses and errors, field by field."""
+    seed = random.SystemRandom().randrange(10**6)
+    drawing = Drawing(random.Random(seed))
+    with (
+        single_node(tmp_path / "old", sources, released.protocol) as old_node,
+        single_node(tmp_path / "new", None, NEWEST_PROTOCOL) as new_node,
+        Stubs(f"{old_node.host}:{old_node.http_port}") as old,
+        Stubs(f"{new_node.host}:{new_node.http_port}") as new,
+    ):
+        for number in range(ETCD_REQUESTS):
+            request = drawing.draw()
+            expected = _answer(old, request)
+            assert _answer(new, request) == expected, f"seed {seed}, request {number}:\n{request}"
+            drawing.follow(request, expected)

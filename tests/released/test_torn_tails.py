@@ -1,0 +1,46 @@
+"""A released version lost power, and this version starts on its directory.
+
+Such a directory has no sync receipts, and its sync mark lags by one sync.
+"""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from typing import TYPE_CHECKING
+
+import pytest
+
+from anchor.storage import CorruptionError
+from tests.storage.building import NODE_ID, opened
+from tests.storage.test_torn_tails import PAGE_BYTES, newest_log, zero
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+# Entries 1 to 4 are synced, and 5 and 6 are not. Each takes a little more than five pages.
+WRITER = """
+import os, pathlib, sys
+from anchor.raft import Entry, EntryKind, HardState
+from anchor.storage import DataDirectory
+directory = DataDirectory.open(pathlib.Path(sys.argv[1]), sys.argv[2])
+for index in range(1, 7):
+    directory.log.append([Entry(index, 1, EntryKind.COMMAND, b"x" * 5 * 4096)], HardState(1))
+    if index <= 4:
+        directory.log.sync()
+os._exit(0)
+"""
+
+
+def test_a_hole_is_discarded_only_in_unsynced_data(sources: Path, tmp_path: Path) -> None:
+    """The holes are in the middle of entry 5 and of entry 3."""
+    torn, damaged = tmp_path / "torn", tmp_path / "damaged"
+    subprocess.run([sys.executable, "-c", WRITER, torn, NODE_ID], cwd=sources, check=True)
+    shutil.copytree(torn, damaged)
+    zero(newest_log(torn), 22 * PAGE_BYTES, 23 * PAGE_BYTES)
+    with opened(torn) as directory:
+        assert directory.log.last_index() == 4
+    zero(newest_log(damaged), 12 * PAGE_BYTES, 13 * PAGE_BYTES)
+    with pytest.raises(CorruptionError, match="writes that were synced"), opened(damaged):
+        pass
