@@ -5,7 +5,7 @@ compiler and Go.
 
 :mod:`.profile` starts one three-node cluster after another (:mod:`.cluster`), with and without TLS
 and ``--workers``. Clients write before each cluster has formed (:mod:`.bootstrap`). The cluster is
-then filled (:mod:`.dataset`) and runs *rounds* (:mod:`.rounds`) of *steps* (:mod:`.steps`). A step
+then filled (:mod:`.dataset`) and runs a *round* (:mod:`.rounds`) of *steps* (:mod:`.steps`). A step
 is one workload (:mod:`.workloads`) and at most one fault (:mod:`.faults`), so every violation has
 one suspect. During each step, *bystanders* watch, renew leases and write small values through every
 node (:mod:`.bystanders`, :mod:`.watchers`), and :mod:`.monitor` samples the nodes. The large

@@ -1,4 +1,4 @@
-"""Runs clusters and rounds until the time is up, and prints the results."""
+"""Runs one round after another, each on a new cluster, until the time is up."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from tests.soak.heavy.client import SOURCE
 from tests.soak.heavy.cluster import VARIANTS, HeavyHosts, Variant
 from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Monitor
+from tests.soak.heavy.mounts import isolate_mounts
 from tests.soak.heavy.rounds import Round, Totals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-ROUNDS_PER_CLUSTER = 2
 AVERAGE_CORES = 0.5  # of the nodes and the clients together
 MAX_PAUSE_SECONDS = 30.0
 
@@ -34,6 +34,7 @@ def main(directory: Path, seed: int, seconds: float, steps: Sequence[str]) -> in
     if (reason := obstacle()) is not None:
         print(f"the heavy profile needs disks of its own: {reason}")
         return 1
+    isolate_mounts()
     built(SOURCE)
     run = Run(directory, seconds, steps)
     for each in (signal.SIGINT, signal.SIGTERM):
@@ -79,14 +80,10 @@ class Run:
     def run_cluster(self, name: str, variant: Variant) -> None:
         directory = self._directory / name
         directory.mkdir()
-        dataset = Dataset(scale=1.0)
         with HeavyHosts(directory, variant) as hosts, Monitor(hosts.all) as monitor:
-            for number in range(1, ROUNDS_PER_CLUSTER + 1):
-                current = Round(f"{name}r{number}", hosts, dataset, monitor)
-                current.run(self._paced_steps(current.name, monitor), is_first=number == 1)
-                self._report(current, hosts)
-                if current.is_broken or self.is_over():
-                    break
+            current = Round(name, hosts, Dataset(scale=1.0), monitor)
+            current.run(self._paced_steps(name, monitor))
+            self._report(current, hosts)
         self._earlier_cpu_seconds += monitor.cpu_seconds
         shutil.rmtree(directory)
 
@@ -111,7 +108,7 @@ class Run:
         with (self._directory / "steps.log").open("a") as log:
             log.writelines(f"{finished.name} {text}\n" for _, text in finished.diary)
         if finished.totals.violations:
-            evidence = self._directory / finished.name
+            evidence = self._directory / f"{finished.name}-evidence"
             finished.keep_evidence(evidence)
             if finished.is_broken and not self._has_kept_disks:  # once, since they take gigabytes
                 self._has_kept_disks = True

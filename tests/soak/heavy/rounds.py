@@ -77,16 +77,14 @@ class Round:
         self._history: list[Operation] = []
         self._anomalies: list[Violation] = []
 
-    def run(self, steps: Iterable[str], *, is_first: bool) -> None:
-        """Run the steps; in the first round of a cluster, bootstrap and fill it before."""
+    def run(self, steps: Iterable[str]) -> None:
+        """Bootstrap and fill the cluster, and run the steps."""
         recorders = Recorders(self._hosts, self.name)
         try:
-            if is_first:
-                self.totals.faults["kill at bootstrap"] += 1
-                self.totals.violations += bootstrap(self._hosts.all)
+            self.totals.faults["kill at bootstrap"] += 1
+            self.totals.violations += bootstrap(self._hosts.all)
             self._term = self._hosts.settle()["term"]
-            if is_first:
-                self._run_step("fill", FILL)
+            self._run_step("fill", FILL)
             for name in steps:
                 self._run_step(name, STEPS[name])
             self._compact()
@@ -164,7 +162,7 @@ class Round:
     def _compact(self) -> None:
         body = json.dumps({"revision": self._hosts.settle()["revision"]}).encode()
         status, _, response = self._hosts.cluster.leader().request("POST", "/compact", body)
-        if status not in {200, 410}:  # the node may have compacted as far by itself
+        if status not in {200, 410}:  # the node may have compacted as far automatically
             self.totals.violations.append(f"errors: compaction failed: {response!r}")
 
     def _note(self, text: str) -> None:

@@ -37,7 +37,7 @@ def test_heavy_clients_and_bad_disks_harm_no_other_client(tmp_path: Path) -> Non
     with HeavyHosts(tmp_path, Variant("mixed", (0, 0, 1))) as hosts, Monitor(hosts.all) as monitor:
         built(SOURCE)
         finished = Round("slice", hosts, Dataset(scale=0.25), monitor)
-        finished.run(STEPS, is_first=True)
+        finished.run(STEPS)
     print(*(text for _, text in finished.diary), hosts.cluster.logs(), sep="\n")
     assert not finished.totals.violations, "\n".join(finished.totals.violations)
     assert finished.totals.peaks.stalls["cpu"] > 0, "the stalls were not measured"
