@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 
 _CURRENT = re.compile(r"MANIFEST-[0-9]+\n")
 _LAST_SEQUENCE = 4
+_OLDEST_LOG = 10
 _SAFE_TO_IGNORE = 1 << 13  # fields from here on have a length before them
 _END_OF_FILE_FIELDS = 1
 
@@ -76,7 +77,7 @@ _SHAPES: dict[int, tuple[Callable[[_Reader], int], ...]] = {
     102: (_N, _N, _N, _N, _S, _S, _N, _N),
     103: (_N, _N, _N, _S, _S, _N, _N, _F),
     9: (_N,),  # previous log number
-    10: (_N,),  # lowest log number to keep
+    _OLDEST_LOG: (_N,),
     200: (_N,),  # column family
     201: (_S,),  # added
     202: (),  # dropped
@@ -90,6 +91,7 @@ class Manifest(NamedTuple):
 
     last_sequence: int
     tables: set[int]
+    oldest_log: int  # write-ahead logs with a lower number are obsolete
 
 
 def current_manifest(database: Path) -> Path:
@@ -112,7 +114,7 @@ def current_manifest(database: Path) -> Path:
 
 def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
     """Read all edits, None if one has a field unknown here. Blocking; raises CorruptionError."""
-    last_sequence, tables = 0, set[int]()
+    last_sequence, tables, oldest_log = 0, set[int](), 0
     for record in records(path, size_bytes):
         edit = _Reader(record)
         try:
@@ -126,10 +128,22 @@ def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
                 values = [read(edit) for read in _SHAPES[field]]
                 if field == _LAST_SEQUENCE:
                     last_sequence = max(last_sequence, values[0])
+                elif field == _OLDEST_LOG:
+                    oldest_log = max(oldest_log, values[0])
                 elif field == _DELETED_FILE:
                     tables.discard(values[1])
                 elif field in _NEW_FILES:
                     tables.add(values[1])
         except IndexError:
             raise CorruptionError(path, "has an edit that ends too early") from None
-    return Manifest(last_sequence, tables)
+    return Manifest(last_sequence, tables, oldest_log)
+
+
+def live_logs(database: Path, manifest: Manifest | None) -> list[Path]:
+    """Return the write-ahead logs that RocksDB replays, oldest first.
+
+    RocksDB deletes obsolete logs in any order, so a crash can leave gaps between those.
+    """
+    oldest = 0 if manifest is None else manifest.oldest_log
+    logs = (log for log in database.glob("*.log") if log.stem.isdecimal())
+    return sorted((log for log in logs if int(log.stem) >= oldest), key=lambda log: int(log.stem))

@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.storage.rocksdb_files.crc32c import masked_crc, prefix_with_masked_crc
-from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifest
+from anchor.storage.rocksdb_files.manifest import current_manifest, live_logs, read_manifest
 from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, FULL, HEADER, LAST, records
 from anchor.storage.rocksdb_files.write_ahead_log import BATCH_HEADER
 
@@ -39,10 +39,9 @@ def find_tails(database: Path) -> list[Tail]:
     """
     manifest = current_manifest(database)
     intact_bytes = {manifest: _intact_bytes(manifest.read_bytes())}
-    logs = sorted(database.glob("*.log"))
-    next_sequence = None
-    if len(logs) > 1 and (known := read_manifest(manifest, intact_bytes[manifest])) is not None:
-        next_sequence = known.last_sequence + 1
+    known = read_manifest(manifest, intact_bytes[manifest])
+    logs = live_logs(database, known)
+    next_sequence = None if known is None else known.last_sequence + 1
     is_torn = False
     for log in logs:
         # The logs form one sequence, so every log after the first gap is a tail as a whole.

@@ -11,7 +11,7 @@ import struct
 from typing import TYPE_CHECKING
 
 from anchor.storage.errors import CorruptionError
-from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifest
+from anchor.storage.rocksdb_files.manifest import current_manifest, live_logs, read_manifest
 from anchor.storage.rocksdb_files.record_file import records
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ def check_write_ahead_logs(database: Path) -> None:
     known = read_manifest(manifest)
     in_tables = None if known is None else known.last_sequence
     expected: int | None = None
-    for path in sorted(database.glob("*.log")):
+    for path in live_logs(database, known):
         for record in records(path):
             if len(record) < BATCH_HEADER.size:
                 raise CorruptionError(path, f"has a record of only {len(record)} bytes")
