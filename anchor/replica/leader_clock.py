@@ -5,6 +5,9 @@ applied an entry of its own term, by the ticks that pass while it leads. So it s
 nobody leads, and no host's clock, however wrong, and none that jumps, moves it. A leader that was
 paused counts no more of the pause than an election takes: its clients could not reach it.
 
+The clock also stands still while clients cannot renew: while the leader rejects all writes, and
+once it has had entries outstanding for an election timeout without applying any.
+
 A new leader knows only the time that is in the log. So while any session or key has a TTL, an idle
 leader proposes an empty entry every second as a checkpoint, and a failover loses at most a second.
 """
@@ -37,13 +40,25 @@ class LeaderClock:
         # The time and term of the last applied entry, and the ticks with a leader since then.
         self._heard = (machine.clock_ms, machine.applied_term)
         self._ticks_since = 0
+        self._applied_index = 0
+        self._blocked_ticks = 0  # with entries outstanding and none applied
         self._suffix = (0, b"")  # the last one, and its time
 
-    def tick(self, elapsed_ticks: int) -> None:
+    def tick(self, elapsed_ticks: int, *, rejects_writes: bool = False) -> None:
         if self.now_ms() is not None:
-            self._now_ms += min(elapsed_ticks, self._most_ticks) * self._tick_ms
+            if not self._is_blocked(elapsed_ticks) and not rejects_writes:
+                self._now_ms += min(elapsed_ticks, self._most_ticks) * self._tick_ms
         elif not self._resynchronize() and self._raft.leader_id is not None:
             self._ticks_since += elapsed_ticks
+
+    def _is_blocked(self, elapsed_ticks: int) -> bool:
+        """Return whether renewals have been queued behind entries that make no progress."""
+        applied_index = self._machine.applied_index
+        if applied_index != self._applied_index or applied_index == self._raft.last_log_index:
+            self._applied_index, self._blocked_ticks = applied_index, 0
+        else:
+            self._blocked_ticks += elapsed_ticks
+        return self._blocked_ticks > self._most_ticks
 
     def _resynchronize(self) -> bool:
         """Restart the estimate if the log has a newer time or leader; return whether it has."""

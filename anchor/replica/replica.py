@@ -171,7 +171,8 @@ class Replica:
         self._syncing_ticks += elapsed_ticks
         if self.raft.commit_index > self.raft.log.persisted_index:
             self._outpaced_ticks += elapsed_ticks
-        self.clock.tick(elapsed_ticks)
+        rejects_writes = self.back_pressure.is_full or self.raft.rejects_proposals
+        self.clock.tick(elapsed_ticks, rejects_writes=rejects_writes)
         self.raft.tick(elapsed_ticks)
 
     def sweep(self, now: float) -> None:

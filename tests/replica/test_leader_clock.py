@@ -158,6 +158,8 @@ def leader_with(**others: object) -> Leader:
         "nothing_ends_before_ms": 0,
         "has_more_to_end": False,
         "has_ttls": False,
+        "applied_index": 7,
+        "last_log_index": 7,
         "limits_grace": True,
         "leader_id": "n1",
     }

@@ -6,11 +6,13 @@ from itertools import count
 
 import pytest
 
-from anchor.fsm import KeepAlive, OpenSession, Status, decode_batch
+from anchor.fsm import KeepAlive, OpenSession, SessionResult, Status, decode_batch, encode_command
 from anchor.fsm.grace import GRACE_MS
 from anchor.raft import EntryKind, Role
+from anchor.replica.back_pressure import FULL_BACKLOG
 from tests.replica.replicas import IDS, TICK_MS, World
 from tests.replica.test_leader_clock import ELECTION_TICKS, ask
+from tests.replica.test_writes import Client
 
 TTL_MS = 8000
 STEP_MS = 100
@@ -104,3 +106,25 @@ def test_a_leader_whose_disk_hangs_hands_over_without_an_election_timeout() -> N
     world.run()
     assert leader.raft.role is Role.FOLLOWER
     assert world.leader().raft.id != "n1"
+
+
+@pytest.mark.parametrize("cause", ["back-pressure", "restore", "hung followers"])
+def test_time_in_which_the_leader_cannot_renew_does_not_count(cause: str) -> None:
+    """The outage is longer than the TTL. Afterwards an abandoned lease expires as usual."""
+    world = World()
+    leader = world.elect("n1")
+    number = ask(world, "n1", OpenSession(5000, 1, 10)).number
+    world.loads["n1"].level = FULL_BACKLOG if cause == "back-pressure" else 0
+    leader.raft.rejects_proposals = cause == "restore"
+    world.slow_disks = {"n2", "n3"} if cause == "hung followers" else set()
+    renewals = [Client(deadline=1e9) for _ in range(7)]
+    for renewal in renewals:
+        pass_time(world, 1000)
+        leader.write(encode_command(KeepAlive(number, 1)), None, renewal)
+    assert not renewals[0].outcomes
+    assert leader.raft.role is Role.LEADER
+    world.loads["n1"].level, leader.raft.rejects_proposals, world.slow_disks = 0, False, set()
+    pass_time(world, 500)
+    assert [each.outcomes for each in renewals] == [[SessionResult(number, 5000)]] * len(renewals)
+    pass_time(world, 7000)
+    assert leader.machine.session(number) is None
