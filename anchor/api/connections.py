@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import contextlib
 import math
+import select
 import socket
 import struct
 import time
@@ -23,6 +24,7 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 from gevent import get_hub, getcurrent
 from gevent.hub import Waiter
+from gevent.monkey import get_original
 
 from anchor.api.answers import Problem
 from anchor.api.capacity import Capacity
@@ -50,6 +52,7 @@ ENDED_A_TURN = 16  # connections whose time is up; others are heard in between
 _SMALL_BYTES = 64 << 10
 _MOST_TOGETHER = 16  # answers: then their clients are busy while the next ones are made
 _READ = 1  # of the loop's events
+_PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
 _LINGER = struct.Struct("ii")  # struct linger: whether, and for how many seconds
 _CROWDED_SHARE = 0.75  # of all places: who asks nothing then has to dial again soon
 
@@ -212,6 +215,23 @@ class Connection:
     def host(self) -> str:
         """Where the client is."""
         return str(self.address[0]) if isinstance(self.address, tuple) else ""
+
+    @property
+    def connection_id(self) -> int:
+        """A number that no other open connection has."""
+        return id(self)
+
+    def has_cancelled(self, *, others_wait: bool) -> bool:
+        """Return whether the client has closed the connection. This reads nothing from it.
+
+        A client that has closed only its sending half looks the same and may still want the
+        response, so the end of its stream counts only if other requests wait. A reset always does.
+        """
+        if self.sock.fileno() < 0:
+            return True
+        poll = get_original("select", "poll")()
+        poll.register(self.sock.fileno(), _PEER_CLOSED if others_wait else 0)
+        return bool(poll.poll(0))
 
     def encrypt(self, stream: TlsStream) -> None:
         """Go on over this, which goes over the same connection."""

@@ -39,6 +39,7 @@ from anchor.api.plain import (
 )
 from anchor.api.traffic import NO_ROUTE
 from anchor.node.reads.context import INLINE_BYTES
+from anchor.system.requester import current_requester
 from anchor.system.turns import give_way, line_up
 
 if TYPE_CHECKING:
@@ -148,6 +149,7 @@ class Conversations:
     ) -> None:
         """Do so from its beginning, or go on with what has been heard on it."""
         place.set(connection.host)
+        current_requester.set(connection)
         try:
             if heard is None and len(self.connections) >= self._limits.max_connections:
                 problem = Problem(503, "overloaded", "too many connections", retryable=True)

@@ -25,7 +25,7 @@ from anchor.node.listing import (
     read_locks,
     read_page,
 )
-from anchor.node.reads.context import INLINE_BYTES
+from anchor.node.reads.context import INLINE_BYTES, check_cancelled
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.snapshots.backups import Backups, BackupStream
 from anchor.node.waiting import Waiter
@@ -42,6 +42,7 @@ from anchor.replica.errors import (
 )
 from anchor.storage import StorageError
 from anchor.storage.backup import StateView
+from anchor.system.requester import current_requester
 from anchor.system.time_slice import TimeSlice
 
 if TYPE_CHECKING:
@@ -244,7 +245,7 @@ class Serving:
         """List keys as of one moment, as fresh as asked, or as they were. Raises a NodeError."""
         self._await_moment(revision, consistency, timeout_seconds)
         with self._listings, self._reading():
-            self._node.check_serving()
+            self._check_listing()
             if 0 < revision < self._machine.compacted:  # The request may have waited.
                 raise Compacted(self._machine.compacted)
             return read_page(
@@ -252,8 +253,13 @@ class Serving:
                 asked,
                 limit,
                 Moment(self._machine.applied_index, self._machine.revision, revision),
-                self._node.check_serving,
+                self._check_listing,
             )
+
+    def _check_listing(self) -> None:
+        """Raise a NodeError if the node stops or the client of a listing has given up."""
+        self._node.check_serving()
+        check_cancelled(current_requester.get(), others_wait=self._listings.locked())
 
     def between(
         self, span: Span, revision: int, context: ReadContext
@@ -277,7 +283,10 @@ class Serving:
         )
 
     def _open_snapshot(self, oldest: int, context: ReadContext) -> ReadSnapshot:
-        check_serving = self._node.check_serving
+        def check_serving() -> None:
+            self._node.check_serving()
+            context.check_cancelled()
+
         check_serving()
         with self._looking():
             open_view = partial(StateView, self._directory.state)
@@ -302,9 +311,9 @@ class Serving:
         """List locks as of one moment, as fresh as asked. Raises a NodeError."""
         self.read(b"", consistency, timeout_seconds)
         with self._listings, self._reading():
-            self._node.check_serving()
+            self._check_listing()
             moment = Moment(self._machine.applied_index, self._machine.revision)
-            return read_locks(self._directory, asked, limit, moment, self._node.check_serving)
+            return read_locks(self._directory, asked, limit, moment, self._check_listing)
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0

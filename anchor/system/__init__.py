@@ -9,6 +9,7 @@
 ``turns.py``      has long work pause so that others get a turn
 ``time_slice.py`` lets a loop yield after a fixed time
 ``budget.py``     a resource that requests wait for, and that stalled holders give up
+``requester.py``  tells long work whether its client still waits for it
 ``json_limits.py`` checks the depth and size of JSON before it is parsed
 ``on_behalf.py``  spawns a greenlet that knows who asks, as the one does that spawns it
 ``ending.py``     ends a process, at once or with its parent

@@ -1,14 +1,20 @@
-"""A limited resource that requests wait for in order, and that stalled holders give up."""
+"""A limited resource that requests wait for, and that stalled holders give up.
+
+Each connection has its own FIFO queue, and the queues are served round-robin. A connection with
+many waiting requests therefore delays a request of another connection by only one of them.
+"""
 
 from __future__ import annotations
 
 import time
-from collections import deque
+from collections import OrderedDict, deque
 from typing import Protocol
 
 from gevent.event import Event
 
 _POLL_SECONDS = 0.005
+_CANCELLATION_POLL_SECONDS = 1.0
+_PRIORITY = -1  # the key of the queue that is served before those of the connections
 
 
 class Holder(Protocol):
@@ -16,6 +22,9 @@ class Holder(Protocol):
 
     def reclaim(self) -> None:
         """Release the share, now or soon, if the client is stalled. Others are waiting."""
+
+    def check_cancelled(self) -> None:
+        """Raise an exception if the client no longer waits for the response."""
 
 
 class Budget:
@@ -25,38 +34,53 @@ class Budget:
         self.limit = limit
         self.used = 0
         self._shares: dict[Holder, int] = {}
-        self._queue: deque[Event] = deque()
-
-    @property
-    def waiting(self) -> int:
-        """The number of requests that wait for a share."""
-        return len(self._queue)
+        self.waiting = 0  # the number of requests that wait for a share
+        self._queues: OrderedDict[int, deque[Event]] = OrderedDict()
 
     def try_acquire(self, holder: Holder, size: int) -> bool:
         """Take a share if that needs no waiting. The holder must not have one already."""
-        if self._queue or not self._fits(size):
+        if self.waiting or not self._fits(size):
             return False
         self._grant(holder, size)
         return True
 
     def acquire(
-        self, holder: Holder, size: int, timeout_seconds: float, *, first: bool = False
+        self,
+        holder: Holder,
+        size: int,
+        timeout_seconds: float,
+        *,
+        connection_id: int = 0,
+        first: bool = False,
     ) -> bool:
-        """Wait for a share, ahead of all others if ``first``. Return False after the timeout."""
-        deadline, turn, queue = time.monotonic() + timeout_seconds, Event(), self._queue
-        queue.insert(0 if first else len(queue), turn)
+        """Wait for a share, ahead of all others if ``first``. Return False after the timeout.
+
+        Raises what ``holder.check_cancelled`` raises.
+        """
+        deadline, turn = time.monotonic() + timeout_seconds, Event()
+        key = _PRIORITY if first else connection_id
+        queue = self._queues.setdefault(key, deque())
+        queue.append(turn)
+        self.waiting += 1
         try:
-            while not (queue[0] is turn and self._reclaim_until_fits(size)):
+            while True:
+                holder.check_cancelled()
+                # Only the head of the queue looks for holders that have stalled since.
+                is_head = self._head() is turn
+                if is_head and self._reclaim_until_fits(size):
+                    self._grant(holder, size)
+                    self._queues.move_to_end(key)
+                    return True
                 left = deadline - time.monotonic()
                 if left <= 0:
                     return False
-                # Only the head of the queue looks for holders that have stalled since.
-                turn.wait(min(left, _POLL_SECONDS) if queue[0] is turn else left)
+                turn.wait(min(left, _POLL_SECONDS if is_head else _CANCELLATION_POLL_SECONDS))
                 turn.clear()
-            self._grant(holder, size)
-            return True
         finally:
+            self.waiting -= 1
             queue.remove(turn)
+            if not queue:
+                del self._queues[key]
             self._wake()
 
     def release(self, holder: Holder) -> None:
@@ -78,6 +102,9 @@ class Budget:
         self._shares[holder] = size
         self.used += size
 
+    def _head(self) -> Event:
+        return (self._queues.get(_PRIORITY) or next(iter(self._queues.values())))[0]
+
     def _wake(self) -> None:
-        if self._queue:
-            self._queue[0].set()
+        if self.waiting:
+            self._head().set()

@@ -19,10 +19,12 @@ from anchor.etcd.service import EtcdService
 from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS
 from anchor.node.reads.stream import CHUNK_BYTES
+from anchor.system import turns
+from anchor.system.requester import current_requester
 from tests.etcd.nodes import PATIENCE_SECONDS, running_node
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from google.protobuf.message import Message
@@ -238,6 +240,67 @@ def test_small_requests_pass_and_writes_go_first_while_large_reads_wait(
     assert reading.get().kvs[-1].key == b"z"
     writing.get()
     assert finished == ["write", "read"]
+
+
+class _Client:
+    """A connection that sends each request on a greenlet of its own."""
+
+    def __init__(self) -> None:
+        self.connection_id = id(self)
+        self.is_gone = False
+
+    def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002
+        return self.is_gone
+
+    def range(self, service: EtcdService) -> gevent.Greenlet[[], pb.RangeResponse | EtcdError]:
+        def run() -> pb.RangeResponse | EtcdError:
+            current_requester.set(self)
+            try:
+                return service.range(EVERYTHING)
+            except EtcdError as error:
+                return error
+
+        return gevent.spawn(run)
+
+
+def _wait_until(condition: Callable[[], bool]) -> None:
+    with gevent.Timeout(PATIENCE_SECONDS):
+        while not condition():
+            gevent.sleep(1e-6)
+
+
+def test_connections_take_turns_and_cancelled_requests_leave_the_queue(
+    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The request that came last runs second, and a cancelled one ends without getting a slot."""
+    _fill(service)
+    monkeypatch.setattr(SCAN_SLOTS, "limit", 1)
+    active = service.streamed_range(EVERYTHING)
+    assert isinstance(active, LargeResponse)
+    busy, gone = _Client(), _Client()
+    many, cancelled = [busy.range(service) for _ in range(5)], gone.range(service)
+    _wait_until(lambda: SCAN_SLOTS.waiting == 6)
+    last = _Client().range(service)
+    _wait_until(lambda: SCAN_SLOTS.waiting == 7)
+    gone.is_gone = True
+    assert isinstance(cancelled.get(timeout=PATIENCE_SECONDS), EtcdError)
+    active.context.close()
+    assert isinstance(last.get(), pb.RangeResponse)
+    assert sum(each.dead for each in many) == 1
+    assert all(isinstance(each.get(), pb.RangeResponse) for each in many)
+
+
+def test_a_cancelled_request_ends_its_scan(
+    service: EtcdService, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It has its slot already."""
+    _fill(service)
+    monkeypatch.setattr(turns, "TURN_SECONDS", 0.0)
+    client = _Client()
+    scanning = client.range(service)
+    _wait_until(lambda: SCAN_SLOTS.used == 1)
+    client.is_gone = True
+    assert isinstance(scanning.get(), EtcdError)
 
 
 def test_a_compaction_ends_only_a_suspended_response(service: EtcdService, node: Node) -> None:

@@ -38,6 +38,7 @@ class Call:
     __slots__ = (
         "allowed",
         "awaits_place",
+        "connection_id",
         "due",
         "handler",
         "has_begun",
@@ -65,6 +66,7 @@ class Call:
 
     def __init__(self, number: int, handler: Handler, room: int, due: float) -> None:
         self.number = number  # of the stream
+        self.connection_id = 0
         self.handler = handler
         self.room = room  # so many bytes may be sent
         self.allowed = STREAM_WINDOW  # so many may come
@@ -89,6 +91,10 @@ class Call:
         self.is_ready = False  # it is queued for sending
         self.sent_bytes = 0  # since the last sweep
         self.lag_seconds = 0.0  # how far its client is behind the slowest allowed rate
+
+    def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002 - gRPC leaves no doubt
+        """Return whether the call was cancelled, has timed out or has lost its connection."""
+        return self.over
 
     def feed(self, piece: bytes) -> list[bytes]:
         """Take a part of what it says; the messages that are whole now. Raises CallFailed."""

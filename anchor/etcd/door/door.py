@@ -22,6 +22,7 @@ from anchor.etcd.errors import Code, EtcdError, failed
 from anchor.etcd.leadership import check_leader, needing_leader
 from anchor.etcd.ranges import serialized
 from anchor.system import beat
+from anchor.system.requester import current_requester
 from anchor.transport.rpc.http2 import NO_ERROR
 
 if TYPE_CHECKING:
@@ -197,9 +198,12 @@ class Door:
         """Do one call after the other: to begin a greenlet costs more than most of them."""
         hub: Any = get_hub()
         while True:
+            call.connection_id = id(connection)
+            current_requester.set(call)
             try:
                 self._do(connection, call)
             finally:
+                current_requester.set(None)
                 connection.running -= 1
                 if call.held_bytes or call.large_bytes:
                     connection.release_request(call)

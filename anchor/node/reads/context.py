@@ -7,12 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.replica.errors import RequestTimeout
 from anchor.system.budget import Budget
+from anchor.system.requester import current_requester
 from anchor.system.turns import Turns
 
 if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.node.reads.snapshot import ReadSnapshot
+    from anchor.system.requester import Requester
 
 INLINE_BYTES = 64 << 10
 """A response with at most this many bytes of records is built at once, outside of any budget."""
@@ -34,6 +36,12 @@ SCAN_SLOTS = Budget(8)
 CACHE_BYTES = Budget(32 << 20)
 
 
+def check_cancelled(requester: Requester | None, *, others_wait: bool) -> None:
+    """Raise RequestTimeout if the client of a request has given up."""
+    if requester is not None and requester.has_cancelled(others_wait=others_wait):
+        raise RequestTimeout("the client cancelled the request or closed its connection")
+
+
 class ReadContext:
     """The resources of one request. Close it, or pass it to a ``ResponseStream``.
 
@@ -46,6 +54,7 @@ class ReadContext:
         "_budget",
         "_has_resumed",
         "_idle_since",
+        "_requester",
         "_share",
         "_waited_seconds",
         "after_write",
@@ -65,6 +74,7 @@ class ReadContext:
         self.inline_bytes = 0  # of the records that were put into the response itself
         self.read_bytes = 0  # of the records that were read without a snapshot
         self.turns = Turns()
+        self._requester = current_requester.get()
         self._budget: Budget | None = None
         self._share: tuple[Budget, int] | None = None  # what it holds, or held until suspended
         self._has_resumed = False
@@ -101,11 +111,18 @@ class ReadContext:
                 self._acquire(CACHE_BYTES, size)
         self.turns.take_turns()
 
+    def check_cancelled(self) -> None:
+        """Raise RequestTimeout if the client has given up."""
+        check_cancelled(self._requester, others_wait=SCAN_SLOTS.waiting + CACHE_BYTES.waiting > 0)
+
     def _acquire(self, budget: Budget, size: int) -> None:
         self._release()
         if not budget.try_acquire(self, size):
             self._drop_cache()
-            if not budget.acquire(self, size, MAX_WAIT_SECONDS, first=self.after_write):
+            connection_id = 0 if self._requester is None else self._requester.connection_id
+            if not budget.acquire(
+                self, size, MAX_WAIT_SECONDS, connection_id=connection_id, first=self.after_write
+            ):
                 raise RequestTimeout("too many large reads are in progress on this node")
         self._budget, self._share, self._waited_seconds = budget, (budget, size), 0.0
 

@@ -68,7 +68,7 @@ class ReadSnapshot:
 
     It can read every revision that is not compacted, and the recent ones from just before
     ``oldest`` on, which the state machine may have only in memory. ``check_serving`` raises when
-    the node stops.
+    the node stops or the client has given up.
     """
 
     def __init__(
