@@ -79,3 +79,6 @@ class GrpcLine:
 
     def took_in(self, size_bytes: int) -> None:
         self._connections.bodies.give_back(size_bytes)
+
+    def is_memory_contended(self) -> bool:
+        return self._connections.bodies.is_contended

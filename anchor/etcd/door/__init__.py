@@ -25,6 +25,7 @@ have one of their own, which is killed when their client is gone.
 :mod:`.streaming`   one that streams: its requests and answers
 :mod:`.telling`     what a client is told, and who waits for it to read
 :mod:`.intake`      how much it may say before it is dealt with
+:mod:`.write_gate`  starts large writes at the speed at which the node completes them
 :mod:`.responses`   the memory of responses that clients have not read yet
 :mod:`.budget`      memory budgets, and what all connections share
 :mod:`.connection`  one client: its frames, and the calls that they are about

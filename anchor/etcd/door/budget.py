@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from gevent.event import AsyncResult
 
+from anchor.etcd.door.write_gate import WriteGate
 from anchor.system.time_slice import TimeSlice
 
 if TYPE_CHECKING:
@@ -71,4 +72,6 @@ class NodeResources:
     def __init__(self) -> None:
         self.responses = Budget(NODE_RESPONSE_BYTES)
         self.unreserved_request_bytes = 0
+        self.express_request_bytes = 0
+        self.writes = WriteGate()
         self.sending_time = TimeSlice()

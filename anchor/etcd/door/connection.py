@@ -25,7 +25,7 @@ from gevent.event import Event
 
 from anchor.etcd.door import frames
 from anchor.etcd.door.call import MAX_REQUEST_BYTES, NEVER, Call
-from anchor.etcd.door.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS, STREAM_WINDOW
+from anchor.etcd.door.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS
 from anchor.etcd.door.headers import HeaderReader
 from anchor.etcd.door.intake import HALF_WINDOW, TOO_LARGE, Intake
 from anchor.etcd.door.responses import ResponseMemory
@@ -48,8 +48,6 @@ _RECEIVE_BYTES = 64 << 10
 # A client that does not read is not heard either, beyond so much that it has not read.
 _PATIENT_BYTES = 256 << 10
 _MIN_UNARY_STREAMS = MAX_STREAMS * 9 // 10
-# A client uses the default stream window until it has received our SETTINGS.
-_MIN_WINDOW = STREAM_WINDOW - DEFAULT_WINDOW
 _UNCOUNTED_BYTES = 1 << 10  # a request of this size takes less memory than its call
 _MAX_HEADER_BYTES = 16 << 10
 _MAX_HEADER_FRAMES = 8
@@ -64,7 +62,6 @@ class Connection(Intake):
 
     def __init__(self, door: Door, line: Line) -> None:
         super().__init__(line, door.resources)
-        self.calls: dict[int, Call] = {}
         self.running = 0  # calls that somebody does, also if their client has given up
         self.responses = ResponseMemory(door.resources)
         self._max_streams = MAX_STREAMS
@@ -147,7 +144,7 @@ class Connection(Intake):
         self.calls.pop(call.number, None)
         if call.pieces is not None:
             call.pieces = None
-            self.requests_budget.cancel(call)
+            self.cancel_admission(call)
         if call.is_running:
             self.responses.cancel(call)
         elif call.held_bytes or call.large_bytes:
@@ -249,6 +246,7 @@ class Connection(Intake):
     def _hear_data(self, flags: int, number: int, content: bytes) -> None:
         size = len(content)
         self.allowed -= size
+        self.received_bytes += size
         if self.allowed < HALF_WINDOW:
             self.refill_window()
         call = self.calls.get(number)
@@ -258,7 +256,7 @@ class Connection(Intake):
             raise ProtocolError(STREAM_CLOSED, "data after the end")
         else:
             call.allowed -= size
-            if call.allowed < _MIN_WINDOW:
+            if call.allowed < self.min_window:
                 raise ProtocolError(http2.FLOW_CONTROL_ERROR, "more data than there was room for")
             if (
                 flags == http2.END_STREAM
@@ -269,8 +267,10 @@ class Connection(Intake):
             ):  # a whole call, and not compressed: as nearly all come
                 call.heard_all = True
                 call.message_due = NEVER
-                if size <= _UNCOUNTED_BYTES or self.accept_bytes(call, size):
+                if size <= _UNCOUNTED_BYTES:
                     self._door.do(self, call, content[5:])
+                elif self.accept_bytes(call, size):
+                    self.submit(call, content[5:])
             else:
                 self._gather(call, flags, content)
 
@@ -314,7 +314,11 @@ class Connection(Intake):
         else:
             message, call.message = call.message, None
             call.message_due = NEVER
-            self._door.do(self, call, message)
+            self.submit(call, message)
+
+    def execute(self, call: Call, message: bytes) -> None:
+        """Start the handler of a unary call. This must run on the hub."""
+        self._door.do(self, call, message)
 
     # ----------------------------------------------------------------- calls that begin
 
@@ -373,6 +377,9 @@ class Connection(Intake):
         """A call has begun."""
         self.line.is_busy()
         self.calls[call.number] = call
+        call.allowed = self.stream_window
+        if call.handler.streams:
+            self.widen(call, frames.STREAM_WINDOW)
         if self._refusals:  # who mostly behaves may be refused now and then, for years
             self._refusals -= 1
 

@@ -54,6 +54,11 @@ def stream_limit(streams: int) -> bytes:
     return frame(SETTINGS, 0, 0, struct.pack(">HL", 3, streams))
 
 
+def initial_window(size_bytes: int) -> bytes:
+    """Announce a new SETTINGS_INITIAL_WINDOW_SIZE, which also changes open streams (§6.9.2)."""
+    return frame(SETTINGS, 0, 0, struct.pack(">HL", 4, size_bytes))
+
+
 def goodbye(newest: int, code: int) -> bytes:
     """No stream after this one is served."""
     return frame(GOAWAY, 0, 0, newest.to_bytes(4, "big") + code.to_bytes(4, "big"))

@@ -8,8 +8,14 @@ Stream windows limit the memory instead:
    keepalives, need no more and never wait.
 2. A larger message reserves its full size, first from the connection's budget and then from the
    node's. Its stream window is then opened for the whole message, so it can always be completed.
-3. If the unreserved bytes of all connections exceed ``NODE_UNRESERVED_BYTES``, connections that
-   hold more than ``_FAIR_SHARE_BYTES`` have further calls rejected.
+   Connections take turns at the node's budget, and the first ``EXPRESS_BYTES`` of each connection
+   bypass both budgets.
+3. If the unreserved bytes of all connections exceed ``NARROWING_BYTES``, connections that hold more
+   than ``_FAIR_SHARE_BYTES`` get a small initial window for their unary calls. Beyond
+   ``NODE_UNRESERVED_BYTES``, they have further calls rejected.
+
+The client decides which stream sends next, so progress is measured for the whole connection. One
+that stops sending loses its reservations together with the calls that are queued behind them.
 """
 
 from __future__ import annotations
@@ -21,8 +27,9 @@ import gevent
 from anchor.etcd.door import frames
 from anchor.etcd.door.budget import Budget
 from anchor.etcd.door.call import MAX_REQUEST_BYTES, NEVER
-from anchor.etcd.door.frames import CONNECTION_WINDOW, PREFIX_BYTES, STREAM_WINDOW
-from anchor.etcd.door.telling import SLOWEST_BYTES_PER_SECOND, Telling
+from anchor.etcd.door.frames import CONNECTION_WINDOW, DEFAULT_WINDOW, PREFIX_BYTES, STREAM_WINDOW
+from anchor.etcd.door.telling import CONTENDED_LAG_SECONDS, SLOWEST_BYTES_PER_SECOND, Telling
+from anchor.etcd.door.write_gate import GATED_CALLS, MIN_GATED_BYTES, TIMED_OUT, TOO_MANY
 from anchor.etcd.errors import Code
 
 if TYPE_CHECKING:
@@ -32,8 +39,11 @@ if TYPE_CHECKING:
 
 HALF_WINDOW = CONNECTION_WINDOW // 2
 TOO_LARGE = "etcdserver: request is too large"
-TOO_MANY = "etcdserver: too many requests"
 CONNECTION_REQUEST_BYTES = 8 << 20
+EXPRESS_BYTES = 256 << 10
+NODE_EXPRESS_BYTES = 16 << 20
+NARROWING_BYTES = 16 << 20
+NARROW_WINDOW = 512
 NODE_UNRESERVED_BYTES = 64 << 20
 _FAIR_SHARE_BYTES = 64 << 10
 _MESSAGE_SECONDS = 10.0  # how far the sender of a message may fall behind the slowest rate
@@ -46,12 +56,38 @@ class Intake(Telling):
         super().__init__(line, resources)
         self.allowed = CONNECTION_WINDOW  # the receive window
         self.held_bytes = 0  # received without a reservation, and not processed yet
-        self.requests_budget = Budget(CONNECTION_REQUEST_BYTES)
+        self.received_bytes = 0  # since the last sweep
+        self.calls: dict[int, Call] = {}
+        self.stream_window = STREAM_WINDOW  # the initial window that the client was last told
+        # A client uses the default stream window until it has received our SETTINGS.
+        self.min_window = STREAM_WINDOW - DEFAULT_WINDOW
+        self._budget = Budget(CONNECTION_REQUEST_BYTES)
+        self._turn = Budget(1)  # held by the one call that waits for the node's budget
+        self._express: set[Call] = set()  # the calls whose reservation bypassed the budgets
+        self._lag_seconds = 0.0  # how far the reserved messages are behind the slowest rate
 
     @property
     def now(self) -> float:
         """The door's clock."""
         raise NotImplementedError
+
+    def execute(self, call: Call, message: bytes) -> None:
+        """Start the handler of a unary call. This must run on the hub."""
+        raise NotImplementedError
+
+    def submit(self, call: Call, message: bytes) -> None:
+        """Execute a complete unary request. A large write waits for its turn first."""
+        if len(message) >= MIN_GATED_BYTES and call.handler.name in GATED_CALLS:
+            self.resources.writes.submit(self, call, message)
+        else:
+            self.execute(call, message)
+
+    def finish(self, call: Call, code: int = 0, text: str = "") -> None:
+        """End a call with this status, and report the error of its handler to the write gate."""
+        # The client's own deadline says nothing about the node's progress.
+        if code and (call.over or call.due > self.now):
+            self.resources.writes.failed(call, text, self.now)
+        super().finish(call, code, text)
 
     def refill_window(self) -> None:
         """Restore the connection window to its full size."""
@@ -61,8 +97,6 @@ class Intake(Telling):
     def accept_bytes(self, call: Call, size: int) -> bool:
         """Account for received request bytes. Return False if the call was rejected instead."""
         if call.large_bytes:
-            earned = call.message_due + size / SLOWEST_BYTES_PER_SECOND
-            call.message_due = min(earned, self.now + _MESSAGE_SECONDS)
             return True
         # Streaming calls have a higher limit, so that unary calls cannot displace keepalives.
         limit = NODE_UNRESERVED_BYTES * (1 if call.requests is None else 2)
@@ -70,7 +104,32 @@ class Intake(Telling):
             self.finish(call, Code.RESOURCE_EXHAUSTED, TOO_MANY)
             return False
         self._set_held(call, call.held_bytes + size)
+        if self.stream_window == STREAM_WINDOW and self._holds_too_much():
+            self._narrow_windows()
         return True
+
+    def _holds_too_much(self) -> bool:
+        is_scarce = self.resources.unreserved_request_bytes > NARROWING_BYTES
+        return is_scarce and self.held_bytes > _FAIR_SHARE_BYTES
+
+    def _narrow_windows(self) -> None:
+        """Make the unary calls that have sent nothing yet reserve all but the smallest messages."""
+        self.min_window = NARROW_WINDOW - DEFAULT_WINDOW
+        # The cap keeps the windows of long-lived streams from growing with each restoration.
+        windows = {
+            call: call.allowed if call.large_bytes else min(call.allowed, STREAM_WINDOW)
+            for call in self.calls.values()
+            if not call.heard_all and (call.handler.streams or call.pieces is not None)
+        }
+        self._set_stream_window(NARROW_WINDOW)
+        for call, window in windows.items():
+            self.widen(call, window)
+
+    def _set_stream_window(self, size: int) -> None:
+        self.say(frames.initial_window(size))
+        for call in self.calls.values():
+            call.allowed += size - self.stream_window
+        self.stream_window = size
 
     def _set_held(self, call: Call, size: int) -> None:
         change, call.held_bytes = size - call.held_bytes, size
@@ -89,19 +148,44 @@ class Intake(Telling):
         size = len(pieces) + missing
         if size > MAX_REQUEST_BYTES + PREFIX_BYTES:
             self.finish(call, Code.INVALID_ARGUMENT, TOO_LARGE)
-        elif size <= STREAM_WINDOW or call.large_bytes:
+        elif call.large_bytes or self._fits_window(call, size) or self._reserve_express(call, size):
             call.message_due = min(call.message_due, self.now + _MESSAGE_SECONDS)
-            self._widen(call, missing)
+            self.widen(call, missing)
         else:
             call.awaits_place = True
             call.message_due = NEVER
+            if call.handler.name in GATED_CALLS:
+                self.resources.writes.unreceived[call] = self
             gevent.spawn(self._admit, call, size)
+
+    def _fits_window(self, call: Call, size: int) -> bool:
+        return size <= (STREAM_WINDOW if call.handler.streams else self.stream_window)
+
+    def _reserve_express(self, call: Call, size: int) -> bool:
+        """Reserve memory without waiting, if the connection and the node have some to spare."""
+        if size + sum(each.large_bytes for each in self._express) > EXPRESS_BYTES:
+            return False
+        if size + self.resources.express_request_bytes > NODE_EXPRESS_BYTES:
+            return False
+        self.resources.express_request_bytes += size
+        self._express.add(call)
+        call.large_bytes = size
+        self._set_held(call, 0)
+        return True
+
+    def cancel_admission(self, call: Call) -> None:
+        """End the wait for memory of a call that is over."""
+        if call.awaits_place:
+            self.resources.writes.unreceived.pop(call, None)
+            self._budget.cancel(call)
+            self._turn.cancel(call)
 
     def _admit(self, call: Call, size: int) -> None:
         """Wait for memory for a large message, then open the stream window for it."""
         if not self._reserve(call, size):
             return
         call.awaits_place = False
+        self.resources.writes.unreceived.pop(call, None)
         pieces = call.pieces
         if call.over or pieces is None or len(pieces) + pieces.missing_bytes != size:
             self._release(size)  # the call has ended, or the message fitted the default window
@@ -115,19 +199,24 @@ class Intake(Telling):
 
     def _reserve(self, call: Call, size: int) -> bool:
         """Wait for both budgets for as long as the client waits."""
-        if not self.requests_budget.reserve(call, size):
+        if not self._budget.reserve(call, size):
             return False
-        while not call.over:
-            if self.line.take_in(size):
-                return True
-        self.requests_budget.release(size)
+        if self._turn.reserve(call, 1):
+            try:
+                while not call.over:
+                    if self.line.take_in(size):
+                        return True
+            finally:
+                self._turn.release(1)
+        self._budget.release(size)
         return False
 
     def _release(self, size: int) -> None:
         self.line.took_in(size)
-        self.requests_budget.release(size)
+        self._budget.release(size)
 
-    def _widen(self, call: Call, window: int) -> None:
+    def widen(self, call: Call, window: int) -> None:
+        """Raise the receive window of a stream to this size."""
         more = window - call.allowed
         if more > 0:
             call.allowed += more
@@ -136,8 +225,12 @@ class Intake(Telling):
     def release_request(self, call: Call) -> None:
         """Return the memory of the call's request to the budgets. This is idempotent."""
         self._set_held(call, 0)
-        if call.large_bytes:
-            size, call.large_bytes = call.large_bytes, 0
+        self.resources.writes.release(self, call)
+        size, call.large_bytes = call.large_bytes, 0
+        if call in self._express:
+            self._express.remove(call)
+            self.resources.express_request_bytes -= size
+        elif size:
             self._release(size)
 
     def request_taken(self, call: Call) -> None:
@@ -148,5 +241,36 @@ class Intake(Telling):
         partial_bytes = len(call.pieces or b"")
         self._set_held(call, partial_bytes)
         if call.allowed < STREAM_WINDOW // 2 and partial_bytes < STREAM_WINDOW:
-            self._widen(call, STREAM_WINDOW - partial_bytes)
+            self.widen(call, STREAM_WINDOW - partial_bytes)
         self.expect_more(call)
+
+    def end_stalled_calls(self, seconds: float) -> None:
+        """Also end the calls that the client has stopped sending. ``seconds`` have passed."""
+        super().end_stalled_calls(seconds)
+        self._check_uploads(seconds)
+        self.resources.writes.sweep(self.now)
+        if self.stream_window != STREAM_WINDOW and self._may_restore_windows():
+            self._set_stream_window(STREAM_WINDOW)
+
+    def _may_restore_windows(self) -> bool:
+        return self.held_bytes <= _FAIR_SHARE_BYTES and not self._budget.used_bytes
+
+    def _check_uploads(self, seconds: float) -> None:
+        earned, self.received_bytes = self.received_bytes / SLOWEST_BYTES_PER_SECOND, 0
+        incomplete = [
+            call for call in self.calls.values() if call.message_due != NEVER or call.awaits_place
+        ]
+        for call in incomplete:
+            if not call.awaits_place:
+                call.message_due = min(call.message_due + earned, self.now + _MESSAGE_SECONDS)
+        if not any(call.large_bytes for call in incomplete):
+            # The lag is kept for queued calls, which would otherwise start afresh.
+            self._lag_seconds = max(0.0, self._lag_seconds - earned) if incomplete else 0.0
+            return
+        self._lag_seconds = max(0.0, self._lag_seconds + seconds - earned)
+        limit = CONTENDED_LAG_SECONDS if self.line.is_memory_contended() else _MESSAGE_SECONDS
+        if self._lag_seconds > limit:
+            self._lag_seconds = 0.0
+            for call in incomplete:
+                if call.large_bytes or call.awaits_place:
+                    self.finish(call, Code.UNAVAILABLE, TIMED_OUT)

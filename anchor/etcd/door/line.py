@@ -45,6 +45,9 @@ class Line(Protocol):
     def took_in(self, size_bytes: int) -> None:
         """Give it back."""
 
+    def is_memory_contended(self) -> bool:
+        """Return whether a request of any connection waits for that memory."""
+
 
 class WatchLimit(Protocol):
     """The node's count of watch streams, which all APIs share."""

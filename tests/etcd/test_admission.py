@@ -1,0 +1,213 @@
+"""Large requests that wait for memory and for the write path. The tests move the server's clock."""
+
+from __future__ import annotations
+
+import struct
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+from unittest.mock import Mock
+
+import gevent
+import pytest
+from gevent import socket
+from gevent.queue import Queue
+
+from anchor.api.capacity import Capacity
+from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.door import Door, intake, write_gate
+from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.transport.rpc.framing import framed
+from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, WINDOW, frame
+from tests.etcd.test_slow_clients import MIB, Client, until
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+FRAME = 16 << 10
+
+
+class Server:
+    """A door with 2 MiB for requests. Each put waits for an item of ``outcomes``."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        self.started: list[bytes] = []
+        self.outcomes: Queue[EtcdError | None] = Queue()
+        self.bodies = Capacity(2 * MIB, lambda: 0.0)
+        self.door = Door(Mock(spec=["put"], put=self._put), Mock())
+        self._stack = stack
+
+    def _put(self, request: pb.PutRequest) -> pb.PutResponse:
+        self.started.append(request.key)
+        if error := self.outcomes.get():
+            raise error
+        return pb.PutResponse()
+
+    def _take_in(self, size: int) -> bool:
+        self.bodies.take(size, 5.0)
+        return True
+
+    def connect(self) -> Client:
+        """Return a new client."""
+        ours, theirs = socket.socketpair()
+        below: Any = self._stack.enter_context(ours)
+        line = Mock(socket=below._sock, send=ours.sendall, flush_soon=lambda each: each.flush())
+        line.take_in, line.took_in = self._take_in, self.bodies.give_back
+        line.is_memory_contended = lambda: self.bodies.is_contended
+        client = Client(theirs, MIB)
+        self._stack.callback(gevent.spawn(self.door.converse, line, ours.recv(1000)).get)
+        self._stack.enter_context(theirs)
+        return client
+
+
+@pytest.fixture
+def server() -> Iterator[Server]:
+    """Return a server, and check afterwards that it has released all memory."""
+    with gevent.Timeout(30):
+        with ExitStack() as stack:
+            server = Server(stack)
+            yield server
+        for _ in server.started:
+            server.outcomes.put(None)
+        resources = server.door.resources
+        until(lambda: resources.express_request_bytes == resources.unreserved_request_bytes == 0)
+        until(lambda: not resources.writes.running_bytes and not resources.writes.unreceived)
+
+
+def begin(client: Client, number: int, size: int, key: bytes = b"k", sent: int = FRAME) -> bytes:
+    """Send the first ``sent`` bytes of a put, and return the rest."""
+    wire = framed(pb.PutRequest(key=key, value=bytes(size)).SerializeToString())
+    client.say(frame(HEADERS, END_HEADERS, number, client.block("/etcdserverpb.KV/Put")))
+    client.say(frame(DATA, 0 if wire[sent:] else END_STREAM, number, wire[:sent]))
+    return wire[sent:]
+
+
+def complete(client: Client, number: int, rest: bytes) -> None:
+    """Send the rest of a put."""
+    for at in range(0, len(rest), FRAME):
+        client.say(frame(DATA, 0, number, rest[at : at + FRAME]))
+    client.say(frame(DATA, END_STREAM, number))
+
+
+def await_window(client: Client, number: int) -> None:
+    """Wait until the server opens the window of a stream."""
+    assert any(each[0] == WINDOW and each[2] == number for each in client.frames())
+
+
+def test_a_call_waits_for_its_turn_on_a_connection_that_is_sending(server: Server) -> None:
+    """The client sends nothing for two of its calls for a minute, because it sends a third."""
+    client = server.connect()
+    rest = begin(client, 1, 40_000)
+    whole = begin(client, 3, 100, sent=0)
+    busy = begin(client, 5, MIB)
+    await_window(client, 5)
+    for at in range(0, 60 * FRAME, FRAME):
+        client.say(frame(DATA, 0, 5, busy[at : at + FRAME]))
+        client.ping()
+        server.door.sweep(1.0)
+    for number, data in (1, rest), (3, whole):
+        server.outcomes.put(None)
+        complete(client, number, data)
+        assert client.outcome(number)[0]["grpc-status"] == "0"
+
+
+def test_a_paused_connection_loses_its_reservations_and_its_queue(server: Server) -> None:
+    """A moderate message does not wait for that, and a large one waits for two seconds."""
+    paused, healthy = server.connect(), server.connect()
+    for number in range(1, 80, 2):
+        begin(paused, number, MIB - 100, sent=100)
+    until(lambda: server.bodies.is_contended)
+    paused.ping()
+    rest = begin(healthy, 1, 100_000)
+    await_window(healthy, 1)
+    server.outcomes.put(None)
+    complete(healthy, 1, rest)
+    assert healthy.outcome(1)[0]["grpc-status"] == "0"
+    begin(healthy, 3, MIB)
+    healthy.ping()
+    server.door.sweep(2.4)
+    await_window(healthy, 3)
+    assert paused.outcome(79)[0]["grpc-status"] == "14"
+
+
+def test_a_short_pause_is_harmless_if_nobody_waits(server: Server) -> None:
+    """The reservation is kept."""
+    client = server.connect()
+    rest = begin(client, 1, MIB)
+    await_window(client, 1)
+    server.door.sweep(8.0)
+    server.outcomes.put(None)
+    complete(client, 1, rest)
+    assert client.outcome(1)[0]["grpc-status"] == "0"
+
+
+def queue_writes(server: Server, monkeypatch: pytest.MonkeyPatch) -> Client:
+    """Send five puts, of which the gate starts two."""
+    monkeypatch.setattr(write_gate, "MAX_RUNNING_BYTES", 20_000)
+    client = server.connect()
+    for number in range(1, 10, 2):
+        begin(client, number, 10_000)
+    client.ping()
+    assert len(server.started) == 2
+    return client
+
+
+def test_writes_wait_before_their_timeout_starts_and_connections_take_turns(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One timeout does not fail the waiting writes while others complete."""
+    client, other = queue_writes(server, monkeypatch), server.connect()
+    begin(other, 1, 10_000, key=b"other")
+    other.ping()
+    server.door.sweep(60.0)
+    for outcome in None, failed(Code.UNAVAILABLE, "request timed out"), None, None, None, None:
+        server.outcomes.put(outcome)
+    assert client.outcome(9)[0]["grpc-status"] == "0"
+    assert server.started == [b"k", b"k", b"k", b"other", b"k", b"k"]
+
+
+@pytest.mark.parametrize(
+    ("error", "status", "text"),
+    [("request timed out", "8", "too many requests"), ("no leader", "14", "no leader")],
+)
+def test_waiting_writes_fail_with_the_first_timeout_of_a_node_without_progress(
+    server: Server, monkeypatch: pytest.MonkeyPatch, error: str, status: str, text: str
+) -> None:
+    """They were never started, and their error says so. That includes those without memory."""
+    client = queue_writes(server, monkeypatch)
+    server.bodies.take(2 * MIB)
+    begin(client, 11, MIB)
+    client.ping()
+    server.door.sweep(5.0)
+    server.outcomes.put(failed(Code.UNAVAILABLE, error))
+    for number in 5, 7, 9, 11:
+        headers, _ = client.outcome(number)
+        assert (headers["grpc-status"], headers["grpc-message"]) == (status, f"etcdserver: {text}")
+    server.bodies.give_back(2 * MIB)
+    assert len(server.started) == 2
+
+
+def test_stream_windows_are_narrow_while_unreserved_memory_is_scarce(
+    server: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """So further calls wait in the client, and are not rejected."""
+    monkeypatch.setattr(intake, "NARROWING_BYTES", 0)
+    client = server.connect()
+    client.ping()
+    windows = (
+        struct.unpack(">HL", content)[1]
+        for kind, _, _, content in client.frames()
+        if kind == SETTINGS
+    )
+    for number in range(1, 10, 2):
+        begin(client, number, 15_000)
+    assert next(windows) == intake.NARROW_WINDOW
+    rest = begin(client, 11, 2000, sent=intake.NARROW_WINDOW)
+    await_window(client, 11)
+    complete(client, 11, rest)
+    for _ in range(6):
+        server.outcomes.put(None)
+    assert client.outcome(11)[0]["grpc-status"] == "0"
+    begin(client, 13, 10, sent=0)
+    client.ping()
+    server.door.sweep(0.4)
+    assert next(windows) == FRAME
