@@ -65,12 +65,14 @@ def result_of_get(
     if context is None:
         found = store.get_as_of(key, revision)
     else:
-        context.checkpoint()
+        context.turns.take_turns()
         large = LargeGet(store, key, revision, context)
         found = large.read()
         if found is not None:
             if context.inline_bytes + len(found.value) > INLINE_BYTES:
                 context.cached_bytes = max(context.cached_bytes, len(found.value))
+                del found
+                context.checkpoint()
                 return large
             context.inline_bytes += len(found.value)
     fields = {"value": None} if found is None else fields_of(found)

@@ -102,7 +102,19 @@ class Keys:
                 line_up()  # Many reads of a large value may have waited for the same read index.
                 revision = self._store.revision
             with ReadContext() as context:
-                return response_of(self._range(request, revision, context), context)
+                while True:
+                    waits = context.waits
+                    response = response_of(self._range(request, revision, context), context)
+                    is_pinned = request.revision > 0 or context.snapshot is not None
+                    if (
+                        is_pinned
+                        or context.waits == waits
+                        or isinstance(response, pb.RangeResponse)
+                    ):
+                        return response
+                    # The wait dropped the records, and their revision may be compacted by now.
+                    context.restart()
+                    revision = self._store.revision
         except NodeError as error:
             raise refusal_of(error) from None
 

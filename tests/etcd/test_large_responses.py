@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import random
+from contextlib import closing
 from operator import attrgetter
 from typing import TYPE_CHECKING
 
 import gevent
 import pytest
 
+from anchor.api.transaction_gets import result_of_get
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd import large_responses, sorting
 from anchor.etcd.chunked import ChunkedMessage
@@ -320,6 +322,54 @@ def test_a_compaction_ends_only_a_suspended_response(service: EtcdService, node:
         list(messages[1].chunks)
     assert error.value.code is Code.UNAVAILABLE
     messages[1].close()
+
+
+def _compact_all(service: EtcdService, node: Node) -> None:
+    for _ in range(10):  # This is more than the state machine keeps in memory.
+        service.put(pb.PutRequest(key=b"other", value=bytes(1 << 20)))
+    service.compact(pb.CompactionRequest(revision=node.revision))
+
+
+def test_a_get_that_waits_through_a_compaction_returns_the_newest_value(
+    service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The value that it saw before the wait no longer exists."""
+    service.put(pb.PutRequest(key=b"a", value=bytes(100_000)))
+    monkeypatch.setattr(CACHE_BYTES, "limit", 1)
+    active = service.streamed_range(pb.RangeRequest(key=b"a"))
+    assert isinstance(active, LargeResponse)
+    waiting = gevent.spawn(service.range, pb.RangeRequest(key=b"a"))
+    _wait_until(lambda: CACHE_BYTES.waiting == 1)
+    service.put(pb.PutRequest(key=b"a", value=b"n" * 200_000))
+    _compact_all(service, node)
+    active.context.close()
+    assert waiting.get().kvs[0].value == b"n" * 200_000
+
+
+def test_a_suspended_get_survives_a_compaction_if_its_key_is_unchanged(
+    service: EtcdService, node: Node
+) -> None:
+    """A changed key must fail, since a part of its old value may have been sent."""
+    for key in (b"a", b"b"):
+        service.put(pb.PutRequest(key=key, value=key * 100_000))
+    same, changed = (service.streamed_range(pb.RangeRequest(key=key)) for key in (b"a", b"b"))
+    for each in (same, changed):
+        assert isinstance(each, LargeResponse)
+        each.context.pause()
+        each.context.reclaim()
+    service.put(pb.PutRequest(key=b"b", value=b"n" * 100_000))
+    _compact_all(service, node)
+    assert large_responses.whole(pb.RangeResponse, same).kvs[0].value == b"a" * 100_000
+    with pytest.raises(EtcdError):
+        large_responses.whole(pb.RangeResponse, changed)
+
+
+def test_the_only_get_of_a_native_transaction_is_charged(service: EtcdService, node: Node) -> None:
+    """No later operation reaches a checkpoint for it."""
+    revision = service.put(pb.PutRequest(key=b"a", value=bytes(100_000))).header.revision
+    with closing(context.ReadContext()) as reading:
+        result_of_get(node, b"a", revision, reading)
+        assert CACHE_BYTES.used >= 100_000
 
 
 def test_a_node_without_history_returns_all_deleted_values(tmp_path: Path) -> None:

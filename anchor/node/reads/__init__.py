@@ -19,5 +19,6 @@ memory is therefore only a cache, which can be dropped and read again.
    whose client has given up leaves the queue, or ends its scan.
 5. While requests wait, a response whose client is slow or has stopped reading is suspended: it
    keeps only its position. If the client reads on, the response queues again and continues from
-   the history. It fails only if its revision was compacted in the meantime.
+   the history. It fails only if its revision was compacted in the meantime, and it is not the
+   get of a key that is still unchanged.
 """

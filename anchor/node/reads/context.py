@@ -64,6 +64,7 @@ class ReadContext:
         "read_bytes",
         "snapshot",
         "turns",
+        "waits",
     )
 
     def __init__(self, *, after_write: bool = False) -> None:
@@ -74,6 +75,7 @@ class ReadContext:
         self.inline_bytes = 0  # of the records that were put into the response itself
         self.read_bytes = 0  # of the records that were read without a snapshot
         self.turns = Turns()
+        self.waits = 0  # how often it has waited for a budget, and lost its cache
         self._requester = current_requester.get()
         self._budget: Budget | None = None
         self._share: tuple[Budget, int] | None = None  # what it holds, or held until suspended
@@ -107,9 +109,15 @@ class ReadContext:
             self.take_scan_slot()
         elif self.cached_bytes > INLINE_BYTES and self._budget is not SCAN_SLOTS:
             size = 3 * self.cached_bytes  # Encoding a record takes two copies of it.
-            if self._budget is None or self._share != (CACHE_BYTES, size):
+            held = self._share[1] if self._budget is not None and self._share is not None else 0
+            if size > held + held // 8:  # A value that has barely grown does not queue again.
                 self._acquire(CACHE_BYTES, size)
         self.turns.take_turns()
+
+    def restart(self) -> None:
+        """Forget what was read but keep the budget, so that the request can read again."""
+        self._drop_cache()
+        self.inline_bytes = 0
 
     def check_cancelled(self) -> None:
         """Raise RequestTimeout if the client has given up."""
@@ -119,6 +127,7 @@ class ReadContext:
         self._release()
         if not budget.try_acquire(self, size):
             self._drop_cache()
+            self.waits += 1
             connection_id = 0 if self._requester is None else self._requester.connection_id
             if not budget.acquire(
                 self, size, MAX_WAIT_SECONDS, connection_id=connection_id, first=self.after_write

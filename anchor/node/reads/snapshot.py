@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import KEY_PREFIX, Past, PastKeys, overlaid
+from anchor.fsm.records import unpack_header
 from anchor.replica.errors import Compacted
 from anchor.system.turns import Turns
 
@@ -49,7 +50,7 @@ def read_at_once(
 ) -> list[tuple[bytes, bytes]] | None:
     """Read a range in one short step, or return None if it needs a scan. Raises Compacted."""
     if not machine.remembers(revision):
-        raise Compacted(machine.compacted)
+        return _read_unchanged(machine, span, revision)
     if context.read_bytes > MAX_UNSCANNED_BYTES:
         return None
     if is_single_key(span):
@@ -61,6 +62,19 @@ def read_at_once(
         return None
     context.read_bytes += sum([len(record) for _, record in found])
     return found
+
+
+def _read_unchanged(machine: StateMachine, span: Span, revision: int) -> list[tuple[bytes, bytes]]:
+    """Read a single key that has not changed since a compacted revision. Raises Compacted.
+
+    This lets a response continue whose revision was compacted after the request was accepted.
+    """
+    record = machine.record_as_of(span[0], machine.revision) if is_single_key(span) else None
+    if record is not None:
+        *_, mod_revision = unpack_header(record)
+        if mod_revision <= revision:
+            return [(span[0], record)]
+    raise Compacted(machine.compacted)
 
 
 class ReadSnapshot:
