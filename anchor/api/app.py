@@ -30,6 +30,7 @@ from anchor.api.judged import JudgedStore
 from anchor.api.keys import HOST, KEY_PREFIX, KEY_ROUTE, origin_form
 from anchor.api.kv import METHODS, KeyValues, value_too_large
 from anchor.api.kv_queries import KeyQueries
+from anchor.api.large_bodies import within_budget
 from anchor.api.limits import Limits
 from anchor.api.locks import Locks
 from anchor.api.many import ManyKeys
@@ -157,6 +158,7 @@ class RawRouter:
 
     def __init__(self, keys: Keys) -> None:
         self._keys = keys
+        self._key_methods = AnyMethod(within_budget(keys.on_any))
         self._routes: dict[bytes, tuple[object, Methods, str]] = {}
         self._patterns: list[tuple[re.Pattern[bytes], object, Methods, str]] = []
 
@@ -179,7 +181,7 @@ class RawRouter:
         """Return resource, methods, parameters and template, as Falcon asks of a router."""
         target = origin_form(req.env["RAW_URI"].encode("latin-1"))
         if target.startswith(KEY_PREFIX):
-            return (self._keys, AnyMethod(self._keys.on_any), {"target": target}, KEY_ROUTE)
+            return (self._keys, self._key_methods, {"target": target}, KEY_ROUTE)
         path = target.partition(b"?")[0]
         route = self._routes.get(path)
         if route is not None:
@@ -204,6 +206,7 @@ class Methods(dict[str, Responder]):
         super().__init__({name: responder for name, responder in named.items() if responder})
         if "GET" in self:
             self["HEAD"] = self["GET"]
+            self["GET"] = within_budget(self["GET"])
 
     def __missing__(self, method: str) -> Responder:
         raise method_not_allowed(method, ", ".join(self))

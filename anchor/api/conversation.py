@@ -25,9 +25,10 @@ from anchor.api.answers import Answer, Problem, StreamedAnswer, chunked_head, on
 from anchor.api.bodies import whole
 from anchor.api.connections import NEVER, RECEIVE_BYTES, Connection, Connections, place
 from anchor.api.endless import TakenOver, head_of
-from anchor.api.environ import CERTIFIED
+from anchor.api.environ import CERTIFIED, CONNECTION
 from anchor.api.grpc_line import HTTP2_BEGINS, GrpcLine
 from anchor.api.guarded import GuardedBody, Source, what_was_refused
+from anchor.api.large_bodies import charged, reserve_at_once
 from anchor.api.pacing import Paced
 from anchor.api.plain import (
     CALL_PREFIX,
@@ -261,7 +262,7 @@ class Conversations:
             answer = self._key_values.handle(method, target, asked, read_body)
             if len(answer.body) > INLINE_BYTES and method == b"GET":
                 size = len(answer.body)
-                if not _reserve_at_once(connection, size):
+                if not reserve_at_once(connection, size):
                     del answer  # The request waits without the value, and reads it again.
                     read = partial(self._key_values.handle, method, target, asked, read_body)
                     answer = self._read_when_reserved(connection, size, read)
@@ -391,6 +392,7 @@ class Conversations:
             return None
         finally:
             connection.let_go()
+            connection.release_response()
         connection.deadline = NEVER
         if request.body.taken_over is not None:
             self._serve_endlessly(connection, request.body)
@@ -418,6 +420,7 @@ class Conversations:
         """Call the application; see to the rest of the body, and to spelling, before it answers."""
         body: GuardedBody = environ["wsgi.input"]
         environ[CERTIFIED] = body.user
+        environ[CONNECTION] = body.connection
         if body.is_encrypted:
             environ["wsgi.url_scheme"] = "https"
 
@@ -431,17 +434,7 @@ class Conversations:
         if isinstance(answer, TakenOver):
             body.taken_over = answer.endless
             return answer
-        return answer if isinstance(answer, list) else body.paced(answer)
-
-
-def _reserve_at_once(connection: Connection, size: int) -> bool:
-    """Reserve memory for a large response if there is any, and let other requests run."""
-    try:
-        connection.reserve_response(size)
-    except Problem:
-        return False
-    line_up()
-    return True
+        return charged(answer, body.connection) if isinstance(answer, list) else body.paced(answer)
 
 
 def _wants_close(request: Request) -> bool:

@@ -17,6 +17,12 @@ if TYPE_CHECKING:
 CERTIFIED = "anchor.user"
 """Has the user in the client's certificate; "" if there is none."""
 
+CONNECTION = "anchor.connection"
+"""Has the ``Connection`` of the request. It is missing under another WSGI server."""
+
+RERUN = "anchor.rerun"
+"""Is set when a GET runs a second time, after it has waited for memory for its response."""
+
 TOLD = "anchor.told"
 """Has the JSON that came with a request, once it was read."""
 

@@ -66,7 +66,7 @@ class GuardedBody:
     def __init__(self, request: Request, connection: Connection) -> None:
         self._inner: _Stream = request.body
         self._request = request
-        self._connection = connection
+        self.connection = connection
         self._limits = connection.connections.limits
         self._expects_continue: bool = request._expected_100_continue  # noqa: SLF001
         request._expected_100_continue = False  # noqa: SLF001 - or it is sent too early
@@ -86,9 +86,9 @@ class GuardedBody:
             return b""
         if self._read_bytes == 0:
             self._begin()
-        connections = self._connection.connections
+        connections = self.connection.connections
         began = connections.now
-        self._connection.deadline = (
+        self.connection.deadline = (
             began
             - self._waited
             + self._limits.body_timeout
@@ -96,7 +96,7 @@ class GuardedBody:
         )
         piece = self._read_piece(self._limits.max_value_bytes if size < 0 else size)
         self._waited += connections.now - began
-        self._connection.deadline = NEVER  # what happens to the piece is not the client's business
+        self.connection.deadline = NEVER  # what happens to the piece is not the client's business
         self._read_bytes += len(piece)
         if not piece or self._read_bytes == self._declared:
             self.ended = True
@@ -107,11 +107,11 @@ class GuardedBody:
         """See that another request can follow the answer, or have it say that none can."""
         if not self.settle() or close:
             self._request.force_close()
-        self._connection.allow_to_send(self._limits.max_value_bytes)
+        self.connection.allow_to_send(self._limits.max_value_bytes)
 
     def paced(self, pieces: Iterable[bytes]) -> Paced:
         """Give the pieces of an answer, and the client so much time for each."""
-        return Paced(pieces, self._connection)
+        return Paced(pieces, self.connection)
 
     def settle(self) -> bool:
         """Get rid of what nobody read, before the answer; False if the connection must close."""
@@ -129,11 +129,11 @@ class GuardedBody:
     def _begin(self) -> None:
         # Nobody holds more than a value of it at a time.
         most = self._limits.max_value_bytes
-        self._connection.hold(most if self._declared is None else min(self._declared, most))
-        self._connection.awaited = "the body"
+        self.connection.hold(most if self._declared is None else min(self._declared, most))
+        self.connection.awaited = "the body"
         if self._expects_continue:
             self._expects_continue = False
-            self._connection.sock.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
+            self.connection.sock.sendall(b"HTTP/1.1 100 Continue\r\n\r\n")
 
     def _read_piece(self, size: int) -> bytes:
         try:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from gevent.event import Event
 
 from anchor.api.answers import Problem, bad_request, not_found
+from anchor.api.environ import RERUN
 from anchor.api.etags import read_conditions_of
 from anchor.api.history import check_history
 from anchor.api.keys import key_of
@@ -63,6 +64,8 @@ class KeyQueries:
                 raise self._was_not_there(key, revision)
         else:
             seconds = min(seconds_of(parameters["wait"], "wait"), MAX_WAIT_SECONDS)
+            if RERUN in environ:  # The first run has waited already.
+                seconds = 0.0
             since = revision_of(parameters["since"], "since") if "since" in parameters else None
             waiting = Waiting(self._store, key, conditions, since, environ.get("gunicorn.socket"))
             with self._places:
@@ -108,22 +111,30 @@ class Waiting:
         """Give what the key is once that is news, or when the time is up. Raises a NodeError."""
         store = self._store
         deadline = time.monotonic() + seconds
-        found = first = store.read(self._key, consistency, timeout_seconds)
+        found = store.read(self._key, consistency, timeout_seconds)
+        first = _mod_index(found)
         if self._since is not None:  # what has changed by now was missed
-            first = store.read_as_of(self._key, self._since, Consistency.STALE, timeout_seconds)
+            first = _mod_index(
+                store.read_as_of(self._key, self._since, Consistency.STALE, timeout_seconds)
+            )
         while not self._is_news(first, found):
             remaining = deadline - time.monotonic()
             if remaining <= 0 or has_hung_up(self._sock):
                 break
+            del found  # A waiting client holds no value.
             _Change(store, self._key, store.revision).wait(min(remaining, LOOK_SECONDS))
             found = store.read(self._key, Consistency.STALE, timeout_seconds)
         return found
 
-    def _is_news(self, first: KeyValue | None, found: KeyValue | None) -> bool:
+    def _is_news(self, first: int | None, found: KeyValue | None) -> bool:
         """Whether to answer; one that is not there is waited for, and one that was is missed."""
         if found is not None and self._conditions is not None:
             return self._conditions.want(found.mod_index)
-        return (found and found.mod_index) != (first and first.mod_index)
+        return _mod_index(found) != first
+
+
+def _mod_index(found: KeyValue | None) -> int | None:
+    return None if found is None else found.mod_index
 
 
 class _Silence:

@@ -1,0 +1,82 @@
+"""Charges large response bodies from Falcon to the node's budget for unread HTTP responses.
+
+The size of a body is only known once it exists. If the budget is used up by then, a GET drops its
+body, waits for a reservation and runs again. Any other request cannot run twice, so it waits with
+its body.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from anchor.api.answers import Problem
+from anchor.api.connections import NEVER
+from anchor.api.environ import CONNECTION, RERUN
+from anchor.node.reads.context import INLINE_BYTES
+from anchor.system.turns import line_up
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    import falcon
+
+    from anchor.api.connections import Connection
+
+_PIECE_BYTES = 32 << 10
+
+
+def reserve_at_once(connection: Connection, size: int) -> bool:
+    """Reserve memory for a large response if there is any, and let other requests run."""
+    try:
+        connection.reserve_response(size)
+    except Problem:
+        return False
+    line_up()
+    return True
+
+
+def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
+    """Return a responder that reserves memory for the large body of a GET, or raises a Problem."""
+
+    def respond(req: falcon.Request, resp: falcon.Response, **params: Any) -> None:  # noqa: ANN401
+        connection: Connection | None = req.env.get(CONNECTION)
+        earlier_headers = resp.headers
+        responder(req, resp, **params)
+        size = len(resp.data or b"")
+        if size <= INLINE_BYTES or req.method != "GET" or connection is None:
+            return
+        if reserve_at_once(connection, size):
+            return
+        resp.data = None
+        for name in resp.headers.keys() - earlier_headers.keys():
+            resp.delete_header(name)
+        connection.reserve_response(size, wait=True)
+        line_up()
+        req.env[RERUN] = True
+        responder(req, resp, **params)
+
+    return respond
+
+
+def charged(body: list[bytes], connection: Connection) -> Iterable[bytes]:
+    """Return a body for the server to send. The caller releases the connection's reservation."""
+    size = sum(map(len, body))
+    if size <= INLINE_BYTES:
+        connection.release_response()
+        return body
+    if not connection.reserved_bytes:
+        connection.deadline = NEVER
+        try:
+            connection.reserve_response(size, wait=True)
+        except Problem:  # An error response would claim that a write had no effect.
+            raise ConnectionAbortedError from None
+    connection.allow_to_send(size)
+    return _pieces(body, connection)
+
+
+def _pieces(body: list[bytes], connection: Connection) -> Iterator[bytes]:
+    """Yield the body in pieces, so that the connection can tell a stalled client."""
+    for part in body:
+        for start in range(0, len(part), _PIECE_BYTES):
+            connection.last_sent_at = connection.connections.now
+            yield part[start : start + _PIECE_BYTES]
