@@ -291,6 +291,8 @@ def _ask_for_changes(routes: Routes, nodes: list[NodeProcess], extra: NodeProces
 def ask_who_was_removed(routes: Routes, extra: NodeProcess) -> None:
     """It knows by itself."""
     eventually("it knows", lambda: (extra.status() or {}).get("role") == "removed")
+    # Responses name the last leader for one election timeout; wait for the lasting state.
+    eventually("it has no leader", lambda: not (extra.status() or {})["leader_id"])
     for target in ("/kv/a", "/readyz", "/readyz?verbose", "/status"):
         routes.ask(extra, "GET", target)
 

@@ -6,19 +6,15 @@ import random
 import ssl
 from contextlib import suppress
 
-import pytest
-
 from anchor.security.hello import prefers_x25519
 
 
 def hello_of(curve: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> bytes:
-    """Let a client begin that knows this curve alone."""
+    """Return the ClientHello of a client that prefers this curve."""
     context = ssl.create_default_context()
     context.maximum_version = version
-    try:
+    if curve != "X25519":  # OpenSSL's default, which not every Python can select by name
         context.set_ecdh_curve(curve)
-    except (ssl.SSLError, ValueError):
-        pytest.skip(f"this Python does not know {curve}")
     said = ssl.MemoryBIO()
     with suppress(ssl.SSLWantReadError):
         context.wrap_bio(ssl.MemoryBIO(), said, server_hostname="localhost").do_handshake()
