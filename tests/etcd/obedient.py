@@ -32,7 +32,8 @@ class Obedient:
         send: Callable[[pb.WatchResponse], None],
         **_: object,
     ) -> None:
-        """Say ``created``, then obey."""
+        """Say ``created``, then obey. The log names the last key when the watch ends."""
+        key = b""
         try:
             for number, request in enumerate(requests):
                 key = request.create_request.key
@@ -48,7 +49,7 @@ class Obedient:
                     send(pb.WatchResponse(events=[event]))
             gevent.sleep(1000)
         finally:
-            logging.getLogger("fake").info(LEFT)
+            logging.getLogger("fake").info("%s: %s", LEFT, key.decode())
 
     def lease_keep_alive(
         self,

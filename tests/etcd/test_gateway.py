@@ -400,13 +400,13 @@ def test_a_watch_ends_when_its_client_leaves(server: Server) -> None:
         b'\r\n\r\n1c\r\n{"result":{"created":true}}\n\r\n'
         b'2b\r\n{"result":{"watch_id":"1","created":true}}\n\r\n'
     )
-    ended = server.log.count(f"INFO {LEFT}")
+    ended = f"INFO {LEFT}: b"
     client.sock.settimeout(0.3)
     with pytest.raises(TimeoutError):
         client.sock.recv(1)
-    assert server.log.count(f"INFO {LEFT}") == ended
+    assert ended not in server.log
     client.sock.close()
-    assert eventually(lambda: server.log.count(f"INFO {LEFT}") == ended + 1)
+    assert eventually(lambda: server.log.count(ended) == 1)
 
 
 @pytest.mark.parametrize(
@@ -438,11 +438,10 @@ def test_a_watch_that_fails_at_once_says_so_in_its_status(
 
 def test_who_does_not_read_is_given_up(server: Server) -> None:
     """After the time that all have who follow changes; others are served meanwhile."""
-    ended = server.log.count(f"INFO {LEFT}")
     with server.client() as client:
         client.send(question("/v3/watch", create(b"flood")))
         assert server.ask(question("/v3/kv/put", "")).status == 200
-        assert eventually(lambda: server.log.count(f"INFO {LEFT}") == ended + 1, 20)
+        assert eventually(lambda: server.log.count(f"INFO {LEFT}: flood") == 1, 20)
 
 
 def test_nobody_hears_that_nothing_was_done_where_an_answer_has_no_room() -> None:
