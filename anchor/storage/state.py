@@ -67,13 +67,18 @@ class RocksState:
         put, delete = batch.put, batch.delete
         large = self.large_records
         large.discard(changes)
+        large_changes: list[tuple[bytes, bytes]] = []
         for key, record in changes.items():
             if record is None:
                 delete(key)
-            else:
+            elif len(record) < LARGE_RECORD_BYTES:
                 put(key, record)
-                if len(record) >= LARGE_RECORD_BYTES:
-                    large.note(key, record)
+            else:
+                large_changes.append((key, record))
+        # The batch is one buffer that is copied whenever it grows, so the largest record goes last.
+        for key, record in sorted(large_changes, key=lambda change: len(change[1])):
+            put(key, record)
+            large.note(key, record)
         point("apply.before")
         try:
             self._rocks.write(batch, self._write_options)
