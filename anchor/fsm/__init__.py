@@ -22,6 +22,8 @@ The caller's duties, in order
    no harm by itself, since the log replays what it lacks. ``raft.Entry`` is what ``apply`` wants.
    Who has time before the next entries are committed may ``prepare`` them: it changes nothing that
    anybody sees, and leaves ``apply`` little to do.
+   A caller with an event loop sets ``max_apply_bytes`` and ``may_pause``. Then ``apply`` may return
+   fewer outcomes than entries, or none, and the caller passes the remaining entries again.
 4. **An error is final.** :class:`FsmError` from ``apply`` means that this member cannot follow the
    log (a newer version's command, a damaged payload): stop the node, never skip. Whatever is
    raised, the state machine is as it was before the call; so a call that failed for want of disk

@@ -24,6 +24,7 @@ Change: TypeAlias = "tuple[int, bytes, bytes | None, bytes | None]"
 _HEADER = struct.Struct(">BQQQI")  # format, the fields of About, how many changes
 _HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # with all numbers there are
 _REVISION = struct.Struct(">Q")
+_DELETION_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
 _NUMBERS = 3  # for each change, of 4 bytes: see ``encode_changes``
 
 
@@ -72,12 +73,13 @@ def last_revision_of(key: bytes) -> int:
 
 def deletion_key(stored_key: bytes, revision: int) -> bytes:
     """Give the key that says that this one was deleted. The latest comes first."""
-    return deletions_of(stored_key) + _REVISION.pack(2**64 - 1 - revision)
+    head = _DELETION_HEAD.pack(DELETION_PREFIX, len(stored_key))
+    return head + stored_key + _REVISION.pack(2**64 - 1 - revision)
 
 
 def deletions_of(stored_key: bytes) -> bytes:
     """Give what the keys of all deletions of this one begin with, and no others."""
-    return DELETION_PREFIX + len(stored_key).to_bytes(4, "big") + stored_key
+    return _DELETION_HEAD.pack(DELETION_PREFIX, len(stored_key)) + stored_key
 
 
 def deleted_at(key: bytes) -> int:

@@ -159,6 +159,7 @@ class Draft:
     def extend(self, entries: Sequence[AppliedEntry]) -> None:
         """Add what these do."""
         for entry in entries:
+            self.history.complete()
             self.outcomes.append(self._apply(entry))
             self.entries.append(entry)
             self.payload_bytes += len(entry.payload)

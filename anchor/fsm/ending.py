@@ -32,11 +32,12 @@ from anchor.fsm.records import (
     Ending,
     ending_of,
     ends,
+    session_of,
 )
 from anchor.fsm.session_records import Held
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from anchor.fsm.commands import CloseSession, Ends, ResultFields, SessionResult, Write
     from anchor.fsm.context import EntryContext
@@ -99,6 +100,18 @@ class Places:
         else:
             self._changes[HELD_PREFIX + ending.session + stored_key] = None
             self._sessions.hold(ending.session, -1, -len(record))
+
+    def leave_many(self, records: Mapping[bytes, bytes]) -> None:
+        """Do what ``leave`` does for each stored key, but update each session only once."""
+        sizes: dict[bytes, list[int]] = {}
+        for stored_key, record in records.items():
+            if session := session_of(record):
+                self._changes[HELD_PREFIX + session + stored_key] = None
+                sizes.setdefault(session, []).append(len(record))
+            else:
+                self.leave(stored_key, record)
+        for session, each in sizes.items():
+            self._sessions.hold(session, -len(each), -sum(each))
 
     def change(self, stored_key: bytes, previous: bytes | None, record: bytes) -> None:
         """Do both, or nothing where the place is the same; both records end."""
@@ -214,11 +227,10 @@ class KeysThatEnd:
         iterate = values.iterate_parts(HELD_PREFIX, len(HELD_PREFIX) + len(holding[0][0]))
         for called, count in holding:
             prefix = HELD_PREFIX + called
+            held_keys = [key for key, _ in islice(iterate(prefix), count)]
+            values.changes.update(dict.fromkeys(held_keys))
             values.begin_together()
-            for held_key, _ in list(islice(iterate(prefix), count)):
-                stored_key = held_key[len(prefix) :]
-                values.changes[held_key] = None
-                values.end(stored_key, values.record(stored_key) or b"", context)
+            values.end_many([key[len(prefix) :] for key in held_keys], context)
             values.end_together()
 
 

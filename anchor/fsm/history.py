@@ -43,6 +43,9 @@ if TYPE_CHECKING:
 # What one command removes at most.
 TRIMMED_AT_ONCE, TRIMMED_BYTES_AT_ONCE = 1000, 4 << 20
 
+# Entries are large if one of them deletes this many keys, or if they process this many bytes.
+LARGE_DELETION_KEYS, LARGE_WORK_BYTES = 2000, 8 << 20
+
 
 class HistoryDraft:
     """The past as some entries leave it."""
@@ -57,6 +60,13 @@ class HistoryDraft:
         self.work_bytes = 0  # of the records that these entries replaced, deleted or compacted
         # Of each entry that changed something, and about what the records take.
         self.recent: list[tuple[list[Change], int]] = []
+        self._deferred: tuple[EntryContext, int, bool] | None = None  # the arguments of ``add``
+        self._has_large_deletion = False
+
+    @property
+    def is_large(self) -> bool:
+        """Whether these entries are too much work for one turn of an event loop."""
+        return self._has_large_deletion or self.work_bytes > LARGE_WORK_BYTES
 
     def begin(self, context: EntryContext, by_clock: int, *, is_written: bool) -> None:
         """Count changes from here on, unless they are.
@@ -81,8 +91,21 @@ class HistoryDraft:
     def add(self, context: EntryContext, payload_bytes: int, *, keeps: bool = True) -> None:
         """Keep what the entry has changed; or else forget all that was.
 
-        What it stores takes no more than its payload.
+        What it stores takes no more than its payload. A large deletion is left to ``complete``.
         """
+        values = self._values
+        if values.has_deleted and len(values.happened) >= LARGE_DELETION_KEYS:
+            self._deferred, self._has_large_deletion = (context, payload_bytes, keeps), True
+        else:
+            self._add(context, payload_bytes, keeps=keeps)
+
+    def complete(self) -> None:
+        """Do what ``add`` has deferred. Call it before the next entry, and after the last one."""
+        if self._deferred is not None:
+            (context, payload_bytes, keeps), self._deferred = self._deferred, None
+            self._add(context, payload_bytes, keeps=keeps)
+
+    def _add(self, context: EntryContext, payload_bytes: int, *, keeps: bool) -> None:
         values = self._values
         happened = values.happened
         if not happened:

@@ -37,6 +37,10 @@ if TYPE_CHECKING:
 
 DIGESTS_KEPT = 4096
 
+LARGE_ENTRY_PAUSES = 3
+"""``apply`` pauses this often for a large entry: after executing it, once without any work, since
+the caller may come back before it has polled its sockets, and after encoding the history."""
+
 MOST_AT_ONCE, MOST_BYTES_AT_ONCE = 500, 1 << 20
 """So much of a range is read in one go."""
 
@@ -84,6 +88,8 @@ class StateMachine:
         self.work_bytes = 0
         # ``apply`` stops after the entry with which it has replaced or compacted more than this.
         self.max_apply_bytes = float("inf")
+        # Whether ``apply`` may spread a large entry over several calls.
+        self.may_pause = False
         self.load(store)
 
     def load(self, store: StateStore) -> None:
@@ -104,6 +110,7 @@ class StateMachine:
         second_ms = self.clock_ms - self.clock_ms % EXPIRY_MS
         self.has_more_to_end = self.revision > 0 and self.nothing_ends_before_ms <= second_ms
         self._prepared: Draft | None = None
+        self._pauses = 0  # since entries were last applied
         # The digest after index i stands at i % DIGESTS_KEPT, with i beside it.
         self._digests: list[tuple[int, bytes]] = [(-1, b"")] * DIGESTS_KEPT
         self._digests[applied.last_index % DIGESTS_KEPT] = (applied.last_index, applied.digest)
@@ -241,7 +248,8 @@ class StateMachine:
 
     def session(self, number: int) -> KnownSession | None:
         """Give the session that has this number."""
-        self._put_back()  # or it would be as it may never come to be
+        if self._sessions.has_changes:
+            self._put_back()  # or it would be as it may never come to be
         called = self._sessions.id_of(number)
         if called is None:
             return None
@@ -318,7 +326,8 @@ class StateMachine:
 
         Gives an outcome for each command entry and None for the others. Raises FsmError when an
         entry cannot be applied, and whatever the store raises; nothing has changed then. Entries
-        beyond ``max_apply_bytes`` are not applied and have no outcome.
+        beyond ``max_apply_bytes`` are not applied and have no outcome. With ``may_pause``, a
+        call may apply nothing and return no outcome: call it again with the same entries.
         """
         if not entries:
             return []
@@ -328,6 +337,10 @@ class StateMachine:
         try:
             if unseen := entries[len(draft.entries) :]:
                 self._extend(draft, unseen)
+            if self.may_pause and draft.history.is_large and self._pauses < LARGE_ENTRY_PAUSES:
+                self._pause(draft)
+                return []
+            draft.history.complete()
             applied = draft.applied
             # What is replaced goes into the store once more.
             size_bytes = applied.written_bytes - self._applied.written_bytes + draft.payload_bytes
@@ -337,11 +350,20 @@ class StateMachine:
             raise
         self._accept(draft, applied)
         self.work_bytes += draft.payload_bytes + draft.history.work_bytes
+        self._pauses = 0
         return draft.outcomes
+
+    def _pause(self, draft: Draft) -> None:
+        """Keep the draft for the next call. Nothing of it is visible until then."""
+        self._pauses += 1
+        if self._pauses == LARGE_ENTRY_PAUSES:
+            draft.history.complete()
+        self._prepared = draft
 
     def _extend(self, draft: Draft, entries: Sequence[AppliedEntry]) -> None:
         for entry in entries:
-            if draft.history.work_bytes > self.max_apply_bytes:
+            history = draft.history
+            if history.work_bytes > self.max_apply_bytes or (self.may_pause and history.is_large):
                 return
             draft.extend((entry,))
 
@@ -351,6 +373,8 @@ class StateMachine:
 
     def _put_back(self) -> None:
         """Have nothing prepared. Only the sessions are to be put back: all else is in the draft."""
+        if self._pauses:  # the work starts again only once, so that it always finishes
+            self._pauses = LARGE_ENTRY_PAUSES
         if self._prepared is not None:
             self._prepared = None
             self._sessions.undo()

@@ -195,6 +195,12 @@ def ending_of(record: bytes) -> Ending:
     return Ending(session=record[HEADER_WITH_REVISIONS_BYTES:end])
 
 
+def session_of(record: bytes) -> bytes:
+    """Return the id of the session with which a live key ends; empty if there is none."""
+    end = HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES
+    return record[HEADER_WITH_REVISIONS_BYTES:end] if record[0] == FORMAT_WITH_SESSION else b""
+
+
 def with_ending(record: bytes, ending: Ending) -> bytes:
     """Give the record of a value, which has revisions, as if its key ended so."""
     header = record[1:HEADER_WITH_REVISIONS_BYTES]

@@ -319,6 +319,11 @@ class Sessions:
             self._held_before.clear()
             self._put_off.clear()
 
+    @property
+    def has_changes(self) -> bool:
+        """Whether there is anything to ``undo``."""
+        return bool(self._before or self._held_before or self._put_off)
+
     def undo(self) -> None:
         """Have them as they were before those changes."""
         changed = {called for called, _ in (*self._before, *self._held_before)}

@@ -52,8 +52,8 @@ _PLACES = {
 }
 _ABSENT = 0, 0, 0, 0, 0
 
-Step: TypeAlias = "bool | Store | Range | list[bytes]"
-"""What is to be done: a nested transaction that went this way, an operation, keys to delete."""
+Step: TypeAlias = "bool | Store | Range | dict[bytes, bytes]"
+"""The branch that a nested transaction took, an operation, or records to delete by stored key."""
 
 
 class ImpossibleError(Exception):
@@ -102,9 +102,8 @@ class Transactions:
             if by is not None:
                 return values.write_ending((key, value, None, None), by, context)[3]
             return values.write((key, value, None, None), context)[3]
-        if isinstance(step, list):
-            for key in step:
-                values.write((key, None, None, None), context)
+        if isinstance(step, dict):
+            values.delete_many(step, context)
             return len(step)
         return int(step is True)
 
@@ -181,38 +180,40 @@ class _Plan:
                 return False
         return found or _matches(None, comparison)
 
-    def _to_delete(self, operation: DeleteRange) -> list[bytes]:
-        """Give the keys that are there, and not deleted by an operation before."""
+    def _to_delete(self, operation: DeleteRange) -> dict[bytes, bytes]:
+        """Return the records, by stored key, that exist and that no earlier operation deletes."""
         key, range_end, limit = operation
-        keys: list[bytes] = []
+        found: dict[bytes, bytes] = {}
         if not range_end:
-            if key not in self._doomed and self._values.record(KEY_PREFIX + key) is not None:
-                keys.append(key)
+            stored_key = KEY_PREFIX + key
+            record = None if stored_key in self._doomed else self._values.record(stored_key)
+            if record is not None:
+                found[stored_key] = record
         else:
             before_bytes = self._passed_bytes
-            for each, _ in self._within(key, range_end):
-                if each not in self._doomed:
-                    keys.append(each)
+            for stored_key, record in self._within(key, range_end):
+                if stored_key not in self._doomed:
+                    found[stored_key] = record
                 # Whoever says how many wants them a part at a time: then it may be a smaller one.
                 if limit and (
-                    len(keys) == limit or self._passed_bytes - before_bytes > MOST_BYTES // 2
+                    len(found) == limit or self._passed_bytes - before_bytes > MOST_BYTES // 2
                 ):
                     break
-        self._doomed.update(keys)
-        return keys
+        self._doomed.update(found)
+        return found
 
     def _within(self, key: bytes, range_end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Give the keys of a range with their records, as far as one command may look at them."""
+        """Yield the stored keys and records of a range, as far as one command may read them."""
         start, end = span_of(key, range_end)
-        for stored_key, record in self._values.iterate(KEY_PREFIX, KEY_PREFIX + start):
-            each = stored_key[len(KEY_PREFIX) :]
-            if end is not None and each >= end:
+        stored_end = None if end is None else KEY_PREFIX + end
+        for item in self._values.iterate(KEY_PREFIX, KEY_PREFIX + start):
+            if stored_end is not None and item[0] >= stored_end:
                 return
             self._looked_at += 1
-            self._passed_bytes += len(record)
+            self._passed_bytes += len(item[1])
             if self._looked_at > MOST_KEYS or self._passed_bytes > MOST_BYTES:
                 raise ImpossibleError(Impossible.TOO_LARGE)
-            yield each, record
+            yield item
 
 
 def _matches(record: bytes | None, comparison: Comparison) -> bool:

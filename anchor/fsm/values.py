@@ -26,7 +26,7 @@ from anchor.fsm.records import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from anchor.fsm.changes import Change
     from anchor.fsm.commands import Condition, Ends, ResultFields, WriteFields
@@ -37,6 +37,12 @@ if TYPE_CHECKING:
     from anchor.fsm.unwritten import Unwritten
 
 _FAILED = Status.CONDITION_FAILED << 1
+
+# For fewer keys one lookup of all does not pay: RocksDB's binding releases the GIL meanwhile, and
+# getting it back from a busy thread may take milliseconds.
+MANY_KEYS = 250
+# Records that are copied after their lookup are read in slices, which reuse each other's memory.
+KEYS_PER_LOOKUP = 1000
 
 
 class ValuesDraft:
@@ -72,6 +78,12 @@ class ValuesDraft:
         if stored_key in self.changes:
             return self.changes[stored_key]
         return self._get_stored(stored_key)
+
+    def records(self, stored_keys: list[bytes]) -> list[bytes | None]:
+        """Return the ``record`` of each key. Many keys are looked up in one call."""
+        if len(stored_keys) < MANY_KEYS:
+            return [*map(self.record, stored_keys)]
+        return [*map(self.changes.get, stored_keys, self._store.get_many(stored_keys))]
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Give all records whose keys start with ``prefix``, from ``start`` on, the same way."""
@@ -121,6 +133,31 @@ class ValuesDraft:
         # As ``record`` has it: every write comes this way.
         previous = changes[stored_key] if stored_key in changes else self._get_stored(stored_key)
         return self._write(stored_key, previous, value, condition, context)
+
+    def delete_many(self, found: Mapping[bytes, bytes], context: EntryContext) -> None:
+        """Delete existing keys, between ``begin_together`` and ``end_together``.
+
+        ``found`` has their records by stored key; later changes of this draft take precedence.
+        The effect is that of a ``write`` for each key.
+        """
+        changes = self.changes
+        previous = {key: changes.get(key) or record for key, record in found.items()}
+        if ending := {key: record for key, record in previous.items() if ends(record)}:
+            self.places.leave_many(ending)
+        context.trace.extend([record[:VALUE_HEADER_BYTES] for record in previous.values()])
+        self._record_deletions(previous)
+
+    def _record_deletions(self, previous: Mapping[bytes, bytes]) -> None:
+        """Remove keys at the shared revision, and add these records of them to the history."""
+        if not previous:
+            return
+        for record in previous.values():
+            unpack_header(record)  # raises if the record is malformed
+        self.has_deleted = True
+        self.changes.update(dict.fromkeys(previous))
+        if revision := self._shared_revision:
+            self.revision = revision
+            self.happened += [(revision, key, None, record) for key, record in previous.items()]
 
     def _write(
         self,
@@ -218,3 +255,13 @@ class ValuesDraft:
         """Delete a key whose time is up, and that has left its place."""
         did = self._write(stored_key, header_alone(record), None, None, context)
         self.happened[-1] = did[4], stored_key, None, as_ended(record)
+
+    def end_many(self, stored_keys: list[bytes], context: EntryContext) -> None:
+        """Do what ``end`` does with each key, between ``begin_together`` and ``end_together``."""
+        ended: dict[bytes, bytes] = {}
+        for start in range(0, len(stored_keys), KEYS_PER_LOOKUP):
+            keys = stored_keys[start : start + KEYS_PER_LOOKUP]
+            found = [record or b"" for record in self.records(keys)]
+            context.trace.extend([header_alone(record)[:VALUE_HEADER_BYTES] for record in found])
+            ended.update(zip(keys, map(as_ended, found), strict=True))
+        self._record_deletions(ended)

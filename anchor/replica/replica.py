@@ -131,6 +131,7 @@ class Replica:
         self.raft = raft
         self.machine = machine
         machine.max_apply_bytes = MAX_TURN_BYTES
+        machine.may_pause = True
         self.writes = WriteQueue(
             origin, max_rounds=ROUNDS_IN_FLIGHT, pace=paces[0], replaced_bytes=load.replaced_bytes
         )
@@ -375,7 +376,7 @@ class Replica:
             if not self.raft.has_ready():
                 if not leads:
                     self._hand_out()  # its leader waited for the above, and has enough to do
-                if is_spent:
+                if is_spent or (self._is_unfinished and not back_pressure.is_full):
                     return True
                 if self._proposed:
                     self._prepare()

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from anchor.fsm import CloseSession, Result, encode_command, encode_put
+from anchor.fsm import CloseSession, DeleteRange, Result, Transaction, encode_command, encode_put
+from anchor.fsm.history import LARGE_DELETION_KEYS
 from anchor.raft import Options, Role
 from anchor.replica import replica as replica_module
 from anchor.replica.back_pressure import BULK_BACKLOG, FULL_BACKLOG, STUCK_ELECTION_TIMEOUTS
@@ -225,3 +226,19 @@ def test_a_small_write_passes_a_full_queue_and_a_round_of_bulk_writes() -> None:
     small = encode_put(b"small", b"v")
     queue.add(small, b"small", Client())
     assert [batch.commands for batch in queue.due("leader")] == [[small]]
+
+
+def test_a_large_deletion_finishes_without_further_input() -> None:
+    """A member that pauses in an entry asks for another turn."""
+    world = led_by_n1()
+    leader = world.replicas["n1"]
+    keys = [b"k%d" % number for number in range(LARGE_DELETION_KEYS)]
+    leader.writes.add_whole([encode_put(key, b"") for key in keys], Client())
+    world.tick(10)
+    client = Client()
+    command = encode_command(Transaction(success=(DeleteRange(b"k", b"l"),)))
+    leader.writes.add_transaction(command, None, client)
+    world.run()
+    assert succeeded(client)
+    world.tick(10)
+    assert [each.machine.get_first(b"k") for each in world.replicas.values()] == [None] * len(IDS)
