@@ -98,3 +98,11 @@ def test_reading_a_lease_keeps_a_draft_that_changes_no_lease() -> None:
         assert machine.apply(entries) == []
         assert machine.session(LEASE) is not None
     assert len(machine.apply(entries)) == 1
+
+
+def test_a_transaction_deletes_keys_before_there_are_revisions() -> None:
+    """It adds no history. The digest is that of the release of protocol 4."""
+    machine = StateMachine(DictStore())
+    machine.apply([entry_of(1, Write(KEYS[0], b"value")), entry_of(2, DELETE_ALL)])
+    assert (machine.get(KEYS[0]), machine.revision, machine.history_bytes()) == (None, 0, 0)
+    assert machine.digest.hex() == "9247cc4dfa73d74da6481187c6e539d6"
