@@ -16,7 +16,7 @@ from anchor.etcd.door import frames
 from anchor.etcd.door.budget import NodeResources
 from anchor.etcd.door.call import NEVER, Call, Handler
 from anchor.etcd.door.connection import Connection
-from anchor.etcd.door.responses import is_read_only
+from anchor.etcd.door.responses import CHUNK_BYTES, is_read_only
 from anchor.etcd.door.streaming import Requests, parsed
 from anchor.etcd.errors import Code, EtcdError, failed
 from anchor.etcd.leadership import check_leader, needing_leader
@@ -241,16 +241,19 @@ class Door:
                 handler.do(parsed(handler.parse, call.message or b""))
             )
             if isinstance(response, ChunkedMessage):
-                memory.release(call)  # its producer has a budget of its own
-                return response
-            if connection.answer_at_once(call, response):
+                size = min(response.length, CHUNK_BYTES)  # Its producer has a budget for the rest.
+            elif connection.answer_at_once(call, response):
                 return None
-            size = len(response)
+            else:
+                size = len(response)
             if memory.try_reserve(call, size):
                 return response
-            if not is_read_only(handler.parse(call.message or b"")):
-                if memory.try_overdraw(call, size):
-                    return response
+            can_rerun = is_read_only(handler.parse(call.message or b""))
+            if not can_rerun and memory.try_overdraw(call, size):
+                return response
+            if isinstance(response, ChunkedMessage):
+                response.close()
+            if not can_rerun:
                 raise failed(Code.UNAVAILABLE, "request timed out")
             del response
             if not memory.reserve(call, size):

@@ -1,4 +1,4 @@
-"""Limits the memory of unary responses that are encoded in one piece.
+"""Limits the memory of unary responses. A chunked response counts with one chunk.
 
 A response that cannot be sent at once counts against the budgets of its connection and of the node
 until the client has read it. The size of a response is only known after the call has run. If the
@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from anchor.etcd.door.call import Call
 
 CONNECTION_RESPONSE_BYTES = 4 << 20
+CHUNK_BYTES = 64 << 10  # the most that a chunked response has unsent
 _FAIR_SHARE_BYTES = 128 << 10  # of a connection, which never waits for the node's budget
 
 

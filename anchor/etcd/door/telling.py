@@ -190,6 +190,7 @@ class Telling:
                 break
             # The prefix shares a frame with the first chunk, unless that needs a large copy.
             parts = (prefix + chunk,) if len(chunk) <= _BATCH_BYTES else (prefix, chunk)
+            del chunk  # A stalled call keeps only one copy.
             if not all(self._write(call, part) for part in parts):
                 return False
             prefix = b""
