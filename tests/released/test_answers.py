@@ -129,6 +129,8 @@ class Programs:
 
     def run(self, extra: NodeProcess) -> None:
         """Let each begin without keys; ``extra`` is a learner before, and no member after."""
+        # Several leadership transfers in a row make a node unready for five election timeouts.
+        eventually("it is ready", lambda: self._node.request("GET", "/readyz")[0] == 200)
         delete_all(self._node)
         self._call(extra.node_id, extra.address, f"{extra.host}:{extra.http_port}")
         delete_all(self._node)
