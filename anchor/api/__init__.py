@@ -87,6 +87,7 @@ The files
 ``lines.py``              keys and values as lines of JSON
 ``loading.py``            writes such lines
 ``cures.py``              says what somebody sent instead of them
+``large_bodies.py``       charges large responses from Falcon to the budget for unread responses
 ``pacing.py``             answers that are made while they are sent
 ``membership.py``         ``/join``, ``/remove``, ``/members`` and ``/leader``
 ``events.py``             ``/events``
