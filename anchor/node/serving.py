@@ -25,7 +25,7 @@ from anchor.node.listing import (
     read_locks,
     read_page,
 )
-from anchor.node.reads.context import INLINE_BYTES, check_cancelled
+from anchor.node.reads.context import INLINE_BYTES, MAX_WAIT_SECONDS, check_cancelled
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.snapshots.backups import Backups, BackupStream
 from anchor.node.waiting import Waiter
@@ -318,8 +318,15 @@ class Serving:
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
     ) -> EntryStream:
-        """Begin to read all keys below a prefix, in the same way. Raises a NodeError."""
+        """Begin to read all keys below a prefix, in the same way. Raises a NodeError.
+
+        Like a long range, an export waits for its turn while too many others run.
+        """
+        deadline = time.monotonic() + MAX_WAIT_SECONDS
         self._await_moment(revision, consistency, timeout_seconds)
+        while self._backups.is_full and self._backups.await_close(deadline - time.monotonic()):
+            check_cancelled(current_requester.get(), others_wait=self._backups.is_full)
+            self._await_moment(revision, consistency, timeout_seconds)
         moment = Moment(self._machine.applied_index, self._machine.revision, revision)
         with self._reading():
             stream = self._backups.begin_entries(prefix, moment)

@@ -117,3 +117,16 @@ def test_many_listings_of_large_values_take_the_memory_of_a_few(node: NodeProces
             peak = max(peak, node.memory_bytes())
     assert {json.loads(each.result())["entries"][0]["key"] for each in listings} == {"k00"}
     assert peak - before < 100 * MIB
+
+
+def test_ten_exports_at_once_all_complete(node: NodeProcess) -> None:
+    """Only four run at a time; the others wait instead of failing."""
+
+    def export(_: int) -> list[bytes]:
+        headers = {"Accept": "application/x-ndjson"}
+        status, _headers, body = node.request("GET", "/kv", b"", headers, TIMEOUT_SECONDS)
+        assert status == 200, body
+        return [json.loads(line)["value"].encode() for line in body.splitlines()]
+
+    with ThreadPoolExecutor(10) as pool:
+        assert all(values == VALUES for values in pool.map(export, range(10)))

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 import gevent
+from gevent.event import Event
 
 from anchor.node.listing import EntryStream
 from anchor.replica.errors import NoLeader, Overloaded
@@ -29,6 +30,20 @@ class Backups:
         self._directory = directory
         self._version = version
         self._open: set[BackupStream | EntryStream] = set()
+        self._next_close = Event()
+
+    @property
+    def is_full(self) -> bool:
+        return len(self._open) >= MAX_BACKUPS
+
+    def await_close(self, timeout_seconds: float) -> bool:
+        """Wait until a stream closes; return False after the timeout."""
+        return bool(self._next_close.wait(timeout_seconds))
+
+    def _closed(self, stream: BackupStream | EntryStream) -> None:
+        self._open.discard(stream)
+        closed, self._next_close = self._next_close, Event()
+        closed.set()
 
     def begin(self) -> BackupStream:
         """Begin a backup of what is applied now. Hub-safe; raises a NodeError."""
@@ -39,19 +54,19 @@ class Backups:
         if not backup.header.last_included_index:
             backup.close()
             raise NoLeader("this node knows nothing of its cluster's data yet")
-        stream = BackupStream(backup, self._open.discard)
+        stream = BackupStream(backup, self._closed)
         self._open.add(stream)
         return stream
 
     def begin_entries(self, prefix: bytes, moment: Moment) -> EntryStream:
         """Begin to read what is below a prefix. Hub-safe; raises a NodeError."""
         self._check_room()
-        stream = EntryStream(self._directory.state, prefix, moment, self._open.discard)
+        stream = EntryStream(self._directory.state, prefix, moment, self._closed)
         self._open.add(stream)
         return stream
 
     def _check_room(self) -> None:
-        if len(self._open) >= MAX_BACKUPS:
+        if self.is_full:
             raise Overloaded(f"{MAX_BACKUPS} backups are being read from this node already")
 
     def end_all(self, timeout_seconds: float) -> None:
