@@ -15,6 +15,8 @@ import sys
 import time
 import traceback
 from collections import deque
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -37,6 +39,21 @@ SAMPLE_SECONDS = 0.03
 """After an iteration of this length, a thread samples the loop's stack at this interval."""
 SAMPLER_IDLE_SECONDS = 600.0
 FRAMES_LOGGED = 6
+
+# Linux has a second CPU clock for each thread, which counts scheduler ticks (CPUCLOCK_PROF in
+# include/linux/posix-timers.h). It is coarse, but a pause of the virtual machine delivers no ticks,
+# whereas the precise clock can charge such a pause to whichever thread was running.
+_THREAD_TICK_CLOCK = -4
+MAX_TICK_SECONDS = 0.01
+
+
+def _tick_clock() -> Callable[[], float]:
+    """Return the calling thread's tick-based CPU clock, or the precise one if there is none."""
+    if sys.platform == "linux":
+        with suppress(OSError):
+            time.clock_gettime(_THREAD_TICK_CLOCK)
+            return partial(time.clock_gettime, _THREAD_TICK_CLOCK)
+    return time.thread_time
 
 
 class RecentMaximum:
@@ -61,11 +78,17 @@ class RecentMaximum:
 class StallMonitor:
     """Times every iteration of the calling thread's event loop between ``start`` and ``stop``."""
 
-    def __init__(self, cpu_clock: Callable[[], float] = time.thread_time) -> None:
+    def __init__(
+        self,
+        cpu_clock: Callable[[], float] = time.thread_time,
+        tick_clock: Callable[[], float] | None = None,
+    ) -> None:
         self.cpu = RecentMaximum()
         self.wall = RecentMaximum()
         self._cpu_clock = cpu_clock
         self._polled_at = 0.0  # by the CPU clock; it also identifies the running iteration
+        self._tick_clock = tick_clock or _tick_clock()
+        self._polled_at_tick = 0.0
         self._watcher: Any = None
         self._sample_until = 0.0
         self._is_sampling = False
@@ -73,7 +96,7 @@ class StallMonitor:
         self._next_log = 0.0
 
     def start(self) -> None:
-        self._polled_at = self._cpu_clock()
+        self._polled_at, self._polled_at_tick = self._cpu_clock(), self._tick_clock()
         # The loop calls a check watcher after every poll.
         self._watcher = gevent.get_hub().loop.check(ref=False)
         self._watcher.start(self._on_poll)
@@ -91,7 +114,8 @@ class StallMonitor:
 
     def _on_poll(self) -> None:
         began, self._polled_at = self._polled_at, self._cpu_clock()
-        seconds = self._polled_at - began
+        began_tick, self._polled_at_tick = self._polled_at_tick, self._tick_clock()
+        seconds = min(self._polled_at - began, self._polled_at_tick - began_tick + MAX_TICK_SECONDS)
         self.cpu.add(seconds)
         if seconds >= SAMPLE_SECONDS:
             self._on_stall(began, seconds)

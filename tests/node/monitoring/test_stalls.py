@@ -30,7 +30,7 @@ class CpuClock:
 def monitored() -> Iterator[tuple[StallMonitor, CpuClock]]:
     """A running monitor and its clock."""
     clock = CpuClock()
-    monitor = StallMonitor(clock)
+    monitor = StallMonitor(clock, clock)
     monitor.start()
     yield monitor, clock
     monitor.stop()
@@ -64,14 +64,26 @@ def test_a_stall_is_logged_with_its_code(
     monitor = StallMonitor()
     monitor.start()
     try:
-        for seconds in (0.11, 0.5):
+        for seconds in (0.2, 0.5):
             burn_cpu(seconds)
             give_way()
     finally:
         monitor.stop()
-    assert monitor.cpu.value >= 0.5
+    assert monitor.cpu.value >= 0.3  # the tick clock only samples
     assert "the event loop stalled for " in caplog.messages[0]
     assert "in burn_cpu (test_stalls.py:" in caplog.messages[-1]
+
+
+def test_a_pause_of_the_virtual_machine_is_not_cpu_time() -> None:
+    """The precise clock advances during such a pause, and the tick clock does not."""
+    precise, ticks = CpuClock(), CpuClock()
+    monitor = StallMonitor(precise, ticks)
+    monitor.start()
+    precise.seconds += 0.1
+    ticks.seconds += 0.004
+    give_way()
+    monitor.stop()
+    assert monitor.cpu.value == pytest.approx(0.004 + stalls.MAX_TICK_SECONDS)
 
 
 def test_warnings_are_rate_limited(
