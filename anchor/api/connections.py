@@ -44,12 +44,11 @@ RECEIVE_BYTES = 64 << 10
 SWEEP_SECONDS = 0.2
 LINGER_SECONDS = 2.0
 LINGER_PAUSE_SECONDS = 0.005
-STALLED_SECONDS = (
-    3.0  # A client that reads nothing for this long loses its large response to others.
-)
+# A client that reads nothing for this long loses its large response to others.
+STALLED_SECONDS = 3.0
 NEVER = math.inf
 ENDED_A_TURN = 16  # connections whose time is up; others are heard in between
-_SMALL_BYTES = 64 << 10
+SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
 _MOST_TOGETHER = 16  # answers: then their clients are busy while the next ones are made
 _READ = 1  # of the loop's events
 _PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
@@ -353,7 +352,7 @@ class Connection:
                 self._sleeper = None
             if said:
                 try:
-                    if not self.raw.recv(_SMALL_BYTES, socket.MSG_DONTWAIT):
+                    if not self.raw.recv(SMALL_BYTES, socket.MSG_DONTWAIT):
                         return False
                 except BlockingIOError:
                     continue
@@ -385,7 +384,7 @@ class Connection:
 
     def hold(self, size: int) -> None:
         """Wait until a body of this size may be taken in; raises a Problem."""
-        if size > _SMALL_BYTES:
+        if size > SMALL_BYTES:
             self.deadline = NEVER
             self.connections.bodies.take(size, self.connections.limits.request_timeout)
             self.held_bytes = size
@@ -411,7 +410,7 @@ class Connection:
     def send(self, payload: bytes) -> None:
         """Send all of it; raises a Problem, with nothing sent, if too many large ones are."""
         size = len(payload)
-        if size <= _SMALL_BYTES:
+        if size <= SMALL_BYTES:
             self._send(payload)
             return
         if not self.reserved_bytes:
@@ -489,7 +488,7 @@ class Connection:
         limits = self.connections.limits
         self.sending = True
         self.deadline = self.connections.now + limits.send_timeout
-        if size > _SMALL_BYTES:
+        if size > SMALL_BYTES:
             self.deadline += size / limits.min_bytes_per_second
 
     def end_by_reset(self, resets: bool) -> None:  # noqa: FBT001 - one fact
@@ -528,7 +527,7 @@ class Connection:
         with contextlib.suppress(OSError):
             self.sock.shutdown(socket.SHUT_WR)
             while self.connections.now < until:
-                if not self.sock.recv(_SMALL_BYTES):
+                if not self.sock.recv(SMALL_BYTES):
                     if not self.expired:
                         return
                     # The receiving half was shut, so the end does not show: look now and then.

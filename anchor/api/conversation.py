@@ -23,7 +23,7 @@ from gunicorn.http.parser import RequestParser
 
 from anchor.api.answers import Answer, Problem, StreamedAnswer, chunked_head, on_the_wire
 from anchor.api.bodies import whole
-from anchor.api.connections import NEVER, RECEIVE_BYTES, Connection, Connections, place
+from anchor.api.connections import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection, Connections, place
 from anchor.api.endless import TakenOver, head_of
 from anchor.api.environ import CERTIFIED, CONNECTION
 from anchor.api.grpc_line import HTTP2_BEGINS, GrpcLine
@@ -39,7 +39,6 @@ from anchor.api.plain import (
     recognise,
 )
 from anchor.api.traffic import NO_ROUTE
-from anchor.node.reads.context import INLINE_BYTES
 from anchor.system.requester import current_requester
 from anchor.system.turns import give_way, line_up
 
@@ -260,7 +259,7 @@ class Conversations:
             answer = self._calls.handle(target[len(CALL_PREFIX) :].decode(), read_body)
         else:
             answer = self._key_values.handle(method, target, asked, read_body)
-            if len(answer.body) > INLINE_BYTES and method == b"GET":
+            if len(answer.body) > SMALL_BYTES and method == b"GET":
                 size = len(answer.body)
                 if not reserve_at_once(connection, size):
                     del answer  # The request waits without the value, and reads it again.
@@ -320,7 +319,7 @@ class Conversations:
         is_large = False
         try:
             answer = read()
-            is_large = len(answer.body) > INLINE_BYTES
+            is_large = len(answer.body) > SMALL_BYTES
             return answer
         finally:
             if not is_large:

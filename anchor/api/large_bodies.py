@@ -10,9 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.api.answers import Problem
-from anchor.api.connections import NEVER
+from anchor.api.connections import NEVER, SMALL_BYTES
 from anchor.api.environ import CONNECTION, RERUN
-from anchor.node.reads.context import INLINE_BYTES
 from anchor.system.turns import line_up
 
 if TYPE_CHECKING:
@@ -43,7 +42,7 @@ def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
         earlier_headers = resp.headers
         responder(req, resp, **params)
         size = len(resp.data or b"")
-        if size <= INLINE_BYTES or req.method != "GET" or connection is None:
+        if size <= SMALL_BYTES or req.method != "GET" or connection is None:
             return
         if reserve_at_once(connection, size):
             return
@@ -61,7 +60,7 @@ def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
 def charged(body: list[bytes], connection: Connection) -> Iterable[bytes]:
     """Return a body for the server to send. The caller releases the connection's reservation."""
     size = sum(map(len, body))
-    if size <= INLINE_BYTES:
+    if size <= SMALL_BYTES:
         connection.release_response()
         return body
     if not connection.reserved_bytes:
