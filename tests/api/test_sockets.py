@@ -348,7 +348,8 @@ def test_a_slow_body_runs_out_of_time(
     for _ in range(60):
         if 408 in answers:
             break
-        hurried_client.send(b"x")
+        with contextlib.suppress(ConnectionError):  # closed before the reader recorded the 408
+            hurried_client.send(b"x")
         time.sleep(0.05)
     reader.join()
     assert answers[-1] == 408
