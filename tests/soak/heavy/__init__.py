@@ -23,5 +23,6 @@ requests come from a Go program with etcd's own client (:mod:`.client`).
 Listings must match the acknowledged writes, and the history of each round must be linearizable.
 
 On a busy machine the checks stay sound in three ways: the nodes run at a higher priority, stalls
-are measured in CPU time, and delays are measured with :mod:`tests.stopwatch`.
+are measured in CPU time less pauses of the machine (:mod:`.pauses`), and delays
+are measured with :mod:`tests.stopwatch`.
 """

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import re
+from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from tests.soak.heavy.client import Report
+    from tests.soak.heavy.pauses import Pause
 
 MEMORY_BUDGET_BYTES = 512 << 20
 """The peak RSS of all processes of one node together."""
 MAX_STALL_SECONDS = 0.1
+MAX_DESCHEDULED_SECONDS = 0.1
+"""How much longer than its CPU time an iteration is assumed to last on a busy machine."""
 MAX_EVENT_DELAY_SECONDS = 3.0
 MAX_FAILOVER_DELAY_SECONDS = 9.0
 """The longest delay of an event during a fault, when the watcher may have to change nodes."""
@@ -125,12 +129,26 @@ def check_watcher(
     return violations
 
 
-def check_stall(node: str, cpu_seconds: float, log: str) -> list[str]:
-    """The longest iteration of the event loop stays under the limit. The log may name the code."""
-    if cpu_seconds < MAX_STALL_SECONDS:
+def check_stall(node: str, cpu_seconds: float, log: str, pauses: Sequence[Pause] = ()) -> list[str]:
+    """The longest iteration of the event loop stays under the limit. The log may name the code.
+
+    A pause of the machine during that very iteration does not count as the node's CPU time.
+    """
+    if cpu_seconds - _paused_seconds(cpu_seconds, log, pauses) < MAX_STALL_SECONDS:
         return []
     code = "".join(re.findall(r'stalled for \d+ ms of CPU time(, in [^"\n]*)', log)[:1])
     return [f"stall: {node} ran for {cpu_seconds * 1000:.0f} ms of CPU time without polling{code}"]
+
+
+def _paused_seconds(cpu_seconds: float, log: str, pauses: Sequence[Pause]) -> float:
+    """Return the longest overlap of a pause with the logged stall of this length."""
+    logged = re.search(rf'"time": "([^"]+)".*stalled for {int(cpu_seconds * 1000)} ms', log)
+    if logged is None:
+        return 0.0
+    end = datetime.fromisoformat(logged[1]).timestamp()
+    start = end - cpu_seconds - MAX_DESCHEDULED_SECONDS
+    overlaps = (min(end, at) - max(start, at - seconds) for at, seconds in pauses)
+    return max([0.0, *overlaps])
 
 
 def check_log(node: str, log: str) -> list[str]:

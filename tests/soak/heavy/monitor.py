@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Self
 
 from tests.cluster.processes import children_of
 from tests.soak.heavy.checks import Memory
+from tests.soak.heavy.pauses import PauseDetector
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -78,12 +79,14 @@ class Monitor:
         self._thread = threading.Thread(target=self._run, daemon=True)
 
     def __enter__(self) -> Self:
+        self.machine = PauseDetector()
         self._thread.start()
         return self
 
     def __exit__(self, *_: object) -> None:
         self._stopped.set()
         self._thread.join()
+        self.machine.close()
 
     @property
     def cpu_seconds(self) -> float:

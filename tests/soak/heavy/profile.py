@@ -84,6 +84,12 @@ class Run:
             current = Round(name, hosts, Dataset(scale=1.0), monitor)
             current.run(self._paced_steps(name, monitor))
             self._report(current, hosts)
+            pauses = [pause.seconds for pause in monitor.machine.pauses()]
+            longest_ms = 1000 * max(pauses, default=0.0)
+            print(
+                f"    the machine paused {len(pauses)} times, for up to {longest_ms:.0f} ms",
+                flush=True,
+            )
         self._earlier_cpu_seconds += monitor.cpu_seconds
         shutil.rmtree(directory)
 

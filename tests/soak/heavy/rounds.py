@@ -122,7 +122,7 @@ class Round:
                 totals.violations += check_memory(node, peaks.memory)
                 if (stall := (node, peaks.stalls.get("cpu", 0.0))) not in self._stalls_seen:
                     self._stalls_seen.add(stall)
-                    totals.violations += check_stall(*stall, log)
+                    totals.violations += check_stall(*stall, log, self._monitor.machine.pauses())
                 totals.violations += check_log(node, log)
             self._note(f"{name} took {time.monotonic() - began:.1f} s: {totals}")
             self.totals.add(totals, name)

@@ -25,6 +25,7 @@ from tests.soak.heavy.checks import (
 from tests.soak.heavy.client import Record, Report
 from tests.soak.heavy.dataset import Dataset
 from tests.soak.heavy.monitor import Peaks, stalls_in, take_peak_rss
+from tests.soak.heavy.pauses import Pause
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -156,3 +157,12 @@ def test_the_first_write_must_survive_its_node(
         monkeypatch.setattr(bootstrap, "MAX_RECOVERY_SECONDS", 0.05)
     violations = bootstrap.check_survivors(Cluster(tmp_path, 2).nodes, "node3")
     assert [expected in violation for violation in violations] == ([True] if expected else [])
+
+
+def test_only_a_pause_during_the_stall_excuses_it() -> None:
+    """The stall ends 60 s after 1970, and what remains of it must be under the limit."""
+    log = '{"time": "1970-01-01T00:01:00.000Z", "message": "the event loop stalled for 250 ms"}'
+    assert not check_stall("node1", 0.25, log, [Pause(59.99, 0.2)])
+    assert check_stall("node1", 0.25, log, [Pause(59.99, 0.1)])
+    assert check_stall("node1", 0.25, log, [Pause(59.0, 0.3), Pause(61.0, 0.3)])
+    assert check_stall("node1", 0.25, "", [Pause(59.99, 0.2)])
