@@ -70,12 +70,16 @@ def children_of(process_id: int) -> list[int]:
 
 
 def is_running(process_id: int) -> bool:
-    """Whether it is there, and not only waited for (Linux)."""
+    """Return whether any thread of the process is still alive (Linux).
+
+    The main thread of a killed process is a zombie while another thread finishes a sync. The
+    process holds its ports and files until that thread has exited too.
+    """
     try:
-        status = Path(f"/proc/{process_id}/stat").read_text()
+        status = Path(f"/proc/{process_id}/status").read_text()
     except OSError:
         return False
-    return status.rpartition(")")[2].split()[0] != "Z"
+    return "\nState:\tZ" not in status or "\nThreads:\t1\n" not in status
 
 
 class NodeProcess:
