@@ -10,23 +10,23 @@ from __future__ import annotations
 import os
 import sys
 
-from anchor.system import cycles, later
+from anchor.system import gc_tuning, later
 
 
 def main() -> int:
     """Do what the command line asks and return the exit code."""
     # First of all: both are about what is loaded from here on.
-    cycles.look_less_often()
+    gc_tuning.look_less_often()
     later.put_off("calendar", "inspect", "ssl")
-    from anchor.cli import inherited  # noqa: PLC0415 - as said
+    from anchor.cli.process import sanitize  # noqa: PLC0415 - as said
 
-    inherited.put_in_order()
+    sanitize.put_in_order()
     if os.getpid() == 1:
-        from anchor.cli import first_process  # noqa: PLC0415 - only a container needs it
+        from anchor.cli.process import pid1  # noqa: PLC0415 - only a container needs it
 
-        first_process.leave_it_to_another()
+        pid1.leave_it_to_another()
     from anchor.cli.help import program_name  # noqa: PLC0415 - as above
-    from anchor.cli.plan import plan_for  # noqa: PLC0415 - as above
+    from anchor.cli.parse import plan_for  # noqa: PLC0415 - as above
 
     plan = plan_for(sys.argv[1:], os.environ, program_name(sys.argv[0]))
     from anchor.cli import run  # noqa: PLC0415 - a plan needs none of what this brings

@@ -1,7 +1,7 @@
 """Everything a node can be told, in one frozen value.
 
 Where values come from, later ones winning: the defaults here, the file given by ``--config``
-(TOML), the environment (``ANCHOR_*``), the flags. :mod:`anchor.cli.plan` gathers them.
+(TOML), the environment (``ANCHOR_*``), the flags. :mod:`anchor.cli.parse` gathers them.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 VERSION = "0.1.0"
 
 # What members say to each other: this version reads and writes all of these protocols, and a
-# cluster uses the newest that all its members speak (anchor.node.membership.versions).
+# cluster uses the newest that all its members speak (anchor.node.membership.protocol_version).
 # 1: the first. 2: a member says when its disk has no room. 3: sessions, and what goes with them.
 # 4: revisions, transactions, and a past.
 # 5: the data directory has format 2, which older versions refuse (anchor.storage.formats).
-#    An election gives leases a limited grace period (anchor.fsm.grace), and the leader reports
-#    the result of renewals (anchor.node.renewals).
+#    An election gives leases a limited grace period (anchor.fsm.apply.lease_grace), and the leader reports
+#    the result of renewals (anchor.node.requests.renewals).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 NEWEST_PROTOCOL = 5

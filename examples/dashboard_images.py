@@ -29,12 +29,12 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))  # to run it fro
 
 from anchor.client import Client, ClientError
 from anchor.tui.live import LiveDashboard
-from anchor.tui.themes import BOLD, DEFAULT, theme_of
+from anchor.tui.widgets.themes import BOLD, DEFAULT, theme_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.tui.picture import Cell, Picture
+    from anchor.tui.widgets.canvas import Cell, Picture
 
 HERE = Path(__file__).resolve().parent
 COLUMNS, LINES = 100, 30

@@ -8,7 +8,7 @@ from __future__ import annotations
 import sys
 
 from anchor.__main__ import main
-from anchor.api.front import sharing
+from anchor.api.frontend import balancing
 
 VARIABLE = "TEST_DETOURS"
 """Where it is set, tests start nodes like that."""
@@ -16,7 +16,7 @@ VARIABLE = "TEST_DETOURS"
 
 def have_all() -> None:
     """Leave no client to the node's own process, in any process that this one starts."""
-    sharing.FEW, sharing.MANY = 0, -1
+    balancing.FEW, balancing.MANY = 0, -1
 
 
 if __name__ == "__main__":

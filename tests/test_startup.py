@@ -34,8 +34,8 @@ sys.exit(main())
 
 # What a library would like to load, a verb needs, or only some nodes do.
 NEEDLESS = {
-    "anchor.cli.cluster",
-    "anchor.cli.verbs",
+    "anchor.cli.local_cluster",
+    "anchor.cli.commands",
     "anchor.client",
     "anchor.tui",
     "argparse",

@@ -1,6 +1,6 @@
 """The Falcon application: which path is answered by which class.
 
-Falcon carries requests that the short path (``conversation.py``) does not take.
+Falcon carries requests that the short path (``server/dispatch.py``) does not take.
 """
 
 from __future__ import annotations
@@ -12,29 +12,11 @@ from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 import falcon
 
-from anchor.api.answers import (
-    Problem,
-    bad_request,
-    json_answer,
-    method_not_allowed,
-    not_found,
-    send,
-)
-from anchor.api.audit import Audit
-from anchor.api.browsers import FOREIGN_PAGE, Browsers
-from anchor.api.environ import CERTIFIED, TOLD, asked_of, body_of, json_body_of
-from anchor.api.events import Happenings
-from anchor.api.gateway import Calls, Gateway, refused_before
-from anchor.api.health import EtcdHealth, Health, Version, process_works
-from anchor.api.judged import JudgedStore
-from anchor.api.keys import HOST, KEY_PREFIX, KEY_ROUTE, origin_form
-from anchor.api.kv import METHODS, KeyValues, value_too_large
-from anchor.api.kv_queries import KeyQueries
-from anchor.api.large_bodies import within_budget
-from anchor.api.limits import Limits
-from anchor.api.locks import Locks
-from anchor.api.many import ManyKeys
-from anchor.api.membership import (
+from anchor.api.admin.backup import BackupOfAll
+from anchor.api.admin.events import Happenings
+from anchor.api.admin.health import EtcdHealth, Health, Version, process_works
+from anchor.api.admin.index import Welcome
+from anchor.api.admin.membership import (
     Join,
     MembershipChange,
     Promotion,
@@ -43,29 +25,47 @@ from anchor.api.membership import (
     Transfer,
     leader_of,
 )
-from anchor.api.metrics import Metrics
-from anchor.api.places import Places
-from anchor.api.plain import CALL_ROUTE
+from anchor.api.admin.metrics import Metrics
+from anchor.api.admin.users import NewToken, OneToken, OneUser, Users
+from anchor.api.auth.audit import Audit
+from anchor.api.auth.authorized_store import JudgedStore
+from anchor.api.etcd_gateway import Calls, Gateway, refused_before
+from anchor.api.http.fast_parser import CALL_ROUTE
+from anchor.api.http.key_path import HOST, KEY_PREFIX, KEY_ROUTE, origin_form
+from anchor.api.http.origin_policy import FOREIGN_PAGE, Browsers
+from anchor.api.http.responses import (
+    Problem,
+    bad_request,
+    json_answer,
+    method_not_allowed,
+    not_found,
+    send,
+)
+from anchor.api.http.wsgi import CERTIFIED, TOLD, asked_of, body_of, json_body_of
+from anchor.api.kv.collection import ManyKeys
+from anchor.api.kv.locks import Locks
+from anchor.api.kv.queries import KeyQueries
+from anchor.api.kv.single_key import METHODS, KeyValues, value_too_large
+from anchor.api.kv.transactions import Compactions, Transactions
+from anchor.api.kv.watch import Watch
+from anchor.api.limits import Limits
+from anchor.api.net.request_counters import Traffic
+from anchor.api.net.response_budget import within_budget
+from anchor.api.net.watch_limit import Places
 from anchor.api.sessions import Sessions
-from anchor.api.snapshot import BackupOfAll
-from anchor.api.traffic import Traffic
-from anchor.api.transactions import Compactions, Transactions
-from anchor.api.users import NewToken, OneToken, OneUser, Users
-from anchor.api.watching import Watch
-from anchor.api.welcome import Welcome
 from anchor.etcd.gateway import PATHS
 from anchor.etcd.service import EtcdService
 from anchor.replica.errors import NodeError
-from anchor.security.gate import CALL_NEEDS, Need, current, meets, need_of
+from anchor.security.access_policy import CALL_NEEDS, Need, current, meets, need_of
 from anchor.security.tokens import token_in
 
 if TYPE_CHECKING:
     from falcon.routing import CompiledRouter
 
-    from anchor.api.judge import Judge
-    from anchor.api.registrar import Registrar
+    from anchor.api.auth.authorizer import Judge
+    from anchor.api.auth.user_admin import Registrar
     from anchor.api.store import Store
-    from anchor.etcd.calls import Service
+    from anchor.etcd.methods import Service
 
 App: TypeAlias = "falcon.App[falcon.Request, falcon.Response]"
 Responder = Callable[..., None]

@@ -15,13 +15,11 @@ from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
-from anchor.api.answers import Answer, Problem, StreamedAnswer, send
-from anchor.api.endless import TakenOver
-from anchor.api.environ import body_of
-from anchor.api.judge import refusal_of_call
+from anchor.api.auth.authorizer import refusal_of_call
+from anchor.api.http.responses import Answer, Problem, StreamedAnswer, send
+from anchor.api.http.wsgi import body_of
+from anchor.api.net.streaming import TakenOver
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import handler_of
-from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.errors import Code, EtcdError, failed
 from anchor.etcd.gateway import (
     MAX_BODY_BYTES,
@@ -36,19 +34,21 @@ from anchor.etcd.gateway import (
     stream_of,
     too_large,
 )
-from anchor.etcd.large_responses import LargeResponse
+from anchor.etcd.methods import handler_of
+from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.etcd.responses.large import LargeResponse
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
-from anchor.system.on_behalf import spawn_on_behalf
+from anchor.system.context_spawn import spawn_on_behalf
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     import falcon
 
-    from anchor.api.connections import Connection
-    from anchor.api.places import Places
-    from anchor.etcd.calls import Service
+    from anchor.api.net.connections import Connection
+    from anchor.api.net.watch_limit import Places
     from anchor.etcd.gateway import AnyMessage
+    from anchor.etcd.methods import Service
 
 _log = logging.getLogger("anchor.api")
 

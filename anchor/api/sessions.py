@@ -13,8 +13,8 @@ from functools import lru_cache
 from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.answers import Answer, Problem, bad_request, json_answer, ok
-from anchor.api.bodies import parse_object
+from anchor.api.http.body import parse_object
+from anchor.api.http.responses import Answer, Problem, bad_request, json_answer, ok
 from anchor.fsm import (
     PLACE_BITS,
     TTL_MS_MAX,

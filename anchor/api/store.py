@@ -11,11 +11,11 @@ if TYPE_CHECKING:
 
     from anchor.fsm import KeyRange, KeyValue
     from anchor.node.consistency import Consistency
-    from anchor.node.listing import KeyPage, LockPage, Moment
-    from anchor.node.monitoring.events import Events
-    from anchor.node.monitoring.figures import Family
+    from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
-    from anchor.security.gate import AccessRecords
+    from anchor.node.monitoring.metrics import Family
+    from anchor.node.reads.listing import KeyPage, LockPage, Moment
+    from anchor.security.access_policy import AccessRecords
     from anchor.storage.backup_format import BackupHeader
     from anchor.transport import TargetMember
 

@@ -7,8 +7,8 @@ import os
 import sys
 
 from anchor.cli import journal
-from anchor.cli.plan import DEFAULT_ENDPOINTS
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
+from anchor.cli.parse import DEFAULT_ENDPOINTS
 
 _OTHER_ENDPOINTS = "; name your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.options import (
+from anchor.cli.config.options import (
     CLIENT_OPTIONS,
     DASHBOARD_OPTIONS,
     GRANT_OPTIONS,

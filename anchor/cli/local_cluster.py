@@ -20,13 +20,13 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli import checks
-from anchor.cli.checks import StartError
-from anchor.cli.children import Child, Mailbox, Printer, describe_exit
+from anchor.cli import preflight
+from anchor.cli.config.default_workers import workers_of
+from anchor.cli.config.options import SUPERVISED_VARIABLE
 from anchor.cli.help import program_name
 from anchor.cli.logs import wants_colour
-from anchor.cli.options import SUPERVISED_VARIABLE
-from anchor.cli.workers import workers_of
+from anchor.cli.preflight import StartError
+from anchor.cli.process.children import Child, Mailbox, Printer, describe_exit
 from anchor.client import Client, ClientError
 from anchor.frozen import frozen
 from anchor.security.names import ADMIN_TOKEN_FILE, AUTHORITY_FILE
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from pathlib import Path
 
-    from anchor.cli.plan import RunCluster
+    from anchor.cli.parse import RunCluster
     from anchor.settings import Settings
 
 OK, ERROR = 0, 1
@@ -50,7 +50,7 @@ _COLOURS = ("36", "33", "32", "35", "34", "96", "93", "92", "95")
 
 def run(plan: RunCluster) -> int:
     """Run the nodes until told to stop, and return the exit code."""
-    checks.check_cluster(plan)
+    preflight.check_cluster(plan)
     return Supervisor(plan, node_command()).run()
 
 

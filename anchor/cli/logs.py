@@ -16,8 +16,8 @@ import sys
 from typing import TYPE_CHECKING, TextIO
 
 from anchor.cli import journal
-from anchor.cli.options import SUPERVISED_VARIABLE
-from anchor.cli.values import printable
+from anchor.cli.config.options import SUPERVISED_VARIABLE
+from anchor.cli.config.value_types import printable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -6,7 +6,7 @@ import json
 import sys
 from collections.abc import Sequence
 
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
 from anchor.client import ClientError, Refused
 
 OK, ERROR, USAGE, NOT_FOUND, NOT_AS_EXPECTED, NO_LEADER, LOCKED = 0, 1, 2, 3, 4, 5, 6

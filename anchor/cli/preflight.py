@@ -13,7 +13,7 @@ import sys
 import time
 from typing import TYPE_CHECKING
 
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE, join_address
 from anchor.system import listening
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from anchor.cli.plan import RunCluster
+    from anchor.cli.parse import RunCluster
 
 BACKLOG = 2048
 # What was killed a moment ago may take so long to end, and its ports so long to be free after that.

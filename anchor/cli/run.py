@@ -12,10 +12,11 @@ import signal
 import sys
 from typing import TYPE_CHECKING, NoReturn
 
-from anchor.cli import checks, inherited, manual, reach
-from anchor.cli.checks import StartError
-from anchor.cli.complaints import complain
-from anchor.cli.plan import (
+from anchor.cli import manual, preflight
+from anchor.cli.config import address_checks
+from anchor.cli.config.default_workers import workers_of
+from anchor.cli.errors import complain
+from anchor.cli.parse import (
     Mistakes,
     OfflinePlan,
     Plan,
@@ -30,15 +31,16 @@ from anchor.cli.plan import (
     RunVerb,
     Show,
 )
-from anchor.cli.workers import workers_of
+from anchor.cli.preflight import StartError
+from anchor.cli.process import sanitize
 from anchor.settings import OUT_OF_ROOM, VERSION, split_address
-from anchor.system.notify import ServiceManager
+from anchor.system.sd_notify import ServiceManager
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.browsers import Browsers
-    from anchor.api.entrance import Entrance
+    from anchor.api.http.origin_policy import Browsers
+    from anchor.api.net.tls_accept import Entrance
     from anchor.api.store import Store
     from anchor.node import Node
     from anchor.node.node import Fatal
@@ -99,11 +101,11 @@ def _carry_out(plan: Plan) -> int:
     if isinstance(plan, RunVerb | OfflinePlan):
         return _run_verb(plan)
     if isinstance(plan, RunCluster):
-        from anchor.cli import cluster  # noqa: PLC0415 - only the supervisor needs it
+        from anchor.cli import local_cluster  # noqa: PLC0415 - only the supervisor needs it
 
-        return cluster.run(plan)
+        return local_cluster.run(plan)
     if isinstance(plan, RunDashboard):
-        from anchor.cli.verbs import dashboard  # noqa: PLC0415 - it brings asciimatics
+        from anchor.cli.commands import dashboard  # noqa: PLC0415 - it brings asciimatics
 
         return dashboard.run(plan)
     return run_node(plan)
@@ -119,28 +121,28 @@ def _show(plan: Show) -> None:
 
 def _run_verb(plan: RunVerb | OfflinePlan) -> int:
     if isinstance(plan, RunRecover):
-        from anchor.cli.verbs import recover  # noqa: PLC0415 - it brings RocksDB
+        from anchor.cli.commands import recover  # noqa: PLC0415 - it brings RocksDB
 
         return recover.run(plan)
     if isinstance(plan, RunSecure):
-        from anchor.cli.verbs import secure  # noqa: PLC0415 - it brings cryptography
+        from anchor.cli.commands import secure  # noqa: PLC0415 - it brings cryptography
 
         return secure.run(plan)
     if isinstance(plan, RunSnapshot):
-        from anchor.cli.verbs import backups  # noqa: PLC0415 - the same
+        from anchor.cli.commands import snapshot  # noqa: PLC0415 - the same
 
-        return backups.run(plan)
+        return snapshot.run(plan)
     if isinstance(plan, RunInstall):
-        from anchor.cli.service import installing  # noqa: PLC0415 - few ever need it
+        from anchor.cli.systemd import install  # noqa: PLC0415 - few ever need it
 
-        return installing.run(plan)
+        return install.run(plan)
     if isinstance(plan, RunUninstall):
-        from anchor.cli.service import uninstalling  # noqa: PLC0415 - the same
+        from anchor.cli.systemd import uninstall  # noqa: PLC0415 - the same
 
-        return uninstalling.run()
-    from anchor.cli.verbs import asking  # noqa: PLC0415 - only a verb needs it
+        return uninstall.run()
+    from anchor.cli.commands import dispatch  # noqa: PLC0415 - only a verb needs it
 
-    return asking.run(plan)
+    return dispatch.run(plan)
 
 
 def run_node(plan: RunNode) -> int:
@@ -148,23 +150,26 @@ def run_node(plan: RunNode) -> int:
     import logging  # noqa: PLC0415 - a verb does without
 
     from anchor.cli import logs  # noqa: PLC0415 - the same
-    from anchor.system import cycles, later  # noqa: PLC0415 - the same
+    from anchor.system import (
+        gc_tuning,  # noqa: PLC0415 - the same
+        later,  # noqa: PLC0415 - the same
+    )
 
-    cycles.do_not_look()
+    gc_tuning.do_not_look()
     settings = plan.settings
     manager = ServiceManager(os.environ)
     logs.configure(settings.node_id, settings.log_level, settings.log_format)
     credentials = _credentials(settings)
-    checks.check_clock()
-    checks.check_workers(settings.workers)
-    checks.check_directory(settings.directory)
-    patience = checks.await_predecessor(settings.directory)
-    checks.check_port_free(settings.host, settings.port, "--port", patience)
-    listener = checks.listen(settings.host, settings.http_port, "--http-port", patience)
+    preflight.check_clock()
+    preflight.check_workers(settings.workers)
+    preflight.check_directory(settings.directory)
+    patience = preflight.await_predecessor(settings.directory)
+    preflight.check_port_free(settings.host, settings.port, "--port", patience)
+    listener = preflight.listen(settings.host, settings.http_port, "--http-port", patience)
     log = logging.getLogger("anchor.cli")
-    if doubt := reach.doubt_of_listening(listener.getsockname()[0], settings):
+    if doubt := address_checks.doubt_of_listening(listener.getsockname()[0], settings):
         log.warning("%s", doubt)
-    if danger := reach.danger_of_listening(listener.getsockname()[0], settings):
+    if danger := address_checks.danger_of_listening(listener.getsockname()[0], settings):
         log.warning("%s", danger)
     log.info(
         "starts: anchor %s, clients at %s://%s, nodes at %s, data in %s",
@@ -174,17 +179,19 @@ def run_node(plan: RunNode) -> int:
         settings.address,
         settings.directory,
     )
-    inherited.shield_libraries()
+    sanitize.shield_libraries()
     later.put_off(*later.OF_A_NODE)
-    from anchor.api import server  # noqa: PLC0415 - heavy, and only for a node
     from anchor.api.limits import Limits  # noqa: PLC0415 - the same
+    from anchor.api.server import application  # noqa: PLC0415 - heavy, and only for a node
 
     with contextlib.closing(listener):
-        starter = _node_starter(settings, server.fatal, credentials, manager)
+        starter = _node_starter(settings, application.fatal, credentials, manager)
         directory = str(settings.directory)
-        guards = server.Guards(_entrance(settings, credentials), _browsers(settings, credentials))
+        guards = application.Guards(
+            _entrance(settings, credentials), _browsers(settings, credentials)
+        )
         limits, fronts = Limits.of(settings), workers_of(settings)
-        status = server.serve(limits, starter, listener, directory, guards, fronts)
+        status = application.serve(limits, starter, listener, directory, guards, fronts)
     if status == OUT_OF_ROOM:
         _start_over(settings, manager)
     return status
@@ -205,13 +212,13 @@ def _credentials(settings: Settings) -> Credentials | None:
 def _entrance(settings: Settings, credentials: Credentials | None) -> Entrance | None:
     if credentials is None:
         return None
-    from anchor.api.entrance import Entrance  # noqa: PLC0415 - only for whoever encrypts
+    from anchor.api.net.tls_accept import Entrance  # noqa: PLC0415 - only for whoever encrypts
 
     return Entrance(credentials, settings.http_address, is_permissive=settings.is_permissive)
 
 
 def _browsers(settings: Settings, credentials: Credentials | None) -> Browsers:
-    from anchor.api.browsers import Browsers  # noqa: PLC0415 - only for a node
+    from anchor.api.http.origin_policy import Browsers  # noqa: PLC0415 - only for a node
 
     addresses = (settings.address, settings.http_address)
     names = {settings.host, *(split_address(address)[0] for address in addresses)}
@@ -229,7 +236,7 @@ def _start_over(settings: Settings, manager: ServiceManager) -> NoReturn:
     import signal  # noqa: PLC0415 - the same
     import time  # noqa: PLC0415 - the same
 
-    from anchor.storage.room import START_BYTES, Room  # noqa: PLC0415 - the same
+    from anchor.storage.disk_space import START_BYTES, Room  # noqa: PLC0415 - the same
 
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
@@ -276,19 +283,19 @@ def _keep_told(node: Node, manager: ServiceManager) -> None:
     """Tell whoever started this service how the node is."""
     import gevent  # noqa: PLC0415 - the worker's
 
-    from anchor.node.monitoring import standing  # noqa: PLC0415 - the same
+    from anchor.node.monitoring import sd_notify  # noqa: PLC0415 - the same
 
-    gevent.spawn(standing.keep_told, node, manager)
+    gevent.spawn(sd_notify.keep_told, node, manager)
 
 
 def _judging(node: Node, settings: Settings, credentials: Credentials) -> Store:
     """Let clients do what they may, and nothing else; have the node say so to the others."""
     import gevent  # noqa: PLC0415 - the worker's
 
-    from anchor.api.certified import Certificate  # noqa: PLC0415 - only where there is one
-    from anchor.api.judged import judged  # noqa: PLC0415 - only where somebody is judged
-    from anchor.api.registrar import Introduction  # noqa: PLC0415 - the same
-    from anchor.security.gate import Policy  # noqa: PLC0415 - the same
+    from anchor.api.auth.authorized_store import judged  # noqa: PLC0415 - only where somebody is judged
+    from anchor.api.auth.certificate_monitor import Certificate  # noqa: PLC0415 - only where there is one
+    from anchor.api.auth.user_admin import Introduction  # noqa: PLC0415 - the same
+    from anchor.security.access_policy import Policy  # noqa: PLC0415 - the same
 
     policy, certificate = Policy(settings.is_permissive), Certificate(credentials, node.events)
     store = judged(node, policy, settings.request_timeout_ms / 1000, certificate)

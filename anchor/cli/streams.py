@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from anchor.system.durable import whole_file
+from anchor.system.fsync import whole_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

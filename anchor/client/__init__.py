@@ -75,7 +75,7 @@ What is decided is written once, as coroutines, for both clients; how to wait is
 """
 
 from anchor.client.client import Client
-from anchor.client.elections import Leader
+from anchor.client.core.elections import Leader
 from anchor.client.entries import Change, Entry, KeyPage, ListedKey
 from anchor.client.errors import (
     BadCredentials,

@@ -8,20 +8,20 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, Self, TypeAlias, TypeVar
 
-from anchor.client.asking import TIMEOUT_SECONDS, Asking
-from anchor.client.blocking import at_once, connect, connected, sleeping
 from anchor.client.connections import Connections
-from anchor.client.credentials import find_credentials
+from anchor.client.core.credentials import find_credentials
+from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
+from anchor.client.core.operations import TIMEOUT_SECONDS, Asking
 from anchor.client.endpoints import parse_endpoints
-from anchor.client.holding import TTL_SECONDS as LOCK_TTL_SECONDS
 from anchor.client.lock import Election, Lock
+from anchor.client.sync_io import at_once, connect, connected, sleeping
 from anchor.client.watch import Watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable
     from types import TracebackType
 
-    from anchor.client.credentials import StrPath
+    from anchor.client.core.credentials import StrPath
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -64,7 +64,7 @@ class Client:
     ends: no session is opened, or left behind. ``sleep`` can be replaced by tests.
 
     ``ca`` names the file of the authority that vouches for nodes, ``token`` or ``token_file`` say
-    who asks, and so do ``cert`` and ``key``. See :mod:`anchor.client.credentials` for what holds
+    who asks, and so do ``cert`` and ``key``. See :mod:`anchor.client.core.credentials` for what holds
     without them.
     """
 

@@ -5,7 +5,7 @@ two ways: :class:`NotSent`, when no connection could be had, and :class:`Broken`
 went wrong after that.
 
 How to wait is left to the :class:`Connection`: there is one that blocks, in
-:mod:`anchor.client.blocking`, and one for asyncio, in :mod:`anchor.client.aio.connection`.
+:mod:`anchor.client.sync_io`, and one for asyncio, in :mod:`anchor.client.aio.connection`.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ import time
 from dataclasses import field
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.client.forking import tell_in_child
+from anchor.client.core.fork_safety import tell_in_child
 from anchor.frozen import frozen
 from anchor.settings import HTTP_PORT_OFFSET
 

@@ -7,11 +7,11 @@ import http.client
 import time
 from typing import TYPE_CHECKING
 
-from anchor.client.answers import TryAgain, judge, more_telling
-from anchor.client.blocking import Download, why_it_broke
 from anchor.client.connections import SILENCE_SECONDS, Answer, Broken, NotSent, Request
+from anchor.client.core.responses import TryAgain, judge, more_telling
+from anchor.client.core.retry import CONNECT_SECONDS, SHARE
 from anchor.client.errors import ClientError, Unreachable
-from anchor.client.retrying import CONNECT_SECONDS, SHARE
+from anchor.client.sync_io import Download, why_it_broke
 
 if TYPE_CHECKING:
     from anchor.client.client import Client

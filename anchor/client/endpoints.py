@@ -15,7 +15,7 @@ import math
 import threading
 from typing import TYPE_CHECKING, Any
 
-from anchor.client.forking import tell_in_child
+from anchor.client.core.fork_safety import tell_in_child
 from anchor.settings import join_address, split_address
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from dataclasses import field
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote_from_bytes
 
-from anchor.client.answers import NONSENSE, json_object, not_anchor, revision_of
+from anchor.client.core.responses import NONSENSE, json_object, not_anchor, revision_of
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:

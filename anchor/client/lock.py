@@ -5,19 +5,19 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any, Self
 
-from anchor.client.blocking import at_once
-from anchor.client.elections import leader_of
-from anchor.client.forking import tell_in_child
-from anchor.client.holding import Held
+from anchor.client.core.elections import leader_of
+from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.lock_protocol import Held
+from anchor.client.sync_io import at_once
 from anchor.client.watch import Leaders
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
 
-    from anchor.client.asking import Asking
-    from anchor.client.elections import Leader
-    from anchor.client.holding import Holding
+    from anchor.client.core.elections import Leader
+    from anchor.client.core.lock_protocol import Holding
+    from anchor.client.core.operations import Asking
 
 
 class Lock(Held):

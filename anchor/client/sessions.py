@@ -20,15 +20,15 @@ import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from anchor.client.answers import json_object, not_anchor
 from anchor.client.clock import clock
 from anchor.client.connections import Request
+from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.responses import json_object, not_anchor
+from anchor.client.core.retry import Span
 from anchor.client.errors import ClientError
-from anchor.client.forking import tell_in_child
-from anchor.client.retrying import Span
 
 if TYPE_CHECKING:
-    from anchor.client.retrying import Caller, Calls
+    from anchor.client.core.retry import Caller, Calls
 
 TTL_SECONDS = 60.0
 """Or more, where calls may take long: they must not outlive their session."""

@@ -13,13 +13,13 @@ import socket
 import time
 from typing import TYPE_CHECKING
 
-from anchor.client.addresses import first_to_accept, look_up
+from anchor.client.core.resolver import first_to_accept, look_up
 
 if TYPE_CHECKING:
     import ssl
     from typing import Any
 
-    from anchor.client.addresses import Found
+    from anchor.client.core.resolver import Found
 
 
 class TimedSocket:

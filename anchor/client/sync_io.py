@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from anchor.client.connections import Answer, reason
-from anchor.client.credentials import open_connection
+from anchor.client.core.credentials import open_connection
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
 from anchor.client.sockets import open_socket
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.client.connections import Request
-    from anchor.client.credentials import Credentials
+    from anchor.client.core.credentials import Credentials
     from anchor.client.sockets import TimedSocket
 
 T = TypeVar("T")

@@ -18,7 +18,7 @@ from __future__ import annotations
 import base64
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias
 
-from anchor.client.answers import NONSENSE, json_object, not_anchor
+from anchor.client.core.responses import NONSENSE, json_object, not_anchor
 from anchor.client.entries import Entry, bytes_of, entry_in
 from anchor.frozen import frozen
 

@@ -5,15 +5,15 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
-from anchor.client.blocking import at_once
-from anchor.client.elections import Leader
+from anchor.client.core.elections import Leader
+from anchor.client.core.fork_safety import tell_in_child
 from anchor.client.entries import Change
-from anchor.client.forking import tell_in_child
+from anchor.client.sync_io import at_once
 
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from anchor.client.watching import Followed, Following
+    from anchor.client.core.watch_resume import Followed, Following
 
 T = TypeVar("T")
 

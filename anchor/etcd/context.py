@@ -7,8 +7,8 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.refusals import refusal_of
 from anchor.etcd.store import counts_revisions
 from anchor.replica.errors import NodeError
 

@@ -7,7 +7,7 @@ of a stream: the client may go on reading. Once it is gone, the greenlet that th
 killed wherever it waits: gevent's GreenletExit passes through it, and ``finally`` cleans up.
 
 Metadata is the door's. Where it has ``hasleader: true``, the door runs a call that streams inside
-of ``needing_leader``, and has ``check_leader`` before any other (:mod:`anchor.etcd.leadership`).
+of ``needing_leader``, and has ``check_leader`` before any other (:mod:`anchor.etcd.require_leader`).
 """
 
 from __future__ import annotations
@@ -15,14 +15,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.txn_limits import parse_txn
+from anchor.etcd.services.txn_limits import parse_txn
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     from google.protobuf.message import Message
 
-    from anchor.etcd.event_sending import Send
+    from anchor.etcd.watch.sending import Send
 
 
 class Call(NamedTuple):
@@ -120,7 +120,7 @@ def handler_of(service: Service, name: str) -> Callable[..., Any]:
     """Return the method that a server calls for the call with this name.
 
     A call whose response can be large has a ``streamed_`` variant. That variant returns a message
-    or a :class:`~anchor.etcd.large_responses.LargeResponse`, which the server sends in chunks.
+    or a :class:`~anchor.etcd.responses.large.LargeResponse`, which the server sends in chunks.
     """
     handler: Callable[..., Any] = vars(service).get(f"streamed_{name}") or getattr(service, name)
     return handler

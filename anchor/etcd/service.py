@@ -6,28 +6,28 @@ import os
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import AUTH_CALLS, CALLS
-from anchor.etcd.cluster import Cluster
-from anchor.etcd.keys import Keys
-from anchor.etcd.large_responses import whole
-from anchor.etcd.leases import Leases
-from anchor.etcd.member import Member
-from anchor.etcd.users import Users
-from anchor.etcd.watching import Watching
+from anchor.etcd.context import Member
+from anchor.etcd.methods import AUTH_CALLS, CALLS
+from anchor.etcd.responses.large import whole
+from anchor.etcd.services.auth import Users
+from anchor.etcd.services.cluster import Cluster
+from anchor.etcd.services.kv import Keys
+from anchor.etcd.services.lease import Leases
+from anchor.etcd.watch.service import Watching
 from anchor.settings import MAX_VALUE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from anchor.etcd.services.auth import Registrar
     from anchor.etcd.store import Store
-    from anchor.etcd.users import Registrar
 
 
 _ANYWHERE = [CALLS[f"/etcdserverpb.Auth/{name}"] for name in ("Authenticate", "AuthStatus")]
 
 
 class EtcdService:
-    """A :class:`~anchor.etcd.calls.Service` on a node.
+    """A :class:`~anchor.etcd.methods.Service` on a node.
 
     With a ``registrar``, where callers are judged, it knows users and roles too.
 

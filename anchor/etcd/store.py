@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from anchor.fsm import Change, Ending, KeyValue, KnownSession, Result, SessionResult, Span
     from anchor.node.reads.context import ReadContext
-    from anchor.node.watches import Follower, Format, Scope
+    from anchor.node.watch.fan_out import Follower, Format, Scope
     from anchor.replica.errors import NodeError
 
 
@@ -24,7 +24,7 @@ class Membership(Protocol):
 
 
 class Watches(Protocol):
-    """Those who follow changes: :class:`anchor.node.watches.Watches` says what each method does."""
+    """Those who follow changes: :class:`anchor.node.watch.fan_out.Watches` says what each method does."""
 
     @property
     def judges(self) -> bool:

@@ -47,15 +47,15 @@ Once, and only if
 
 A write may carry a :class:`Condition`, judged when it is applied, so all members judge alike. It
 may be :class:`InSession` or :class:`ByKey`: then only its first copy does anything, and the others
-get that one's answer (``anchor.fsm.sessions``, ``anchor.fsm.remembered_keys``).
+get that one's answer (``anchor.fsm.apply.sessions``, ``anchor.fsm.apply.idempotency``).
 
 What ends
 =========
 
 A key stays, unless its write says that it :class:`Ends`: so long after it was written last, or with
-a session (``anchor.fsm.ending``). That, sessions and what is remembered end by the machine's own
+a session (``anchor.fsm.apply.expiry``). That, sessions and what is remembered end by the machine's own
 clock, which nothing but the log moves, and never back. An election gives sessions and keys a
-grace period (``anchor.fsm.grace``). No change but such an end has a ``before`` that ``has_ended``.
+grace period (``anchor.fsm.apply.lease_grace``). No change but such an end has a ``before`` that ``has_ended``.
 
 A session's number alone, as etcd's clients know it, will do for what keeps it, what ends it and
 what ends with it: an id whose token is 0.
@@ -65,10 +65,10 @@ Revisions, and the past
 
 Once a leader has put :func:`revisions_suffix` behind a batch, each change has a revision: one more
 than the last, and the same for all changes of a :class:`Transaction`. What a key was is kept until
-a :class:`Compact` has it forgotten (``anchor.fsm.changes``, ``history``, ``past``). ``recent`` has
+a :class:`Compact` has it forgotten (``anchor.fsm.mvcc.records``, ``history``, ``past``). ``recent`` has
 the newest changes in memory, for those who follow them. Whoever goes back in time, with a backup,
 has the log begin with a :class:`Leap`, so that no revision ever names two changes
-(``anchor.fsm.unseen``). While a disk is short, a leader puts :func:`forgetful_suffix` behind its
+(``anchor.fsm.mvcc.revision_bump``). While a disk is short, a leader puts :func:`forgetful_suffix` behind its
 batches: then nothing is kept of the past.
 
 Who may do what
@@ -103,7 +103,7 @@ One ordered key space, all integers big-endian:
                        same, clock_ms, grace_ms, number of idempotency keys; or ``04``, all of
                        that, revision, compacted, trimmed, written_bytes; or ``05``, with
                        elected_ms too (``records.Applied``)
-``h`` + revision       the changes of an entry, the last of which has it (``changes.py``)
+``h`` + revision       the changes of an entry, the last of which has it (``mvcc/records.py``)
 ``d`` + size of key    (4 bytes), ``k`` + key, 2**64 - 1 - revision: when it was deleted
 ``mconfiguration``     ``01``, index of its entry, the newest configuration's payload
 ``a`` + name           ``01``, an access record; ``maccess``: ``01``, how often they were changed
@@ -122,53 +122,35 @@ The files
 
 =======================  ===========================================================================
 ``machine.py``           the state machine itself
-``draft.py``             what entries do, worked out before anything is changed
-``context.py``           what all parts know of the entry that is being applied
-``values.py``            writes of keys
-``transacting.py``       transactions; ``transaction.py``: what they ask for
-``sessions.py``          sessions, with ``session_records.py``
-``grace.py``             how elections delay the expiry of sessions and keys
-``remembered_keys.py``   idempotency keys
-``answers.py``           what is remembered of a write that may be sent again
+``apply/batch.py``             what entries do, worked out before anything is changed
+``apply/context.py``           what all parts know of the entry that is being applied
+``apply/kv.py``            writes of keys
+``apply/txn.py``       transactions; ``transaction.py``: what they ask for
+``apply/sessions.py``          sessions, with ``encoding/session_records.py``
+``apply/lease_grace.py``             how elections delay the expiry of sessions and keys
+``apply/idempotency.py``   idempotency keys
+``encoding/cached_results.py``           what is remembered of a write that may be sent again
 ``commands.py``          what an entry may ask for
-``codec.py``             that as bytes, with ``transaction_codec.py``; ``wire.py``: usual writes
-``records.py``           what is in the store, as bytes
+``encoding/commands.py``             that as bytes, with ``encoding/transactions.py``; ``encoding/fast_path.py``: usual writes
+``encoding/records.py``           what is in the store, as bytes
 ``store.py``             what the machine needs of a store
-``unwritten.py``         changes on their way there; ``overlay.py``: a store as it will be with them
+``write_buffer.py``         changes on their way there; ``overlay.py``: a store as it will be with them
 ``listing.py``           which keys there are
-``history.py``           what becomes of the past; ``changes.py``: its records
-``past.py``              reads it, with ``ahead.py``
-``recent.py``            the newest changes, in memory
-``unseen.py``            where revisions go on after a way back in time
-``access.py``            keeps access records
+``apply/history.py``           what becomes of the past; ``mvcc/records.py``: its records
+``mvcc/reader.py``              reads it, with ``mvcc/read_ahead.py``
+``mvcc/recent_changes.py``            the newest changes, in memory
+``mvcc/revision_bump.py``            where revisions go on after a way back in time
+``apply/auth_records.py``            keeps access records
 ``errors.py``            why a state machine cannot go on
 =======================  ===========================================================================
 """
 
 from __future__ import annotations
 
-from anchor.fsm.changes import Change
-from anchor.fsm.codec import (
-    LIMITS_GRACE_SUFFIX,
-    batch_takes_space,
-    check_batch,
-    clock_suffix,
-    decode_batch,
-    decode_command,
-    decode_more,
-    encode_batch,
-    encode_command,
-    encode_condition,
-    encode_more,
-    encode_once,
-    encode_write,
-    ends_of_write,
-    forgetful_suffix,
-    keys_written,
-    may_wait,
-    revisions_suffix,
-    takes_space,
-)
+from anchor.fsm.apply.batch import EXPIRY_MS, ORIGINS_KEPT, AppliedEntry, BatchOutcome, EntryKind
+from anchor.fsm.apply.expiry import MOST_HELD
+from anchor.fsm.apply.history import without_past
+from anchor.fsm.apply.idempotency import KEPT_MS, KEYS_MAX
 from anchor.fsm.commands import (
     ANY_TOKEN,
     KEY_TTL_MS_MAX,
@@ -198,16 +180,37 @@ from anchor.fsm.commands import (
     result_of,
     session_id,
 )
-from anchor.fsm.draft import EXPIRY_MS, ORIGINS_KEPT, AppliedEntry, BatchOutcome, EntryKind
-from anchor.fsm.ending import MOST_HELD
-from anchor.fsm.errors import FsmError, MalformedPayloadError, MalformedStateError, OutOfOrderError
-from anchor.fsm.history import without_past
-from anchor.fsm.listing import CommonPrefix, KeyRange, ListedKey, entries_below, list_keys
-from anchor.fsm.locks import Lock, PlaceInLine, list_locks
-from anchor.fsm.machine import DIGESTS_KEPT, StateMachine, position_of
-from anchor.fsm.overlay import overlaid
-from anchor.fsm.past import Past, PastKeys
-from anchor.fsm.records import (
+from anchor.fsm.encoding.commands import (
+    LIMITS_GRACE_SUFFIX,
+    batch_takes_space,
+    check_batch,
+    clock_suffix,
+    decode_batch,
+    decode_command,
+    decode_more,
+    encode_batch,
+    encode_command,
+    encode_condition,
+    encode_more,
+    encode_once,
+    encode_write,
+    ends_of_write,
+    forgetful_suffix,
+    keys_written,
+    may_wait,
+    revisions_suffix,
+    takes_space,
+)
+from anchor.fsm.encoding.fast_path import (
+    encode_by_key,
+    encode_delete,
+    encode_ends,
+    encode_in_session,
+    encode_put,
+    more_at,
+    session_written_in,
+)
+from anchor.fsm.encoding.records import (
     ACCESS_PREFIX,
     KEY_PREFIX,
     Ending,
@@ -216,8 +219,15 @@ from anchor.fsm.records import (
     ends,
     has_ended,
 )
-from anchor.fsm.remembered_keys import KEPT_MS, KEYS_MAX
-from anchor.fsm.session_records import ANSWERS_KEPT, KnownSession
+from anchor.fsm.encoding.session_records import ANSWERS_KEPT, KnownSession
+from anchor.fsm.errors import FsmError, MalformedPayloadError, MalformedStateError, OutOfOrderError
+from anchor.fsm.listing import CommonPrefix, KeyRange, ListedKey, entries_below, list_keys
+from anchor.fsm.locks import Lock, PlaceInLine, list_locks
+from anchor.fsm.machine import DIGESTS_KEPT, StateMachine, position_of
+from anchor.fsm.mvcc.reader import Past, PastKeys
+from anchor.fsm.mvcc.records import Change
+from anchor.fsm.mvcc.revision_bump import revision_by_clock
+from anchor.fsm.overlay import overlaid
 from anchor.fsm.store import StateStore
 from anchor.fsm.transaction import (
     ALL_BEHIND,
@@ -239,16 +249,6 @@ from anchor.fsm.transaction import (
     prefix_end,
     span_of,
     spans_of,
-)
-from anchor.fsm.unseen import revision_by_clock
-from anchor.fsm.wire import (
-    encode_by_key,
-    encode_delete,
-    encode_ends,
-    encode_in_session,
-    encode_put,
-    more_at,
-    session_written_in,
 )
 
 __all__ = [

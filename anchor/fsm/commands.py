@@ -163,7 +163,7 @@ class Compact(NamedTuple):
 class Leap(NamedTuple):
     """The state is an older one: the past is forgotten, and revisions go on unseen.
 
-    ``by_clock`` says where: :mod:`anchor.fsm.unseen`.
+    ``by_clock`` says where: :mod:`anchor.fsm.mvcc.revision_bump`.
     """
 
     by_clock: int

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from anchor.fsm.records import (
+from anchor.fsm.encoding.records import (
     KEY_PREFIX,
     ending_of,
     ends,
@@ -21,7 +21,7 @@ from anchor.fsm.records import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.fsm.records import Ending
+    from anchor.fsm.encoding.records import Ending
 
 
 class KeyRange(NamedTuple):

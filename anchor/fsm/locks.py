@@ -1,7 +1,7 @@
 """Which locks are held, by whom, and who waits: the state machine knows keys and sessions alone.
 
 Whoever wants the lock ``nightly`` opens a session for it, and puts a key that ends with it: below
-``nightly/``, called like the number of the session (:mod:`anchor.client.holding`). So a look at one
+``nightly/``, called like the number of the session (:mod:`anchor.client.core.lock_protocol`). So a look at one
 key of each session finds them all, whatever else there is. The keys of a line stand in the order in
 which they were made, and whose is first has the lock.
 """
@@ -12,7 +12,7 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.commands import SESSION_ID_BYTES
-from anchor.fsm.records import HELD_PREFIX, KEY_PREFIX, Ending, decode_value
+from anchor.fsm.encoding.records import HELD_PREFIX, KEY_PREFIX, Ending, decode_value
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

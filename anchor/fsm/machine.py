@@ -12,26 +12,26 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm import records
-from anchor.fsm.access import access_records, access_version_of
-from anchor.fsm.draft import EXPIRY_MS, AppliedEntry, BatchOutcome, Draft
-from anchor.fsm.ending import NEVER_MS, Line
-from anchor.fsm.history import forgotten_keys, history_bytes, would_forget
+from anchor.fsm.apply.auth_records import access_records, access_version_of
+from anchor.fsm.apply.batch import EXPIRY_MS, AppliedEntry, BatchOutcome, Draft
+from anchor.fsm.apply.expiry import NEVER_MS, Line
+from anchor.fsm.apply.history import forgotten_keys, history_bytes, would_forget
+from anchor.fsm.apply.idempotency import RememberedKeys
+from anchor.fsm.apply.sessions import Sessions
+from anchor.fsm.encoding import records
+from anchor.fsm.encoding.records import Applied, KeyValue, Origin
+from anchor.fsm.mvcc.reader import Past
+from anchor.fsm.mvcc.recent_changes import RecentChanges
 from anchor.fsm.overlay import overlaid
-from anchor.fsm.past import Past
-from anchor.fsm.recent import RecentChanges
-from anchor.fsm.records import Applied, KeyValue, Origin
-from anchor.fsm.remembered_keys import RememberedKeys
-from anchor.fsm.sessions import Sessions
-from anchor.fsm.unwritten import Unwritten
+from anchor.fsm.write_buffer import Unwritten
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from anchor.fsm.changes import Change
     from anchor.fsm.commands import Compact
-    from anchor.fsm.records import Ending
-    from anchor.fsm.session_records import KnownSession
+    from anchor.fsm.encoding.records import Ending
+    from anchor.fsm.encoding.session_records import KnownSession
+    from anchor.fsm.mvcc.records import Change
     from anchor.fsm.store import StateStore
     from anchor.fsm.transaction import Span
 
@@ -287,7 +287,7 @@ class StateMachine:
 
     @property
     def limits_grace(self) -> bool:
-        """Whether an election gives a limited grace period: see :mod:`anchor.fsm.grace`."""
+        """Whether an election gives a limited grace period: see :mod:`anchor.fsm.apply.lease_grace`."""
         return self._applied.elected_ms > 0
 
     def ends_at_ms(self, ending: Ending) -> int | None:

@@ -16,25 +16,25 @@ The files
 =========
 
 ==================  ================================================================================
-``startup.py``      makes a node from its settings; ``parts.py`` lists what it is made of
+``startup.py``      makes a node from its settings; ``dependencies.py`` lists what it is made of
 ``node.py``         the greenlets, and which does what
-``serving.py``      the calls of clients: write, read, list (``listing.py``), back up
-``together.py``     the same for many at a time: front processes, and ``among_others.py``
+``requests/blocking.py``      the calls of clients: write, read, list (``reads/listing.py``), back up
+``requests/batched.py``     the same for many at a time: front processes, and ``requests/callbacks.py``
 ``consistency.py``  how fresh a read has to be
-``listener.py``     receives what other nodes send, and calls the part that deals with it
-``forwarding.py``   passes writes and reads on to the leader, and takes those of others as leader
-``renewals.py``     renews sessions and leases from the leader's result
-``apply_stall.py``  detects that the node cannot apply, and fails its requests
-``disk.py``         syncs the log in a native thread or in the kernel
-``gathering.py``    when the next round of writes or reads begins; so does ``idling.py``
-``distance.py``     has rounds overlap where members are far apart
-``space.py``        free disk space and the quota: which writes are refused
-``storage_load.py`` the backlog of the databases, for back-pressure
-``shortage.py``     what is done about it, with ``tidying.py`` and ``thrift.py``
-``reclamation.py``  returns the disk space of deleted and overwritten data
-``watches.py``      tells those who follow changes; ``out_of_touch.py`` sends them elsewhere
-``catching_up.py``  what those are told who are behind
-``waiting.py``      how greenlets wait for each other
+``peer_handler.py``     receives what other nodes send, and calls the part that deals with it
+``requests/forwarding.py``   passes writes and reads on to the leader, and takes those of others as leader
+``requests/renewals.py``     renews sessions and leases from the leader's result
+``monitoring/apply_stall.py``  detects that the node cannot apply, and fails its requests
+``log_sync.py``         syncs the log in a native thread or in the kernel
+``batching/policy.py``    when the next round of writes or reads begins; so does ``batching/idle_flush.py``
+``batching/wan_pipelining.py``     has rounds overlap where members are far apart
+``diskspace/monitor.py``        free disk space and the quota: which writes are refused
+``diskspace/storage_load.py`` the backlog of the databases, for back-pressure
+``diskspace/manager.py``     what is done about it, with ``diskspace/compactor.py`` and ``diskspace/history_trim.py``
+``diskspace/reclaim.py``  returns the disk space of deleted and overwritten data
+``watch/fan_out.py``      tells those who follow changes; ``watch/leader_loss.py`` sends them elsewhere
+``watch/unsynced.py``  what those are told who are behind
+``sync.py``      how greenlets wait for each other
 ``reads/``          large reads: chunked responses within node-wide budgets
 ``membership/``     who belongs to the cluster, who leads it, and every change of either
 ``snapshots/``      snapshots: taken, sent, received; and backups

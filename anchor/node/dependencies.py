@@ -15,8 +15,8 @@ NO_BACKUPS = BackupOptions()
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.node.membership.joining import JoinOptions
-    from anchor.node.monitoring.events import Events
+    from anchor.node.bootstrap.join import JoinOptions
+    from anchor.node.events import Events
     from anchor.node.monitoring.timing import TimedMachine
     from anchor.node.snapshots.compaction import Thresholds
     from anchor.node.snapshots.receiving import SnapshotReceptions

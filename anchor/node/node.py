@@ -36,45 +36,45 @@ from typing import TYPE_CHECKING, Protocol
 
 import gevent
 
-from anchor.node.apply_stall import ApplyStall
-from anchor.node.backups.archivist import Archivist
-from anchor.node.disk import Disk
-from anchor.node.distance import Distance, Spaced, share_a_machine
-from anchor.node.forwarding import Forwarding
-from anchor.node.gathering import QUIET_SECONDS, Gathering
-from anchor.node.idling import OnceIdle
+from anchor.node.backups.scheduler import Archivist
+from anchor.node.batching.idle_flush import OnceIdle
+from anchor.node.batching.policy import QUIET_SECONDS, Gathering
+from anchor.node.batching.wan_pipelining import Distance, Spaced, share_a_machine
+from anchor.node.bootstrap.stale_directory import OldCopy
+from anchor.node.diskspace.manager import Shortage
+from anchor.node.diskspace.storage_load import DirectoryLoad
+from anchor.node.log_sync import Disk
 from anchor.node.membership.membership import Membership
-from anchor.node.membership.old_copy import OldCopy
-from anchor.node.membership.versions import why_too_old
-from anchor.node.monitoring.figures import Family, figures_of
+from anchor.node.membership.protocol_version import why_too_old
+from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.node.monitoring.health import Check, checks_of
+from anchor.node.monitoring.metrics import Family, figures_of
+from anchor.node.monitoring.stats import Vitals
 from anchor.node.monitoring.status import status_of
-from anchor.node.monitoring.timeouts import Timeouts
-from anchor.node.monitoring.vitals import Vitals
-from anchor.node.out_of_touch import OutOfTouch
-from anchor.node.serving import Serving
-from anchor.node.shortage import Shortage
+from anchor.node.monitoring.timeout_advice import Timeouts
+from anchor.node.requests.batched import Together
+from anchor.node.requests.blocking import Serving
+from anchor.node.requests.forwarding import Forwarding
 from anchor.node.snapshots.sending import SnapshotSender
 from anchor.node.snapshots.snapshots import Snapshots
-from anchor.node.storage_load import DirectoryLoad
-from anchor.node.together import Together
-from anchor.node.waiting import Alarm, Signal, Waiter, answered, hurry_if_alone
-from anchor.node.watches import Watches
+from anchor.node.sync import Alarm, Signal, Waiter, answered, hurry_if_alone
+from anchor.node.watch.fan_out import Watches
+from anchor.node.watch.leader_loss import OutOfTouch
 from anchor.raft import InstallSnapshot, InvalidMessage
+from anchor.replica.batch_policy import AtOnce
 from anchor.replica.errors import NodeError, Removed, Stopping, WrongCluster
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
-from anchor.replica.pace import AtOnce
 from anchor.replica.replica import Replica
 from anchor.settings import HISTORY_PROTOCOL, OUT_OF_ROOM
 from anchor.storage import DiskFullError, StorageError
-from anchor.system import allocator, beat
-from anchor.system.turns import give_way
+from anchor.system import aligned_timers, allocator
+from anchor.system.yielding import give_way
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import Ending
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
     from anchor.raft import Configuration, Entry, Message, Ready
     from anchor.replica.writes import Batch
 
@@ -171,7 +171,7 @@ class Node:
         self._next_sweep = 0.0
         self._beat_seconds = parts.tick_seconds * parts.raft.options.heartbeat_ticks
         # So that each beat falls into the middle of a tick, and always so many after the last.
-        self._started = clock() - beat.since(self._beat_seconds) - parts.tick_seconds / 2
+        self._started = clock() - aligned_timers.since(self._beat_seconds) - parts.tick_seconds / 2
         self._greenlets: list[gevent.Greenlet[..., None]] = []
         self.events = parts.events
         self.vitals = Vitals(
@@ -345,7 +345,7 @@ class Node:
 
     def _tick(self) -> None:
         while not self._dead:
-            pause_seconds = min(beat.until(self._beat_seconds), self._patience_seconds())
+            pause_seconds = min(aligned_timers.until(self._beat_seconds), self._patience_seconds())
             due = time.monotonic() + pause_seconds
             gevent.sleep(pause_seconds)
             late_seconds = max(0.0, time.monotonic() - due)
@@ -393,7 +393,7 @@ class Node:
         """Read everything on the disk, a slice at a time, to find damage before it is needed."""
         again_at = 0.0
         while True:
-            gevent.sleep(beat.until(SCRUB_SECONDS))
+            gevent.sleep(aligned_timers.until(SCRUB_SECONDS))
             self._parts.receptions.forget_if_overtaken(self.raft.last_applied)
             if time.monotonic() >= again_at and self.snapshots.scrub():
                 again_at = time.monotonic() + SCRUB_PAUSE_SECONDS
@@ -517,7 +517,7 @@ class Node:
         return checks_of(self)
 
     def figures(self) -> list[Family]:
-        """All that is measured here: see :mod:`anchor.node.monitoring.figures`."""
+        """All that is measured here: see :mod:`anchor.node.monitoring.metrics`."""
         return figures_of(self, self._parts)
 
     @property

@@ -13,19 +13,19 @@ import gevent
 
 from anchor.fsm import Compact
 from anchor.node.backups.options import BackupOptions
-from anchor.node.listener import Listener
-from anchor.node.membership import old_copy
-from anchor.node.membership.founding import cluster_id_of
-from anchor.node.membership.joining import JoinOptions
-from anchor.node.membership.versions import why_too_old
-from anchor.node.monitoring.events import Events
+from anchor.node.bootstrap import stale_directory
+from anchor.node.bootstrap.expect import cluster_id_of
+from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.dependencies import Parts
+from anchor.node.events import Events
+from anchor.node.membership.protocol_version import why_too_old
 from anchor.node.monitoring.timing import TimedMachine
 from anchor.node.node import TICKS_PER_HEARTBEAT, Fatal, Node
-from anchor.node.parts import Parts
+from anchor.node.peer_handler import Listener
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.receiving import SnapshotReceptions
 from anchor.raft import Member, Options, Raft
-from anchor.replica.forgetting import REVISIONS_KEPT
+from anchor.replica.auto_compaction import REVISIONS_KEPT
 from anchor.storage import DataDirectory, StorageError
 from anchor.storage.recovery import configuration_in_force
 from anchor.system import allocator
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from anchor.security.credentials import Credentials
     from anchor.settings import Settings
     from anchor.transport import Identification
-    from anchor.transport.encryption import Encryption
+    from anchor.transport.mtls import Encryption
 
 # A lease ends this much earlier than anybody may campaign: the allowance for clocks that drift.
 LEASE_SHARE = 0.8
@@ -72,7 +72,7 @@ def open_node(
 def _encryption(settings: Settings, credentials: Credentials | None) -> Encryption | None:
     if credentials is None:
         return None
-    from anchor.transport.encryption import Encryption  # noqa: PLC0415 - it brings ssl
+    from anchor.transport.mtls import Encryption  # noqa: PLC0415 - it brings ssl
 
     return Encryption(credentials, is_permissive=settings.is_permissive)
 
@@ -85,7 +85,7 @@ def _ask_others(
     local = LocalMember(identity.node_id, identity.incarnation, identity.cluster_id, encryption)
     asker = Transport(local, settings.bind_address, Listener())  # never started: it only asks
     try:
-        return old_copy.check(directory, settings, asker.identify)
+        return stale_directory.check(directory, settings, asker.identify)
     finally:
         asker.stop(0)
 
@@ -171,7 +171,7 @@ def _joining(settings: Settings) -> JoinOptions:
 
 
 def _finish_founding(directory: DataDirectory, events: Events) -> None:
-    """Go on where the node was stopped amid founding: see anchor.node.membership.founding."""
+    """Go on where the node was stopped amid founding: see anchor.node.bootstrap.expect."""
     cluster_id = cluster_id_of(configuration_in_force(directory.log)[0])
     directory.set_cluster_id(cluster_id)
     events.say("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from gevent import get_hub, getcurrent
 
 from anchor.replica.errors import NodeError
-from anchor.system import haste
+from anchor.system import direct_switch
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -133,4 +133,4 @@ def hurry_if_alone() -> None:
     waiters = answered[:]
     answered.clear()
     if len(waiters) == 1 and (parked := waiters[0]._parked) is not None:  # noqa: SLF001 - its own
-        haste.go_on(parked)
+        direct_switch.go_on(parked)

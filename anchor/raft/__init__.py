@@ -78,15 +78,15 @@ The pieces
 
 ====================  ===========================================================================
 ``raft.py``           the machine itself: terms, roles, what each message means, the Ready
-``leadership.py``     what a member does while it leads
-``following.py``      what a member does with what a leader sends
+``leader.py``     what a member does while it leads
+``follower.py``      what a member does with what a leader sends
 ``elections.py``      timers and votes; ``candidacy.py``: the votes of one campaign
 ``log.py``            the log: what is stored, what is still in memory, what is committed
 ``progress.py``       the leader's view of one member: probe, replicate, snapshot; the window
 ``configuration.py``  members, joint quorums, which change may follow which
 ``reads.py``          ReadIndex rounds and the lease
 ``sparing.py``        whom a leader asks first, where members share a machine
-``memory.py``         what others have promised: an old copy of a disk is found out by it
+``peer_acks.py``         what others have promised: an old copy of a disk is found out by it
 ``messages.py``       everything members say to each other; ``validation.py``: what none may say
 ``interface.py``      options, storage, the Ready
 ====================  ===========================================================================
@@ -124,7 +124,6 @@ from anchor.raft.interface import (
     Ready,
     Role,
 )
-from anchor.raft.memory import Remembered
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -137,6 +136,7 @@ from anchor.raft.messages import (
     SnapshotMetadata,
     TimeoutNow,
 )
+from anchor.raft.peer_acks import Remembered
 from anchor.raft.progress import Progress, ProgressState
 from anchor.raft.raft import Raft
 

@@ -7,7 +7,7 @@ Raft rests on disks that never forget: a term, a vote, an acknowledged entry. An
 data directory that is put back has forgotten some of it, and does not know. Whom it was promised
 does: each member keeps, in memory and since its own start, the newest promises of each *disk*,
 which is what an incarnation stands for. Whoever starts asks the others for those of its own disk
-before it takes part (:mod:`anchor.node.membership.old_copy`).
+before it takes part (:mod:`anchor.node.bootstrap.stale_directory`).
 
 A disk has forgotten something if, when the answer arrives,
 
@@ -27,7 +27,7 @@ member has had all it speaks of, and only moves on from there.
 2. In one term only its leader makes others truncate, and only what contradicts its log; what it
    counts as acknowledged is equal to its log (§5.3).
 3. All later leaders have what is committed (§5.4.3), so none makes anybody truncate it. A snapshot
-   takes the place of a log only if the log lacks the snapshot's last entry (``following.py``); a
+   takes the place of a log only if the log lacks the snapshot's last entry (``follower.py``); a
    log that has a committed entry has all before it, so it is never cut short like that.
 
 ``recover`` keeps the log and raises the term; a restored backup, and whoever takes a lost disk's

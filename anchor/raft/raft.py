@@ -11,7 +11,7 @@ from anchor.raft.configuration import Configuration, Configurations
 from anchor.raft.elections import Elections
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.errors import InvalidMessage, NotLeader, NotReady
-from anchor.raft.following import Following
+from anchor.raft.follower import Following
 from anchor.raft.interface import (
     HardState,
     LogStorage,
@@ -21,9 +21,8 @@ from anchor.raft.interface import (
     Ready,
     Role,
 )
-from anchor.raft.leadership import Leadership
+from anchor.raft.leader import Leadership
 from anchor.raft.log import Log
-from anchor.raft.memory import Memory, Remembered
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -35,6 +34,7 @@ from anchor.raft.messages import (
     Room,
     TimeoutNow,
 )
+from anchor.raft.peer_acks import Memory, Remembered
 from anchor.raft.validation import check
 
 if TYPE_CHECKING:

@@ -5,11 +5,11 @@
 ``writes.py``         clients' writes: gathered into batches, until they are applied
 ``reads.py``          clients' reads: held until this member may answer them
 ``back_pressure.py``  which writes wait while the disk is behind
-``pace.py``           when the next round of either begins
-``judging.py``        whether writes were judged by all rights that count
+``batch_policy.py``           when the next round of either begins
+``auth_revision.py``        whether writes were judged by all rights that count
 ``leader_clock.py``   the time that a leader puts into its entries: sessions end by it
-``resigning.py``      how a leader with a hung disk hands over
-``forgetting.py``     when changes are counted, and when old ones are forgotten
+``step_down.py``      how a leader with a hung disk hands over
+``auto_compaction.py``     when changes are counted, and when old ones are forgotten
 ``errors.py``         what clients are told instead of a result
 ====================  ==============================================================================
 

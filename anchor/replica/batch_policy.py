@@ -11,7 +11,7 @@ from typing import Protocol
 
 
 class Pace(Protocol):
-    """Says when a round begins, once there is room for one; :mod:`anchor.node.gathering` has it."""
+    """Says when a round begins, once there is room for one; :mod:`anchor.node.batching.policy` has it."""
 
     def round_ended(self, answered: int, waiting: int) -> None:
         """Note how many clients were just answered, and how many wait already."""

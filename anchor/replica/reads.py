@@ -13,13 +13,13 @@ from __future__ import annotations
 import heapq
 from typing import TYPE_CHECKING, NamedTuple
 
+from anchor.replica.batch_policy import AtOnce
 from anchor.replica.errors import NodeError, NoLeader, RequestTimeout
-from anchor.replica.pace import AtOnce
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
-    from anchor.replica.pace import Pace
+    from anchor.replica.batch_policy import Pace
     from anchor.replica.writes import Pending
 
 

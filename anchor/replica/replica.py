@@ -22,16 +22,16 @@ from typing import TYPE_CHECKING, Protocol
 from anchor.fsm import Compact, batch_takes_space, takes_space
 from anchor.raft import NoRoom, NotLeader, Refused, Role, first_that_fit
 from anchor.raft.entry import size_of
+from anchor.replica.auth_revision import JudgedEarly, check_judged, judged_by, knows_rights, stamp
+from anchor.replica.auto_compaction import Forgetting
 from anchor.replica.back_pressure import BackPressure, NoLoad
+from anchor.replica.batch_policy import AtOnce
 from anchor.replica.errors import DiskFull, RightsChanged
-from anchor.replica.forgetting import Forgetting
-from anchor.replica.judging import JudgedEarly, check_judged, judged_by, knows_rights, stamp
 from anchor.replica.leader_clock import LeaderClock
-from anchor.replica.pace import AtOnce
 from anchor.replica.reads import ReadQueue
-from anchor.replica.resigning import resign
+from anchor.replica.step_down import resign
 from anchor.replica.writes import Batch, Pending, WriteQueue
-from anchor.system.crash import point
+from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -47,8 +47,8 @@ if TYPE_CHECKING:
         Ready,
     )
     from anchor.replica.back_pressure import StorageLoad
+    from anchor.replica.batch_policy import Pace
     from anchor.replica.errors import NodeError
-    from anchor.replica.pace import Pace
 
 
 # With ``max_committed_bytes`` this bounds how long heartbeats may have to wait for a turn.
@@ -126,7 +126,7 @@ class Replica:
     ) -> None:
         """``paces`` are those of writes, reads and lease reads; ``history`` is what stays of it.
 
-        ``wall_clock`` gives the seconds since 1970, and may be wrong: :mod:`anchor.fsm.unseen`.
+        ``wall_clock`` gives the seconds since 1970, and may be wrong: :mod:`anchor.fsm.mvcc.revision_bump`.
         """
         self.raft = raft
         self.machine = machine

@@ -37,6 +37,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import CloseSession, encode_batch, encode_command
+from anchor.replica.batch_policy import AtOnce
 from anchor.replica.errors import (
     CommitUnknown,
     NodeError,
@@ -44,17 +45,16 @@ from anchor.replica.errors import (
     Overloaded,
     RightsChanged,
 )
-from anchor.replica.pace import AtOnce
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Sequence
 
     from anchor.fsm import BatchOutcome
-    from anchor.replica.pace import Pace
+    from anchor.replica.batch_policy import Pace
 
 
 class Pending(Protocol):
-    """A request that waits: :class:`anchor.node.waiting.Waiter`, or a test's stand-in."""
+    """A request that waits: :class:`anchor.node.sync.Waiter`, or a test's stand-in."""
 
     deadline: float
 

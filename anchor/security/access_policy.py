@@ -6,7 +6,7 @@ with the next request, and in the midst of one that waits.
 
 What a route needs stands in :data:`NEEDS`; what is not there is refused. Most routes need no more
 than that somebody is known: which keys they touch is judged where they touch them, by the store
-that they are given (:mod:`anchor.api.judged`), so that none can forget it.
+that they are given (:mod:`anchor.api.auth.authorized_store`), so that none can forget it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from contextvars import ContextVar
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from anchor.security.rights import ALL_RIGHTS, Rights
+from anchor.security.permissions import ALL_RIGHTS, Rights
 from anchor.security.users import Accounts, hash_of_token
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ CALL_NEEDS: Mapping[str, Need] = {
         Need.ACCOUNTS,
     ),
 }
-"""The same for etcd's calls, by the names of :class:`anchor.etcd.calls.Service`."""
+"""The same for etcd's calls, by the names of :class:`anchor.etcd.methods.Service`."""
 
 
 def need_of(route: str, method: str) -> Need | None:

@@ -13,10 +13,10 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.frozen import frozen
+from anchor.security.cert_chain import show_with_issuers
+from anchor.security.client_hello import prefers_x25519
 from anchor.security.expiry import ChainCertificate, first_to_expire
-from anchor.security.hello import prefers_x25519
 from anchor.security.names import ANY_NODE, NODE_URI, holds_for, names_in, nodes_in, uris_in
-from anchor.security.shown import show_with_issuers
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.frozen import frozen
 from anchor.security.passwords import LOGIN_BEGINS, is_login
-from anchor.security.rights import NO_RIGHTS, Rights, rights_of
+from anchor.security.permissions import NO_RIGHTS, Rights, rights_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

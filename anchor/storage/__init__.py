@@ -7,7 +7,7 @@ A :class:`DataDirectory` is opened by one process, whole or not at all. In it ar
 ``state/``             RocksDB: what the log has made of the keys; it has no log of its own
 ``snapshots/``         copies of the state as of one entry, which stand for the log before it
 ``synced``             how much of ``raft.db`` was durable: :mod:`~anchor.storage.sync_mark`
-``ballast``            room for votes on a full disk: :mod:`~anchor.storage.room`
+``ballast``            room for votes on a full disk: :mod:`~anchor.storage.disk_space`
 ``lock``               held by the process that has the directory open
 =====================  =========================================================================
 
@@ -40,13 +40,13 @@ The caller's duties, in order
    the directory, and before ``retire``. Snapshots, scrub, ``reclaim`` and ``retire`` take turns.
 8. **Watch the space**: once RocksDB has failed to write for want of it, it takes no more writes
    until it is opened again. Nothing synced is lost, but the node is out. So refuse clients' writes
-   while ``room.free_bytes()`` is less than ``reserve_bytes()``: :mod:`~anchor.storage.room`.
+   while ``room.free_bytes()`` is less than ``reserve_bytes()``: :mod:`~anchor.storage.disk_space`.
 
 Beside a node
 =============
 
 - :mod:`~anchor.storage.backup` reads all of a state that goes on changing, as one consistent file
-  (:mod:`~anchor.storage.backup_format`); :mod:`~anchor.storage.restoring` makes the directory of a
+  (:mod:`~anchor.storage.backup_format`); :mod:`~anchor.storage.restore` makes the directory of a
   new cluster of it.
 - :mod:`~anchor.storage.recovery` makes a stopped member's directory all there is, when the others
   are lost for good.
@@ -110,16 +110,16 @@ The files
 ``snapshots.py``          takes, finds and removes snapshots
 ``snapshot_manifest.py``  the list of a snapshot's files
 ``checkpoint.py``         copies a database that is in use
-``sharing.py``            links files, or copies them where there are no links
-``reception.py``          receives a snapshot
+``hard_links.py``            links files, or copies them where there are no links
+``snapshot_staging.py``          receives a snapshot
 ``backup.py``             makes a backup
 ``backup_format.py``      its file format
 ``backup_reader.py``      reads one
-``restoring.py``          makes a data directory of one
+``restore.py``          makes a data directory of one
 ``recovery.py``           makes one member's directory all there is, when the others are lost
-``turning_back.py``        the entries with which a cluster goes on after either
+``force_new_cluster.py``        the entries with which a cluster goes on after either
 ``scrub.py``              reads everything now and then, to find damage
-``room.py``               free space, and how much of it is reserved
+``disk_space.py``               free space, and how much of it is reserved
 ``rocks.py``              how RocksDB is opened
 ``rocksdb_files/``        reads RocksDB's own files
 ``errors.py``             what can be wrong with a disk
@@ -129,6 +129,7 @@ The files
 from __future__ import annotations
 
 from anchor.storage.directory import DataDirectory, Installation
+from anchor.storage.disk_space import Room
 from anchor.storage.errors import (
     CorruptionError,
     DiskFullError,
@@ -139,9 +140,7 @@ from anchor.storage.errors import (
     translate_os,
 )
 from anchor.storage.memory_log import MemoryLog
-from anchor.storage.reception import Reception
 from anchor.storage.rocks_log import RocksLog
-from anchor.storage.room import Room
 from anchor.storage.scrub import Scrub
 from anchor.storage.snapshot_manifest import (
     SNAPSHOT_FORMAT,
@@ -149,6 +148,7 @@ from anchor.storage.snapshot_manifest import (
     SnapshotManifest,
     checked_file,
 )
+from anchor.storage.snapshot_staging import Reception
 from anchor.storage.snapshots import Snapshot, SnapshotStore
 from anchor.storage.stable import Identity
 from anchor.storage.state import RocksState

@@ -1,6 +1,6 @@
 """A copy of a database that is in use, made of hard links: milliseconds, whatever its size.
 
-Where there are no links the tables are copied (:mod:`anchor.storage.sharing`), which takes longer
+Where there are no links the tables are copied (:mod:`anchor.storage.hard_links`), which takes longer
 than compactions leave them in place. So whatever has been copied stays, and only what is new has to
 be copied after that.
 
@@ -22,7 +22,7 @@ from anchor.storage.rocksdb_files.manifest import current_manifest, read_manifes
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.storage.sharing import Sharing
+    from anchor.storage.hard_links import Sharing
 
 
 def make_checkpoint(database: Path, copy: Path, sharing: Sharing) -> None:

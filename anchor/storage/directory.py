@@ -16,27 +16,27 @@ from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import DISK_FULL_ERRORS, LOCK_FILE
 from anchor.storage import formats, inspection, stable
 from anchor.storage.directory_lock import DirectoryLock
+from anchor.storage.disk_space import BALLAST_FILE, Room
 from anchor.storage.errors import (
     CorruptionError,
     ForeignDirectoryError,
     StorageError,
     translate_os,
 )
+from anchor.storage.hard_links import Sharing
 from anchor.storage.network_volume import HOLDER_FILE
 from anchor.storage.ownership import NOT_OURS, make_private, warn_root, why_denied
 from anchor.storage.raft_database import Changes, RaftDatabase, WriteCounts
 from anchor.storage.rocks import SLICE_NEEDS, sizes_on
 from anchor.storage.rocks_log import RocksLog
-from anchor.storage.room import BALLAST_FILE, Room
 from anchor.storage.scrub import Scrub
-from anchor.storage.sharing import Sharing
 from anchor.storage.snapshots import Snapshot, SnapshotStore, metadata_of
 from anchor.storage.stable import Identity
 from anchor.storage.state import RocksState
 from anchor.storage.sync_mark import SyncMark
 from anchor.storage.torn_tails import discard_torn_tails
-from anchor.system.crash import point
-from anchor.system.durable import sync_directory, sync_place
+from anchor.system.failpoints import point
+from anchor.system.fsync import sync_directory, sync_place
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -19,7 +19,7 @@ def entries_to_go_on(last_index: int, term: int, configuration: Configuration) -
     """Give them: who the members are now; then that revisions go on where nobody has seen any.
 
     Members that know no revisions yet get a batch in which nothing is done. It has an origin: so
-    the state does not take itself for a new one when they begin to count (:mod:`anchor.fsm.unseen`
+    the state does not take itself for a new one when they begin to count (:mod:`anchor.fsm.mvcc.revision_bump`
     says why that matters).
     """
     commands = []

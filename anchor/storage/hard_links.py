@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from anchor.settings import DISK_FULL_ERRORS
 from anchor.storage.errors import DiskFullError
-from anchor.system.durable import sync_file
+from anchor.system.fsync import sync_file
 
 if TYPE_CHECKING:
     from collections import deque

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.records import KEY_PREFIX
+from anchor.fsm.encoding.records import KEY_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -17,7 +17,7 @@ from anchor.storage.errors import CorruptionError, SyncError, translate
 from anchor.storage.kernel_sync import KernelSync
 from anchor.storage.rocksdb_files.current_log import CurrentLog
 from anchor.storage.sync_receipt import encode_receipt, find_receipts, tag_of
-from anchor.system.durable import complete_sync
+from anchor.system.fsync import complete_sync
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -30,7 +30,7 @@ What it gives up
 - **One cluster, if lost members come back.** They do not know that they were given up, and may be
   a quorum of the old configuration. So a node that is recovered *alone* gets a new cluster id, in
   the same batch: every message carries the id, so old members and new ones refuse each other
-  (:mod:`anchor.transport.admission`), and two nodes recovered by mistake are two clusters. The
+  (:mod:`anchor.transport.peer_auth`), and two nodes recovered by mistake are two clusters. The
   others are wiped, and join.
 - With *several* members the id has to stay, for the others to be known by it: they keep their
   directories, and follow once they are started. Then it is for the operator to see that no member
@@ -58,6 +58,7 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import ForeignDirectoryError, StorageError
+from anchor.storage.force_new_cluster import entries_to_go_on
 from anchor.storage.formats import unreadable_state
 from anchor.storage.ownership import check_owner
 from anchor.storage.raft_database import RaftDatabase
@@ -65,7 +66,6 @@ from anchor.storage.rocks_log import RocksLog
 from anchor.storage.state import RocksState
 from anchor.storage.sync_mark import SyncMark
 from anchor.storage.torn_tails import without_torn_tails
-from anchor.storage.turning_back import entries_to_go_on
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

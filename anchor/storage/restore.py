@@ -2,7 +2,7 @@
 
 The state is as in the backup, byte for byte: values, their indexes and versions, origins, digest,
 applied index. The log begins after it, with a CONFIGURATION entry of a new term that names the new
-member alone; revisions go on where nobody has seen any (:mod:`anchor.storage.turning_back`).
+member alone; revisions go on where nobody has seen any (:mod:`anchor.storage.force_new_cluster`).
 Cluster id and incarnation are new, so whoever was a member when the backup was made is a stranger.
 
 The state is written beside the one that a new directory has, and all the rest is one batch, synced,
@@ -32,13 +32,13 @@ from anchor.storage.directory import (
 )
 from anchor.storage.directory_lock import DirectoryLock
 from anchor.storage.errors import DiskFullError, ForeignDirectoryError, StorageError
+from anchor.storage.force_new_cluster import entries_to_go_on
 from anchor.storage.formats import with_format_for
 from anchor.storage.ownership import NOT_OURS, check_owner
 from anchor.storage.raft_database import Changes, RaftDatabase, pack_index
 from anchor.storage.state import RocksState
 from anchor.storage.torn_tails import without_torn_tails
-from anchor.storage.turning_back import entries_to_go_on
-from anchor.system.durable import sync_directory
+from anchor.system.fsync import sync_directory
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -33,10 +33,10 @@ from rocksdict import (
     WriteOptions,
 )
 
+from anchor.storage.disk_space import is_small
 from anchor.storage.errors import translate
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import check_kinds
-from anchor.storage.room import is_small
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

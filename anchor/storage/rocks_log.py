@@ -12,7 +12,7 @@ from anchor.storage.errors import CorruptionError
 from anchor.storage.log_checks import check_append, check_drop, check_install, check_read
 from anchor.storage.log_sizes import LogSizes
 from anchor.storage.raft_database import Changes, RaftDatabase, pack_index
-from anchor.system.crash import point
+from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

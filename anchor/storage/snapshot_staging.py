@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from anchor.storage.errors import CorruptionError, translate_os
 from anchor.storage.snapshots import STATE
-from anchor.system.crash import point
-from anchor.system.durable import sync
+from anchor.system.failpoints import point
+from anchor.system.fsync import sync
 
 if TYPE_CHECKING:
     from hashlib import _Hash

@@ -5,7 +5,7 @@ manifest. It is made under another name and gets its own when all of it is durab
 right name is whole. Its tables are hard links to those of the state: it costs no space at first.
 
 A snapshot is removed when two newer ones are there and nobody has a hold on it, or earlier if it
-keeps much space for itself (:mod:`anchor.node.reclamation`). It loses its name first, so that one
+keeps much space for itself (:mod:`anchor.node.diskspace.reclaim`). It loses its name first, so that one
 that is half gone is not taken for a whole one. Where space is short none is kept: it would hold all
 that compactions replace. The log begins after the newest all the same, and who needs one has it
 made.
@@ -44,14 +44,14 @@ from anchor.storage.snapshot_manifest import (
     describe_file,
 )
 from anchor.storage.state import RocksState
-from anchor.system.crash import point
-from anchor.system.durable import sync_directory, sync_file
+from anchor.system.failpoints import point
+from anchor.system.fsync import sync_directory, sync_file
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from anchor.storage.sharing import Sharing
+    from anchor.storage.hard_links import Sharing
 
 SNAPSHOTS_KEPT = 2
 

@@ -16,7 +16,7 @@ from anchor.storage.checkpoint import make_checkpoint
 from anchor.storage.errors import translate
 from anchor.storage.large_records import LARGE_RECORD_BYTES, LargeRecords
 from anchor.storage.state_cache import StateCache
-from anchor.system.crash import point
+from anchor.system.failpoints import point
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from rocksdict import Rdict
 
-    from anchor.storage.sharing import Sharing
+    from anchor.storage.hard_links import Sharing
 
 
 class RocksState:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from rocksdict import Cache
 
-from anchor.system.share import memory_bytes
+from anchor.system.cgroup_limits import memory_bytes
 
 _MEBIBYTE = 1 << 20
 _LEAST_BYTES = 64 * _MEBIBYTE

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING
 
 from anchor.storage.errors import CorruptionError, UnsupportedFormatError
 from anchor.storage.raft_database import WriteCounts
-from anchor.system.crash import point
-from anchor.system.durable import sync
+from anchor.system.failpoints import point
+from anchor.system.fsync import sync
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -36,8 +36,8 @@ from anchor.storage.raft_database import RaftDatabase
 from anchor.storage.rocks_log import RocksLog
 from anchor.storage.rocksdb_files.unwritten import Tail, find_tails
 from anchor.storage.state import RocksState
-from anchor.system.crash import point
-from anchor.system.durable import sync_file
+from anchor.system.failpoints import point
+from anchor.system.fsync import sync_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

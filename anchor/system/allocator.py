@@ -17,7 +17,7 @@ from pathlib import Path
 
 import gevent
 
-from anchor.system import beat
+from anchor.system import aligned_timers
 
 # Parameters of mallopt(3).
 _M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD, _M_ARENA_MAX = -1, -3, -8
@@ -62,7 +62,7 @@ def trim_periodically() -> None:
     initial_bytes = trimmed_bytes = resident_bytes()
     checks = 0
     while True:
-        gevent.sleep(beat.until(CHECK_SECONDS))
+        gevent.sleep(aligned_timers.until(CHECK_SECONDS))
         checks += 1
         base_bytes = initial_bytes
         if checks % IDLE_CHECKS:

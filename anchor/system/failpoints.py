@@ -79,7 +79,7 @@ def complaint(environ: Mapping[str, str], *, available: bool | None = None) -> s
     if _parse(wanted) is None:
         return (
             f"{VARIABLE}: ignored: is not a crash point's name, or NAME:NTH "
-            "(see anchor/system/crash.py)"
+            "(see anchor/system/failpoints.py)"
         )
     return None
 

@@ -5,7 +5,7 @@ A parsed ``{}`` takes 30 times the memory of its text, and the parser recurses f
 
 from __future__ import annotations
 
-from anchor.system.turns import Turns
+from anchor.system.yielding import Turns
 
 _WINDOW_BYTES = 16 << 10
 _NOT_STRUCTURAL = bytes(set(range(256)) - set(b"{}[],"))

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from gevent import get_hub
 from gevent.hub import Waiter
 
-from anchor.system.turns import SHORTEST_SECONDS
+from anchor.system.yielding import SHORTEST_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable

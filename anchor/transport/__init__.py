@@ -85,7 +85,7 @@ Where nodes have certificates, the sender has to be one that the connection's wa
 
 Who is refused because of its cluster, and yet names us as the recipient, may be right: ``claim``
 says who that was last. For the node that is the sign that its disk was lost, and another one is
-missed here (:mod:`anchor.node.membership.alone`).
+missed here (:mod:`anchor.node.bootstrap.single_node`).
 
 When is a peer gone
 ===================
@@ -121,33 +121,33 @@ The files
 ``handler.py``             what the node implements, to be called
 ``options.py``             who this node is, and limits
 ``server.py``              receives the calls of other nodes
-``admission.py``           checks who speaks, and logs refusals
-``encryption.py``          how connections begin where nodes have certificates
+``peer_auth.py``           checks who speaks, and logs refusals
+``mtls.py``          how connections begin where nodes have certificates
 ``inbound.py``             the streams and votes of others that are under way
 ``peer.py``                sends the core's messages to one member
 ``appends.py``             appends that wait for their stream
 ``outbox.py``              anything else that waits for a stream
-``portions.py``            how much is sent at once, on a slow link
+``chunk_size.py``            how much is sent at once, on a slow link
 ``link.py``                the connections to one member, and whether it lives
 ``link_log.py``            what the log says of that
 ``forwarding.py``          the stream to the leader, for writes and reads of this node's clients
 ``snapshots.py``           what a snapshot consists of on its way
 ``snapshot_sending.py``    sends one
 ``snapshot_receiving.py``  receives one
-``questions.py``           what nodes ask each other beside the core's messages
-``orders.py``              and what they ask of the leader, but joins and removals
+``requests.py``           what nodes ask each other beside the core's messages
+``admin_requests.py``              and what they ask of the leader, but joins and removals
 ``codec/``                 messages as bytes, and back
 ``channel.py``             the methods that nodes call, and their client side
 ``rpc/``                   gRPC over gevent's sockets
 ``greenlets.py``           starts greenlets, and waits for their end
-``parts.py``               what the objects of one transport share
+``dependencies.py``               what the objects of one transport share
 ``errors.py``              what can go wrong
 =========================  =========================================================================
 """
 
 from __future__ import annotations
 
-from anchor.transport.admission import Claim
+from anchor.transport.admin_requests import OrderRequest, OrderResponse, TargetMember
 from anchor.transport.errors import (
     BindFailed,
     CallRefused,
@@ -160,8 +160,8 @@ from anchor.transport.errors import (
 )
 from anchor.transport.handler import TransportHandler
 from anchor.transport.options import LocalMember, TransportOptions
-from anchor.transport.orders import OrderRequest, OrderResponse, TargetMember
-from anchor.transport.questions import (
+from anchor.transport.peer_auth import Claim
+from anchor.transport.requests import (
     CompareDigest,
     ForwardRequest,
     ForwardResponse,

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 
 from anchor.raft.entry import first_that_fit, size_of
 from anchor.raft.messages import AppendEntries
+from anchor.transport.chunk_size import WORTH_MEASURING_BYTES, Portions
 from anchor.transport.outbox import Outbox
-from anchor.transport.portions import WORTH_MEASURING_BYTES, Portions
 
 if TYPE_CHECKING:
     from anchor.raft.entry import Entry

@@ -18,7 +18,7 @@ from anchor.transport.rpc.status import closed
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.transport.encryption import Encryption
+    from anchor.transport.mtls import Encryption
     from anchor.transport.outbox import Outbox
 
 T = TypeVar("T")

@@ -9,11 +9,11 @@ from anchor.frozen import frozen
 if TYPE_CHECKING:
     import random
 
-    from anchor.transport.admission import Admission
-    from anchor.transport.encryption import Encryption
     from anchor.transport.greenlets import Greenlets
     from anchor.transport.handler import TransportHandler
+    from anchor.transport.mtls import Encryption
     from anchor.transport.options import TransportOptions
+    from anchor.transport.peer_auth import Admission
 
 
 @frozen

@@ -7,18 +7,18 @@ from typing import TYPE_CHECKING
 
 from anchor.transport import channel as channels
 from anchor.transport import codec
+from anchor.transport.chunk_size import WORTH_MEASURING_BYTES
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import ForwardClosed
 from anchor.transport.link import Lane
 from anchor.transport.outbox import Outbox
-from anchor.transport.portions import WORTH_MEASURING_BYTES
 from anchor.transport.rpc import CallFailed
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.transport.channel import Stream
-    from anchor.transport.parts import Parts
+    from anchor.transport.dependencies import Parts
     from anchor.transport.peer import Peer
 
 _LOGGER = logging.getLogger("anchor.transport")

@@ -8,8 +8,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.raft.messages import Message
-    from anchor.transport.orders import OrderRequest, OrderResponse
-    from anchor.transport.questions import (
+    from anchor.transport.admin_requests import OrderRequest, OrderResponse
+    from anchor.transport.requests import (
         CompareDigest,
         ForwardRequest,
         ForwardResponse,

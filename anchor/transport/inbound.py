@@ -11,10 +11,10 @@ from gevent.event import AsyncResult
 from anchor.raft.errors import InvalidMessage
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, RequestVoteResponse
 from anchor.transport import codec
-from anchor.transport.admission import Admission, Rejection, check_certificate
 from anchor.transport.codec import Malformed
 from anchor.transport.outbox import Outbox, join_append_responses
-from anchor.transport.questions import ForwardResponse
+from anchor.transport.peer_auth import Admission, Rejection, check_certificate
+from anchor.transport.requests import ForwardResponse
 from anchor.transport.rpc import Sending, Status
 
 if TYPE_CHECKING:

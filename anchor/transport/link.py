@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.raft.configuration import Member
-    from anchor.transport.parts import Parts
+    from anchor.transport.dependencies import Parts
 
 _KICK_SECONDS = 0.25  # how often a sign of life may cut a back-off short
 _REFUSED_BACKOFF_SECONDS = 0.25  # who refuses us is up, and may soon know better

@@ -11,7 +11,7 @@ import logging
 import time
 from typing import TYPE_CHECKING
 
-from anchor.transport.admission import JOIN_SECONDS, NO_CLUSTER
+from anchor.transport.peer_auth import JOIN_SECONDS, NO_CLUSTER
 from anchor.transport.rpc.status import STOPPING
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
-    from anchor.transport.encryption import Encryption
+    from anchor.transport.mtls import Encryption
 
 
 @frozen

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
         TimeoutNow,
     )
     from anchor.transport.channel import Stream
-    from anchor.transport.parts import Parts
+    from anchor.transport.dependencies import Parts
 
 _LOGGER = logging.getLogger("anchor.transport")
 _IDLE_SECONDS = 10.0  # a stream with nothing to say is closed: its leader is none any more

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from anchor.frozen import frozen
-from anchor.raft.memory import NOTHING, Remembered
+from anchor.raft.peer_acks import NOTHING, Remembered
 
 
 @frozen

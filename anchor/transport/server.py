@@ -15,7 +15,7 @@ import gevent
 from anchor.raft.errors import InvalidMessage
 from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.admission import RefusalLog, Rejection, check_certificate
+from anchor.transport.admin_requests import OrderRequest
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import BindFailed, PortInUse
 from anchor.transport.inbound import (
@@ -25,7 +25,7 @@ from anchor.transport.inbound import (
     malformed,
     too_many,
 )
-from anchor.transport.orders import OrderRequest
+from anchor.transport.peer_auth import RefusalLog, Rejection, check_certificate
 from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
 from anchor.transport.rpc.status import STOPPING
 from anchor.transport.snapshot_receiving import SnapshotReceiving
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
         InstallSnapshotResponse,
         RequestVoteResponse,
     )
-    from anchor.transport.parts import Parts
+    from anchor.transport.dependencies import Parts
     from anchor.transport.snapshots import SnapshotReceiver
 
 _LOGGER = logging.getLogger("anchor.transport")

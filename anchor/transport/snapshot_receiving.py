@@ -14,10 +14,10 @@ from gevent.event import AsyncResult
 from gevent.lock import BoundedSemaphore
 
 from anchor.transport import codec
-from anchor.transport.admission import Rejection, check_certificate
 from anchor.transport.codec import Malformed, SnapshotAnswer
 from anchor.transport.errors import SnapshotRefused
 from anchor.transport.inbound import malformed, too_many
+from anchor.transport.peer_auth import Rejection, check_certificate
 from anchor.transport.rpc import Status
 from anchor.transport.snapshots import SnapshotPosition
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.raft.messages import InstallSnapshot, InstallSnapshotResponse
-    from anchor.transport.parts import Parts
+    from anchor.transport.dependencies import Parts
     from anchor.transport.rpc import ServerCall
     from anchor.transport.snapshots import SnapshotManifest, SnapshotReceiver, SnapshotSink
 

@@ -8,10 +8,10 @@ from gevent.event import Event
 
 from anchor.transport import channel as channels
 from anchor.transport import codec
+from anchor.transport.chunk_size import Portions
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import CallRefused, SnapshotRefused, TransportError, Unreachable
 from anchor.transport.link import Lane
-from anchor.transport.portions import Portions
 from anchor.transport.rpc import CallFailed
 from anchor.transport.snapshots import MAX_CHUNK_BYTES, SnapshotPosition
 

@@ -20,18 +20,18 @@ from anchor.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from anchor.system import beat
+from anchor.system import aligned_timers
 from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.admission import Admission
 from anchor.transport.channel import Channel, translated
 from anchor.transport.codec import Malformed
+from anchor.transport.dependencies import Parts
 from anchor.transport.errors import CallRefused, Unreachable
 from anchor.transport.forwarding import ForwardStream
 from anchor.transport.greenlets import Greenlets
 from anchor.transport.options import LocalMember, TransportOptions
-from anchor.transport.parts import Parts
 from anchor.transport.peer import Peer
+from anchor.transport.peer_auth import Admission
 from anchor.transport.rpc import CallFailed
 from anchor.transport.server import Server
 from anchor.transport.snapshot_sending import SnapshotSending
@@ -41,10 +41,10 @@ if TYPE_CHECKING:
 
     from anchor.raft.configuration import Member
     from anchor.raft.messages import InstallSnapshot
-    from anchor.transport.admission import Claim
+    from anchor.transport.admin_requests import OrderRequest, OrderResponse
     from anchor.transport.handler import TransportHandler
-    from anchor.transport.orders import OrderRequest, OrderResponse
-    from anchor.transport.questions import (
+    from anchor.transport.peer_auth import Claim
+    from anchor.transport.requests import (
         Identification,
         JoinRequest,
         JoinResponse,
@@ -230,7 +230,7 @@ class Transport:
     def _monitor(self) -> None:
         """Judge silence, everybody's, until killed: to wait with a timeout takes an exception."""
         while True:
-            gevent.sleep(beat.until(self._options.round_seconds))
+            gevent.sleep(aligned_timers.until(self._options.round_seconds))
             now = time.monotonic()
             self._server.check(now)
             for peer in list(self._peers.values()):

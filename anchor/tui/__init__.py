@@ -1,6 +1,6 @@
 """The dashboard: a cluster on a terminal, over HTTP alone.
 
-It is a process of its own and may run anywhere. ``anchor.cli.verbs.dashboard`` starts it:
+It is a process of its own and may run anywhere. ``anchor.cli.commands.dashboard`` starts it:
 
 1. See with :func:`anchor.tui.terminal.why_not` whether this terminal will do.
 2. Make a :class:`anchor.tui.live.LiveDashboard` with the endpoints that are known; it finds the
@@ -29,19 +29,19 @@ What is on the screen
 =====================
 
 =====================  =============================================================================
-``cluster_screen.py``  the first one: ``verdict.py`` is its headline, ``panels.py`` its lower half
-``node_screen.py``     one member; ``nodes_view.py`` takes the keys of both
-``events_view.py``     what happened, filtered by what is typed; ``events_screen.py`` draws it
-``keys_view.py``       the tree of keys, read by ``listing.py``
-``value_pane.py``      the value beside it, with ``values.py`` and ``editor.py``
-``past.py``            what it was before, read by ``history.py``; ``ages.py``: when that was
-``prompt.py``          the line for commands, which ``commands.py`` does
-``question.py``        a question before what cannot be undone
-``help_view.py``       what can be done
-``table.py``           tables; ``charts.py``: small drawings; ``text.py``: text and numbers
-``cursor.py``          a place in a long list; ``line.py``: a line that is typed
-``keyboard.py``        keys by name
-``desk.py``            what all views share
-``traffic.py``         rates of the last minutes; ``status.py``: what a node says of itself
+``views/overview.py``  the first one: ``views/health_banner.py`` is its headline, ``views/overview_panels.py`` its lower half
+``views/node_detail.py``     one member; ``views/nodes.py`` takes the keys of both
+``views/events.py``     what happened, filtered by what is typed; ``views/event_list.py`` draws it
+``views/keys.py``       the tree of keys, read by ``views/key_list.py``
+``views/value_pane.py``      the value beside it, with ``widgets/value_format.py`` and ``widgets/editor.py``
+``views/history_pane.py``            what it was before, read by ``model/key_history.py``; ``model/revision_times.py``: when that was
+``views/prompt.py``          the line for commands, which ``commands.py`` does
+``widgets/confirm.py``        a question before what cannot be undone
+``views/help.py``       what can be done
+``widgets/table.py``           tables; ``widgets/charts.py``: small drawings; ``widgets/text.py``: text and numbers
+``widgets/cursor.py``          a place in a long list; ``widgets/line_input.py``: a line that is typed
+``widgets/keyboard.py``        keys by name
+``views/context.py``            what all views share
+``model/rates.py``         rates of the last minutes; ``model/status.py``: what a node says of itself
 =====================  =============================================================================
 """

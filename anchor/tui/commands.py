@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, Any
 
 from anchor.client import Client, CommitUnknown
 from anchor.frozen import frozen
-from anchor.tui.picture import Ink
-from anchor.tui.question import Question
-from anchor.tui.text import count
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.confirm import Question
+from anchor.tui.widgets.text import count
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.cluster import Cluster
-    from anchor.tui.desk import Desk
-    from anchor.tui.table import Text
+    from anchor.tui.model.cluster import Cluster
+    from anchor.tui.views.context import Desk
+    from anchor.tui.widgets.table import Text
 
 CHANGE_SECONDS = 35.0
 """Longer than the 30 s a node takes for a change of the members, so that its answer arrives."""

@@ -6,26 +6,26 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import Commands
-from anchor.tui.events_view import EventsView
-from anchor.tui.help_view import HelpView
-from anchor.tui.keys_view import KeysView
-from anchor.tui.listing import parent_of
-from anchor.tui.locks_view import LocksView
-from anchor.tui.nodes_view import ClusterView, NodeView
-from anchor.tui.picture import Ink, Picture
-from anchor.tui.prompt import Prompt
-from anchor.tui.question import Question
-from anchor.tui.text import clip, width_of
-from anchor.tui.verdict import in_one_line, ink_of
+from anchor.tui.views.events import EventsView
+from anchor.tui.views.health_banner import in_one_line, ink_of
+from anchor.tui.views.help import HelpView
+from anchor.tui.views.key_list import parent_of
+from anchor.tui.views.keys import KeysView
+from anchor.tui.views.locks import LocksView
+from anchor.tui.views.nodes import ClusterView, NodeView
+from anchor.tui.views.prompt import Prompt
+from anchor.tui.widgets.canvas import Ink, Picture
+from anchor.tui.widgets.confirm import Question
+from anchor.tui.widgets.text import clip, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.desk import View
-    from anchor.tui.errands import Errands
-    from anchor.tui.following import Changed
-    from anchor.tui.report import Report
-    from anchor.tui.table import Text
+    from anchor.tui.model.tasks import Errands
+    from anchor.tui.model.view_model import Report
+    from anchor.tui.model.watcher import Changed
+    from anchor.tui.views.context import View
+    from anchor.tui.widgets.table import Text
 
 WIDTH_MIN, HEIGHT_MIN = 40, 12
 """Below this only the most important fact is shown."""

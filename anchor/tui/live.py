@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Self
 
 from anchor.frozen import frozen
 from anchor.tui.dashboard import Dashboard
-from anchor.tui.errands import Done, ThreadedErrands
-from anchor.tui.fetching import Finding, Fleet, Happened
-from anchor.tui.following import Changed, Following
-from anchor.tui.inbox import Inbox
-from anchor.tui.observatory import Observatory
+from anchor.tui.model.collector import Observatory
+from anchor.tui.model.poller import Finding, Fleet, Happened
+from anchor.tui.model.tasks import Done, ThreadedErrands
+from anchor.tui.model.ui_queue import Inbox
+from anchor.tui.model.watcher import Changed, Following
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

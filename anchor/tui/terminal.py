@@ -20,14 +20,14 @@ from asciimatics.event import KeyboardEvent, MouseEvent
 from asciimatics.screen import Screen
 
 from anchor.frozen import frozen
-from anchor.tui.keyboard import name_of
-from anchor.tui.themes import in_ascii, theme_of
+from anchor.tui.widgets.keyboard import name_of
+from anchor.tui.widgets.themes import in_ascii, theme_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from types import TracebackType
 
-    from anchor.tui.picture import Cell, Picture
+    from anchor.tui.widgets.canvas import Cell, Picture
 
 ESCAPE_MS = 25
 """How long to wait for the rest of what begins like a function key; by default it is a second."""

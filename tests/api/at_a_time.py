@@ -13,7 +13,7 @@ from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
-    from anchor.node.among_others import Asked
+    from anchor.node.requests.callbacks import Asked
     from tests.api.fakes import FakeStore
 
 ASKED = "somebody asks among others"

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.judged import judged
+from anchor.api.auth.authorized_store import judged
 from anchor.api.limits import Limits
 from anchor.fsm import SetAccess, encode_command
-from anchor.security.gate import NOBODY, Policy, current
-from anchor.security.rights import Rights, span_of_key, span_of_prefix
+from anchor.security.access_policy import NOBODY, Policy, current
+from anchor.security.permissions import Rights, span_of_key, span_of_prefix
 from anchor.security.users import USER, Token, User, hash_of_token, token_id, token_name
 from tests.api.fakes import FakeStore
 

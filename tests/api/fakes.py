@@ -20,13 +20,13 @@ from anchor.fsm import (
     list_locks,
     revisions_suffix,
 )
-from anchor.node.listing import Moment, page_of, page_of_locks
-from anchor.node.monitoring.durations import Durations
-from anchor.node.monitoring.events import Events
-from anchor.node.monitoring.figures import Family, counter, gauge, histogram
+from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
+from anchor.node.monitoring.histograms import Durations
+from anchor.node.monitoring.metrics import Family, counter, gauge, histogram
+from anchor.node.reads.listing import Moment, page_of, page_of_locks
 from anchor.node.reads.snapshot import read_at_once
-from anchor.node.watches import Watches
+from anchor.node.watch.fan_out import Watches
 from anchor.raft import Configuration
 from anchor.raft.entry import Entry
 from anchor.raft.entry import EntryKind as LogEntryKind
@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 
     from anchor.fsm import Ending, KeyRange, KeyValue, KnownSession, SessionResult, Span
     from anchor.node.consistency import Consistency
-    from anchor.node.listing import KeyPage, LockPage
     from anchor.node.reads.context import ReadContext
+    from anchor.node.reads.listing import KeyPage, LockPage
     from anchor.transport import TargetMember
 
 __all__ = ["PIECE_BYTES", "FakeBackup", "FakeStore"]

@@ -5,10 +5,10 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from anchor.api.judged import judged
+from anchor.api.auth.authorized_store import judged
 from anchor.fsm import SetAccess, encode_command
-from anchor.security.gate import Policy
-from anchor.security.rights import Rights, span_of_prefix
+from anchor.security.access_policy import Policy
+from anchor.security.permissions import Rights, span_of_prefix
 from anchor.security.users import USER, Token, User, hash_of_token, token_name
 
 if TYPE_CHECKING:

@@ -227,7 +227,7 @@ def eventually(claim: Callable[[], bool], within_seconds: float = START_SECONDS)
 def _start_node() -> Store:
     import gevent  # noqa: PLC0415 - the worker's, after the fork
 
-    from anchor.api import server  # noqa: PLC0415
+    from anchor.api.server import application as server  # noqa: PLC0415
     from tests.api.fakes import FakeStore  # noqa: PLC0415
     from tests.api.people import expel, with_people  # noqa: PLC0415
 
@@ -265,7 +265,7 @@ def _start_node() -> Store:
 def main() -> int:
     """Serve."""
     from anchor.api.limits import Limits  # noqa: PLC0415
-    from anchor.api.server import Guards, serve  # noqa: PLC0415
+    from anchor.api.server.application import Guards, serve  # noqa: PLC0415
 
     logging.basicConfig(format="%(levelname)s %(message)s", level="INFO")
     if open_files := os.environ.get("TEST_OPEN_FILES"):
@@ -276,7 +276,7 @@ def main() -> int:
     print(listener.getsockname()[1], flush=True)
     entrance = None
     if folder := os.environ.get("TEST_SECURE"):
-        from anchor.api.entrance import Entrance  # noqa: PLC0415
+        from anchor.api.net.tls_accept import Entrance  # noqa: PLC0415
         from anchor.security.credentials import Credentials  # noqa: PLC0415
         from tests.security.folders import files_in  # noqa: PLC0415
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, cast, get_args
 import pytest
 
 from anchor.api.app import WhileAllowed
-from anchor.api.kv import METHODS
-from anchor.api.plain import recognise
+from anchor.api.http.fast_parser import recognise
+from anchor.api.kv.single_key import METHODS
 from anchor.etcd.gateway import PATHS
 from anchor.fsm import (
     CloseSession,
@@ -25,8 +25,8 @@ from anchor.fsm import (
 )
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Forbidden, WrongCluster
-from anchor.security.gate import CALL_NEEDS, NEEDS, NOBODY, Need, Policy, current, need_of
-from anchor.security.rights import ALL_KEYS, Rights, span_of_prefix
+from anchor.security.access_policy import CALL_NEEDS, NEEDS, NOBODY, Need, Policy, current, need_of
+from anchor.security.permissions import ALL_KEYS, Rights, span_of_prefix
 from anchor.security.users import OPEN, hash_of_token, token_name
 from tests.api.callers import EVERYBODY, LINES, TABLE, USERS, Door, refused
 

@@ -9,17 +9,17 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app, etcd_service
-from anchor.api.audit import GATHERED_SECONDS, MOST_KINDS, Audit
-from anchor.api.certified import Certificate
-from anchor.api.connections import place
-from anchor.api.judged import judged
+from anchor.api.auth.audit import GATHERED_SECONDS, MOST_KINDS, Audit
+from anchor.api.auth.authorized_store import judged
+from anchor.api.auth.certificate_monitor import Certificate
 from anchor.api.limits import Limits
+from anchor.api.net.connections import place
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from anchor.node.monitoring.events import Events
+from anchor.node.events import Events
 from anchor.replica.errors import Unauthenticated
+from anchor.security.access_policy import NOBODY, Policy, current
 from anchor.security.credentials import DAY_SECONDS, Credentials
-from anchor.security.gate import NOBODY, Policy, current
 from tests.api.callers import Door
 from tests.api.fakes import FakeStore
 from tests.security.folders import files_in, made_in

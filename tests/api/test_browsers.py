@@ -8,7 +8,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.browsers import Browsers
+from anchor.api.http.origin_policy import Browsers
 from tests.api.asking import problem
 from tests.api.fakes import FakeStore
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import gevent
 import pytest
 
-from anchor.api.answers import Problem
-from anchor.api.capacity import Capacity
+from anchor.api.http.responses import Problem
+from anchor.api.net.body_budget import Capacity
 
 
 class Clock:

@@ -8,9 +8,10 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.etags import TAGS_MAX
+from anchor.api.http.etags import TAGS_MAX
 from anchor.api.limits import Limits
-from anchor.fsm import ANSWERS_KEPT, KEPT_MS, remembered_keys
+from anchor.fsm import ANSWERS_KEPT, KEPT_MS
+from anchor.fsm.apply import idempotency
 from anchor.replica import errors
 from tests.api.asking import problem
 from tests.api.fakes import FakeStore
@@ -294,7 +295,7 @@ def test_too_many_keys_are_not_remembered(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """503, to be tried again, and the write is not done either."""
-    monkeypatch.setattr(remembered_keys, "KEYS_MAX", 1)
+    monkeypatch.setattr(idempotency, "KEYS_MAX", 1)
     write(client, "PUT", Idempotency_Key="a")
     before = store.content()
     answer = write(client, "PUT", b"w", Idempotency_Key="b")

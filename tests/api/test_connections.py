@@ -11,8 +11,9 @@ import gevent
 import pytest
 from gevent import socket as green
 
-from anchor.api.answers import Problem
-from anchor.api.connections import (
+from anchor.api.http.responses import Problem
+from anchor.api.limits import Limits
+from anchor.api.net.connections import (
     ENDED_A_TURN,
     LINGER_SECONDS,
     SWEEP_SECONDS,
@@ -20,7 +21,6 @@ from anchor.api.connections import (
     Connections,
     TooSlow,
 )
-from anchor.api.limits import Limits
 
 
 @pytest.fixture
@@ -259,7 +259,9 @@ def test_others_have_their_turns_while_many_end(connections: Connections) -> Non
 def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """Or whoever came with them would be given as much more."""
     clock = count(step=SWEEP_SECONDS / 4)
-    monkeypatch.setattr("anchor.api.connections.time", SimpleNamespace(monotonic=clock.__next__))
+    monkeypatch.setattr(
+        "anchor.api.net.connections.time", SimpleNamespace(monotonic=clock.__next__)
+    )
     connections = Connections(Limits())
     pairs = [connect(connections) for _ in range(4 * ENDED_A_TURN)]
     for connection, _ in pairs:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.api.documents import document_of, wants_json
+from anchor.api.http.key_json import document_of, wants_json
 from anchor.fsm import KeyValue
 
 

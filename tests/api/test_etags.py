@@ -6,9 +6,9 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from anchor.api.answers import Problem
-from anchor.api.asked import ConditionFields
-from anchor.api.etags import TAGS_MAX, ETags, condition_of, parse, read_conditions_of
+from anchor.api.http.etags import TAGS_MAX, ETags, condition_of, parse, read_conditions_of
+from anchor.api.http.request_headers import ConditionFields
+from anchor.api.http.responses import Problem
 
 etag_characters = st.sampled_from([0x21, *range(0x23, 0x7F), *range(0x80, 0x100)])
 tags = st.lists(etag_characters, max_size=12).map(bytes)

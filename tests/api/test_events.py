@@ -10,11 +10,11 @@ import gevent
 import pytest
 from falcon.testing import TestClient
 
-from anchor.api import events as events_of_the_api
-from anchor.api import listeners
+from anchor.api.admin import events as events_of_the_api
+from anchor.api.admin.events import EventStream, Happenings
 from anchor.api.app import create_app
-from anchor.api.events import EventStream, Happenings
-from anchor.api.listeners import Listener, Listeners
+from anchor.api.net import subscribers
+from anchor.api.net.subscribers import Listener, Listeners
 from tests.api.fakes import FakeStore
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ def test_only_so_many_may_wait(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who asks without waiting is answered all the same, and who leaves makes room."""
-    monkeypatch.setattr(listeners, "MAX_LISTENERS", 1)
+    monkeypatch.setattr(subscribers, "MAX_LISTENERS", 1)
     last = store.events.last_number
     waiting = gevent.spawn(ask, client, since=last, wait=60)
     gevent.idle()
@@ -132,7 +132,7 @@ def test_who_hangs_up_is_not_waited_for(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
     """Or everybody's places would be taken by those who have left."""
-    monkeypatch.setattr(listeners, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(subscribers, "LOOK_SECONDS", 0.01)
     app, happenings = create_app(store), Happenings(store)
     app.add_route("/again", happenings)
     ours, theirs = socket.socketpair()

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 import pytest
 
-from anchor.api.front.owner import Front
-from anchor.api.front.store import DONE, WRITE
+from anchor.api.frontend.backend import Front
+from anchor.api.frontend.remote_store import DONE, WRITE
 from anchor.fsm import Result, encode_delete, encode_put
 from anchor.replica.errors import CommitUnknown, DiskFull, NodeError
 from tests.api.test_front_store import PUT_DONE, Said
@@ -17,9 +17,9 @@ from tests.api.test_front_store import PUT_DONE, Said
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.front.channel import Channel
+    from anchor.api.ipc.channel import Channel
     from anchor.api.store import Store
-    from anchor.node.together import Outcome
+    from anchor.node.requests.batched import Outcome
 
 GROUPS = [[encode_put(b"a", b"v"), encode_delete(b"b")], [encode_put(b"a", b"w")]]
 

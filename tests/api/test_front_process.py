@@ -8,9 +8,9 @@ from typing import NoReturn, cast
 
 import pytest
 
-from anchor.api.front import serving
-from anchor.api.front.processes import LEFT_ALONE
-from anchor.api.front.serving import FrontProcess
+from anchor.api.frontend import process
+from anchor.api.frontend.process import FrontProcess
+from anchor.api.ipc.process_table import LEFT_ALONE
 
 
 def test_who_does_not_understand_its_node_ends(
@@ -24,7 +24,7 @@ def test_who_does_not_understand_its_node_ends(
     def end_process(status: int) -> NoReturn:
         raise SystemExit(status)
 
-    monkeypatch.setattr(serving, "end_process", end_process)
+    monkeypatch.setattr(process, "end_process", end_process)
     store, worker = SimpleNamespace(hear=None), SimpleNamespace(alive=True)
     deaf = SimpleNamespace(_channel=SimpleNamespace(listen=listen), _store=store, _worker=worker)
     with caplog.at_level(logging.ERROR), pytest.raises(SystemExit) as ended:

@@ -10,9 +10,8 @@ import gevent
 import pytest
 from gevent import socket as gevent_socket
 
-from anchor.api.front.batches import Writes
-from anchor.api.front.channel import Channel
-from anchor.api.front.store import (
+from anchor.api.frontend.batches import Writes
+from anchor.api.frontend.remote_store import (
     ACCESS,
     DONE,
     FOUND,
@@ -22,9 +21,10 @@ from anchor.api.front.store import (
     Elsewhere,
     FrontStore,
 )
+from anchor.api.ipc.channel import Channel
 from anchor.fsm import InSession, KeyValue, Result, encode_once, encode_put
 from anchor.node.consistency import Consistency
-from anchor.node.waiting import Waiter
+from anchor.node.sync import Waiter
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, RightsChanged, Stopping
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.api.front.sharing import GIVEN_BACK_AFTER, LOOK_EVERY, MANY, MOST_ENCRYPTED
+from anchor.api.frontend.balancing import GIVEN_BACK_AFTER, LOOK_EVERY, MANY, MOST_ENCRYPTED
 from tests.api import test_lifecycle as lifecycle
 from tests.api.serving import FRONTS, SLEEPS, Server, eventually, serving
 from tests.api.test_tls import connect, trusting

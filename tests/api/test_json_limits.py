@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.api.answers import Problem
-from anchor.api.bodies import parse
+from anchor.api.http.body import parse
+from anchor.api.http.responses import Problem
+from anchor.api.kv.ndjson import Lines
 from anchor.api.limits import Limits
-from anchor.api.lines import Lines
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import CALLS
 from anchor.etcd.errors import EtcdError
 from anchor.etcd.gateway import request_of
+from anchor.etcd.methods import CALLS
 from anchor.system import json_limits
 from anchor.system.json_limits import JsonLimitError, check_json_limits
 

@@ -11,8 +11,8 @@ from anchor.api.app import etcd_service
 from anchor.api.limits import Limits
 from anchor.api.store import Store
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.refusals import refusal_of
 from anchor.fsm import (
     KeyRange,
     Transaction,
@@ -23,14 +23,14 @@ from anchor.fsm import Store as Put
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Forbidden, RightsChanged
-from anchor.security.gate import NOBODY, current
-from anchor.security.rights import NO_RIGHTS
+from anchor.security.access_policy import NOBODY, current
+from anchor.security.permissions import NO_RIGHTS
 from tests.api.callers import USERS, Door
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.api.judged import JudgedStore
+    from anchor.api.auth.authorized_store import JudgedStore
     from anchor.fsm import Result, SessionResult
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE

@@ -10,9 +10,9 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.asked import ConditionFields
-from anchor.api.etags import read_conditions_of
-from anchor.api.kv_queries import Waiting
+from anchor.api.http.etags import read_conditions_of
+from anchor.api.http.request_headers import ConditionFields
+from anchor.api.kv.queries import Waiting
 from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.api.server import place_for_a_file
+from anchor.api.server.application import place_for_a_file
 from tests.api.serving import SLEEPS, Response, Server, eventually, is_running, serving
 from tests.stopwatch import Stopwatch
 

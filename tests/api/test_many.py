@@ -9,10 +9,10 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
+from anchor.api.kv.bulk_import import ENTRY_BYTES, ENTRY_LINES
+from anchor.api.kv.collection import NDJSON
+from anchor.api.kv.ndjson import write_line, write_lines
 from anchor.api.limits import Limits
-from anchor.api.lines import write_line, write_lines
-from anchor.api.loading import ENTRY_BYTES, ENTRY_LINES
-from anchor.api.many import NDJSON
 from anchor.replica.errors import CommitUnknown, NodeError, NoLeader
 from tests.api.asking import problem
 from tests.api.fakes import FakeStore

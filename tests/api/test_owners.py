@@ -12,8 +12,8 @@ from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
-from anchor.security.gate import NOBODY, Policy, current
-from anchor.security.rights import Rights, span_of_prefix
+from anchor.security.access_policy import NOBODY, Policy, current
+from anchor.security.permissions import Rights, span_of_prefix
 from tests.api.callers import LINES, Door
 
 if TYPE_CHECKING:

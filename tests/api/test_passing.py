@@ -8,9 +8,9 @@ import gevent
 import pytest
 from gevent import socket
 
-from anchor.api.connections import Connection, Connections
-from anchor.api.front.passing import Passage
+from anchor.api.ipc.fd_passing import Passage
 from anchor.api.limits import Limits
+from anchor.api.net.connections import Connection, Connections
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -12,13 +12,19 @@ from gunicorn.http.unreader import IterUnreader
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from anchor.api import conditions as api_conditions
-from anchor.api import plain as plain_module
-from anchor.api.answers import Problem
-from anchor.api.asked import CONDITION_NAMES, Asked, AskedValues, ConditionFields, WriteConditions
-from anchor.api.documents import wants_json
-from anchor.api.plain import IncompleteError, recognise
-from anchor.api.server import options
+from anchor.api.http import fast_parser as plain_module
+from anchor.api.http.fast_parser import IncompleteError, recognise
+from anchor.api.http.key_json import wants_json
+from anchor.api.http.request_headers import (
+    CONDITION_NAMES,
+    Asked,
+    AskedValues,
+    ConditionFields,
+    WriteConditions,
+)
+from anchor.api.http.responses import Problem
+from anchor.api.kv import preconditions as api_conditions
+from anchor.api.server.application import options
 from anchor.security.tokens import token_in
 
 if TYPE_CHECKING:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.unready import AGAIN_SECONDS, Unready
-from anchor.security.gate import NOBODY, Policy, current
+from anchor.api.net.permissive_warnings import AGAIN_SECONDS, Unready
+from anchor.security.access_policy import NOBODY, Policy, current
 from tests.api.callers import Door
 
 if TYPE_CHECKING:

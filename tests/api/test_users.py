@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.api.registrar import Introduction
-from anchor.security.gate import NOBODY, Policy, current
+from anchor.api.auth.user_admin import Introduction
+from anchor.security.access_policy import NOBODY, Policy, current
 from anchor.security.users import OPEN, USER, hash_of_token
 from tests.api.callers import Door
 

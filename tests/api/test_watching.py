@@ -13,16 +13,16 @@ import pytest
 from falcon.testing import TestClient
 from gevent import socket as green
 
-from anchor.api import watching
 from anchor.api.app import create_app
-from anchor.api.changes import ChangeFormat
-from anchor.api.connections import Connection, Connections
+from anchor.api.kv import watch as watching
+from anchor.api.kv.watch import Watch, Watcher
+from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.limits import Limits
-from anchor.api.places import Places
-from anchor.api.watching import Watch, Watcher
+from anchor.api.net.connections import Connection, Connections
+from anchor.api.net.watch_limit import Places
 from anchor.fsm import KEY_PREFIX, encode_put
-from anchor.node import catching_up
-from anchor.node.watches import Scope
+from anchor.node.watch import unsynced
+from anchor.node.watch.fan_out import Scope
 from anchor.replica.errors import Compacted, NoLeader
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
@@ -203,7 +203,7 @@ def test_who_reads_slowly_gets_all_and_holds_nobody_up(server: Server) -> None:
 
 def test_what_many_slow_readers_lack_is_made_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """There is room here for what one of them lacks; and all get the same, told or read."""
-    monkeypatch.setattr(catching_up, "KEPT_BYTES", 1)
+    monkeypatch.setattr(unsynced, "KEPT_BYTES", 1)
     store = FakeStore()
     since = write(store, b"a")
     owner = Watch(store, Limits(), Places(9))
@@ -233,7 +233,7 @@ def test_who_is_cut_off_from_the_past_in_a_line_is_told_no_more(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It comes back, and hears then that the rest is forgotten."""
-    monkeypatch.setattr(catching_up, "KEPT_BYTES", 1)
+    monkeypatch.setattr(unsynced, "KEPT_BYTES", 1)
     store = FakeStore()
     write(store, b"a", b"x" * 2_000_000)
     slow, other = ChangeFormat(chunked=False), ChangeFormat(previous=True, chunked=False)

@@ -18,7 +18,7 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.workers import workers_for
+from anchor.cli.config.default_workers import workers_for
 from tests.benchmarks.stores import VALUE
 from tests.benchmarks.wrk import cpu_seconds, run_wrk
 from tests.cluster.processes import Cluster, children_of, running_cluster

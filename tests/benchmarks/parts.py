@@ -17,10 +17,10 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.api.answers import on_the_wire
-from anchor.api.kv import KeyValues
+from anchor.api.http.fast_parser import recognise
+from anchor.api.http.responses import on_the_wire
+from anchor.api.kv.single_key import KeyValues
 from anchor.api.limits import Limits
-from anchor.api.plain import recognise
 from anchor.fsm import (
     OpenSession,
     Result,

@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import checks, run
-from anchor.cli.checks import StartError
+from anchor.cli import preflight, run
+from anchor.cli.preflight import StartError
 from anchor.settings import LOCK_FILE, Settings
 from anchor.storage import Room
-from anchor.system.notify import ServiceManager
+from anchor.system.sd_notify import ServiceManager
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -27,17 +27,17 @@ if TYPE_CHECKING:
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost", "::1", "0.0.0.0", "::"])  # noqa: S104
 def test_a_free_port_is_listened_on(host: str) -> None:
     """On names, both kinds of address, and wildcards."""
-    with checks.listen(host, 0, "--http-port") as listener:
+    with preflight.listen(host, 0, "--http-port") as listener:
         port = listener.getsockname()[1]
         socket.create_connection(("::1" if ":" in host else "127.0.0.1", port)).close()
 
 
 def test_a_port_in_use_is_named_with_its_flag() -> None:
     """Whoever reads it knows what to change."""
-    with checks.listen("127.0.0.1", 0, "--port") as listener:
+    with preflight.listen("127.0.0.1", 0, "--port") as listener:
         port = listener.getsockname()[1]
         with pytest.raises(StartError) as failure:
-            checks.check_port_free("127.0.0.1", port, "--port")
+            preflight.check_port_free("127.0.0.1", port, "--port")
     assert failure.value.lines == (
         f"127.0.0.1:{port}: the port is in use. Stop what listens there, or give another --port.",
     )
@@ -69,8 +69,8 @@ def test_the_port_of_a_node_that_is_just_ending_is_waited_for(tmp_path: Path) ->
         former.stdin.close()
         time.sleep(seconds)
 
-    patience = checks.await_predecessor(tmp_path, end_it)
-    checks.check_port_free("127.0.0.1", port, "--port", patience)
+    patience = preflight.await_predecessor(tmp_path, end_it)
+    preflight.check_port_free("127.0.0.1", port, "--port", patience)
     assert naps
     former.stdout.close()
     assert former.wait() == 0
@@ -80,26 +80,26 @@ def test_a_directory_that_stays_locked_is_not_waited_for_for_ever(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever opens it says who has it."""
-    monkeypatch.setattr(checks, "PREDECESSOR_SECONDS", 0.1)
+    monkeypatch.setattr(preflight, "PREDECESSOR_SECONDS", 0.1)
     with (tmp_path / LOCK_FILE).open("w") as holder:
         fcntl.flock(holder, fcntl.LOCK_EX)
-        assert checks.await_predecessor(tmp_path) > 0
+        assert preflight.await_predecessor(tmp_path) > 0
 
 
 def test_where_no_node_ever_was_nobody_waits(tmp_path: Path) -> None:
     """A port in use there is a mistake, and said at once."""
-    assert checks.await_predecessor(tmp_path) == 0
+    assert preflight.await_predecessor(tmp_path) == 0
 
 
 def test_a_port_left_in_time_wait_is_free() -> None:
     """A node that was just stopped can start again at once."""
-    with checks.listen("127.0.0.1", 0, "--port") as listener:
+    with preflight.listen("127.0.0.1", 0, "--port") as listener:
         port = listener.getsockname()[1]
         client = socket.create_connection(("127.0.0.1", port))
         served, _ = listener.accept()
         served.close()  # the side that closes first keeps the TIME_WAIT
         client.close()
-    checks.check_port_free("127.0.0.1", port, "--port")
+    preflight.check_port_free("127.0.0.1", port, "--port")
 
 
 @pytest.mark.parametrize(
@@ -122,20 +122,20 @@ def test_other_reasons_not_to_listen_are_told_too(
 
     monkeypatch.setattr(socket, "getaddrinfo", fail)
     with pytest.raises(StartError, match=said):
-        checks.listen("host", 80, "--port")
+        preflight.listen("host", 80, "--port")
 
 
 def test_an_address_of_another_machine_is_no_address_to_listen_on() -> None:
     """The kernel says so (192.0.2.0/24 is for documentation, RFC 5737)."""
     with pytest.raises(StartError, match="this machine has no such address"):
-        checks.listen("192.0.2.1", 0, "--port")
+        preflight.listen("192.0.2.1", 0, "--port")
 
 
 def test_a_directory_is_made_for_its_owner_alone(tmp_path: Path) -> None:
     """With its parents, and again without harm."""
     directory = tmp_path / "a" / "b"
-    checks.check_directory(directory)
-    checks.check_directory(directory)
+    preflight.check_directory(directory)
+    preflight.check_directory(directory)
     assert directory.stat().st_mode & 0o777 == 0o700
     assert list(directory.iterdir()) == []
 
@@ -145,9 +145,9 @@ def test_a_file_is_no_directory(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_text("")
     with pytest.raises(StartError, match="is not a directory"):
-        checks.check_directory(path)
+        preflight.check_directory(path)
     with pytest.raises(StartError, match="part of the path is a file"):
-        checks.check_directory(path / "x")
+        preflight.check_directory(path / "x")
 
 
 @pytest.mark.parametrize(
@@ -168,9 +168,9 @@ def test_a_directory_that_cannot_be_written_says_why(
     def fail(directory: Path) -> None:
         raise OSError(number, os.strerror(number), str(directory))
 
-    monkeypatch.setattr(checks, "write_nameless_file", fail)
+    monkeypatch.setattr(preflight, "write_nameless_file", fail)
     with pytest.raises(StartError, match=said) as failure:
-        checks.check_directory(tmp_path)
+        preflight.check_directory(tmp_path)
     (line,) = failure.value.lines
     assert line.startswith(f"--dir {tmp_path}: ")
 
@@ -183,11 +183,11 @@ def test_a_node_may_come_back_to_a_full_disk(
     def fail(directory: Path) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(directory))
 
-    monkeypatch.setattr(checks, "write_nameless_file", fail)
+    monkeypatch.setattr(preflight, "write_nameless_file", fail)
     with pytest.raises(StartError, match="the disk is full"):
-        checks.check_directory(tmp_path)
+        preflight.check_directory(tmp_path)
     (tmp_path / LOCK_FILE).touch()
-    checks.check_directory(tmp_path)
+    preflight.check_directory(tmp_path)
 
 
 def test_a_file_system_without_nameless_files_is_judged_by_its_rights(
@@ -200,27 +200,27 @@ def test_a_file_system_without_nameless_files_is_judged_by_its_rights(
         raise OSError(next(reasons), "x")
 
     monkeypatch.setattr(os, "open", fail)
-    checks.check_directory(tmp_path)
+    preflight.check_directory(tmp_path)
     monkeypatch.setattr(os, "access", lambda *_: False)
     with pytest.raises(StartError, match="permission denied"):
-        checks.check_directory(tmp_path)
+        preflight.check_directory(tmp_path)
     with pytest.raises(StartError, match="the disk is full"):
-        checks.check_directory(tmp_path)
+        preflight.check_directory(tmp_path)
 
 
 def test_front_processes_need_linux() -> None:
     """Elsewhere a connection cannot be passed on as they do it; said before anything starts."""
-    checks.check_workers(2, "linux")
-    checks.check_workers(0, "darwin")
+    preflight.check_workers(2, "linux")
+    preflight.check_workers(0, "darwin")
     with pytest.raises(StartError, match=r"--workers: needs Linux\. Leave it out\."):
-        checks.check_workers(2, "darwin")
+        preflight.check_workers(2, "darwin")
 
 
 def test_a_clock_that_stands_still_is_refused() -> None:
     """Without time there is no election; with it there is nothing to say."""
     with pytest.raises(StartError, match="stands still"):
-        checks.check_clock(lambda: 1.0, lambda _: None)
-    checks.check_clock()
+        preflight.check_clock(lambda: 1.0, lambda _: None)
+    preflight.check_clock()
 
 
 def test_a_clock_that_cannot_be_read_is_refused() -> None:
@@ -230,7 +230,7 @@ def test_a_clock_that_cannot_be_read_is_refused() -> None:
         raise OSError(errno.EPERM, "Operation not permitted")
 
     with pytest.raises(StartError, match="cannot be read: Operation not permitted"):
-        checks.check_clock(fail, lambda _: None)
+        preflight.check_clock(fail, lambda _: None)
 
 
 class _StartedOver(Exception):  # noqa: N818 - it is what should happen

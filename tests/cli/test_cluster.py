@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Self
 
 import pytest
 
-from anchor.cli.cluster import arguments_for, what_is_missing
-from anchor.cli.plan import RunCluster, RunNode, plan_for
+from anchor.cli.local_cluster import arguments_for, what_is_missing
+from anchor.cli.parse import RunCluster, RunNode, plan_for
 from tests.cli.processes import ROOT, environment
 from tests.ports import ports_in_a_row
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from anchor.cli.foreign import Content, Unreadable, bbolt, content_of, snapshot
+from anchor.cli.importers import Content, Unreadable, bbolt, content_of, etcd_snapshot
 from anchor.etcd import etcd_pb2 as pb
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, problem
@@ -172,7 +172,7 @@ def test_what_is_too_large_for_any_node_is_named_before_anything_is_written(
     saved: Saved, monkeypatch: pytest.MonkeyPatch, limit: str, said: str
 ) -> None:
     """With what helps."""
-    monkeypatch.setattr(snapshot, limit, 4)
+    monkeypatch.setattr(etcd_snapshot, limit, 4)
     with pytest.raises(Unreadable, match=said):
         content(saved.snapshots[2])
 

@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.cli.foreign import Unreadable, content_of, documents, texts
+from anchor.cli.importers import Unreadable, content_of, csv_env, json_exports
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply
 
@@ -185,8 +185,8 @@ def test_what_does_not_end_is_given_up(
     beginning: bytes, again: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing that belongs in a line is that long."""
-    monkeypatch.setattr(documents, "ELEMENT_CHARACTERS_MAX", 10_000)
-    monkeypatch.setattr(texts, "LINE_BYTES_MAX", 10_000)
+    monkeypatch.setattr(json_exports, "ELEMENT_CHARACTERS_MAX", 10_000)
+    monkeypatch.setattr(csv_env, "LINE_BYTES_MAX", 10_000)
     file = Endless(beginning, again)
     with pytest.raises(Unreadable):
         list(content_of(file, 1000).pieces)  # type: ignore[arg-type]

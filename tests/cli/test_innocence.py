@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.plan import Mistakes, Plan, RunNode, RunSnapshot, RunVerb, plan_for
+from anchor.cli.parse import Mistakes, Plan, RunNode, RunSnapshot, RunVerb, plan_for
 from tests.cli.processes import ROOT
 
 if TYPE_CHECKING:

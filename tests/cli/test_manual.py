@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from anchor.cli import manual
-from anchor.cli.plan import Mistakes, Plan, Show, plan_for
+from anchor.cli.parse import Mistakes, Plan, Show, plan_for
 from tests.cli.processes import COMMAND, environment, run
 
 PAGE = """\

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli import reach
-from anchor.cli.plan import RunCluster, RunNode, RunSnapshot, plan_for
+from anchor.cli.config import address_checks
+from anchor.cli.parse import RunCluster, RunNode, RunSnapshot, plan_for
 from anchor.settings import CredentialFiles, Settings
 from tests.cli.processes import COMMAND, environment
 from tests.ports import free_ports
@@ -93,18 +93,20 @@ def test_a_name_that_means_loopback_on_its_own_host_is_seen(tmp_path: Path) -> N
         ("127.0.0.1", "localhost:7001", False),
     ):
         settings = Settings("a", 7001, tmp_path, advertise=address)
-        assert bool(reach.doubt_of_listening(listens_on, settings)) == said
+        assert bool(address_checks.doubt_of_listening(listens_on, settings)) == said
 
 
 def test_a_node_that_is_open_to_others_says_what_that_means(tmp_path: Path) -> None:
     """One line, unless it knows who they are."""
     settings = Settings("a", 7001, tmp_path, http_port=8001)
     for listens_on in ("0.0.0.0", "10.0.0.1", "::"):  # noqa: S104 - not bound
-        danger = reach.danger_of_listening(listens_on, settings)
+        danger = address_checks.danger_of_listening(listens_on, settings)
         assert danger.startswith("open to everybody: whoever reaches port 8001 or 7001 can read")
-    assert not reach.danger_of_listening("127.0.0.1", settings)
+    assert not address_checks.danger_of_listening("127.0.0.1", settings)
     files = CredentialFiles(tmp_path, tmp_path, tmp_path)
-    assert not reach.danger_of_listening("::", dataclasses.replace(settings, credentials=files))
+    assert not address_checks.danger_of_listening(
+        "::", dataclasses.replace(settings, credentials=files)
+    )
 
 
 def test_a_running_node_says_that_it_listens_for_itself_alone(tmp_path: Path) -> None:

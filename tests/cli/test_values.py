@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.cli import values
+from anchor.cli.config import value_types
 
 
 @pytest.mark.parametrize(
@@ -18,12 +18,12 @@ from anchor.cli import values
 )  # fmt: skip
 def test_durations_are_written_with_a_unit_or_as_milliseconds(text: str, expected: int) -> None:
     """'1s', '1000ms' and '1000' are the same."""
-    assert values.milliseconds(1, 600_000)(text) == expected
+    assert value_types.milliseconds(1, 600_000)(text) == expected
 
 
 def test_a_plain_number_is_seconds_where_the_option_says_so() -> None:
     """``--timeout 3`` is three seconds, as for curl."""
-    assert values.milliseconds(1, 600_000, plain_unit_ms=1000)("3") == 3000
+    assert value_types.milliseconds(1, 600_000, plain_unit_ms=1000)("3") == 3000
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_a_plain_number_is_seconds_where_the_option_says_so() -> None:
 def test_what_is_no_duration_within_bounds_is_refused(text: str) -> None:
     """Wrong units, fractions of a millisecond and values out of bounds raise ValueError."""
     with pytest.raises(ValueError, match=r"duration|milliseconds"):
-        values.milliseconds(10, 100)(text)
+        value_types.milliseconds(10, 100)(text)
 
 
 @pytest.mark.parametrize(
@@ -42,39 +42,39 @@ def test_what_is_no_duration_within_bounds_is_refused(text: str) -> None:
 )  # fmt: skip
 def test_sizes_are_written_with_a_unit_or_as_bytes(text: str, expected: int) -> None:
     """KiB counts by 1024, KB by 1000."""
-    assert values.byte_count(1, 3 << 20)(text) == expected
+    assert value_types.byte_count(1, 3 << 20)(text) == expected
 
 
 @pytest.mark.parametrize("text", ["", "1M", "-1", "0", "4MiB", "0.1", "1 TiB", "1e6"])
 def test_what_is_no_size_within_bounds_is_refused(text: str) -> None:
     """An unknown unit, part of a byte or a value out of bounds raises ValueError."""
     with pytest.raises(ValueError, match=r"size|bytes"):
-        values.byte_count(1, 3 << 20)(text)
+        value_types.byte_count(1, 3 << 20)(text)
 
 
 @pytest.mark.parametrize("text", ["node1", "a", "A.b_c-9", "x" * 64])
 def test_ids_are_plain_words(text: str) -> None:
     """Letters, digits, dots, dashes, underscores; 1 to 64 of them."""
-    assert values.node_id(text) == text
+    assert value_types.node_id(text) == text
 
 
 @pytest.mark.parametrize("text", ["", "x" * 65, "a b", "a/b", "ä", "a\n", "\x00"])
 def test_other_ids_are_refused(text: str) -> None:
     """Anything that would need quoting somewhere is no id."""
     with pytest.raises(ValueError, match="an id is"):
-        values.node_id(text)
+        value_types.node_id(text)
 
 
 def test_lists_of_addresses_lose_blanks_and_repetitions() -> None:
     """Order stays, each address once."""
-    assert values.addresses(" a:1, b:2 ,a:1,,[::1]:3") == ("a:1", "b:2", "[::1]:3")
-    assert values.addresses("") == ()
+    assert value_types.addresses(" a:1, b:2 ,a:1,,[::1]:3") == ("a:1", "b:2", "[::1]:3")
+    assert value_types.addresses("") == ()
 
 
 def test_a_wrong_address_in_a_list_is_named() -> None:
     """Among several it must be clear which."""
     with pytest.raises(ValueError, match=r"^b: has no port"):
-        values.addresses("a:1,b")
+        value_types.addresses("a:1,b")
 
 
 @pytest.mark.parametrize(
@@ -84,7 +84,7 @@ def test_a_wrong_address_in_a_list_is_named() -> None:
 )  # fmt: skip
 def test_an_advertised_address_may_leave_its_port_out(text: str, expected: str) -> None:
     """The port is then the one listened on."""
-    assert values.advertised(text) == expected
+    assert value_types.advertised(text) == expected
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_an_advertised_address_may_leave_its_port_out(text: str, expected: str) 
 def test_what_nobody_can_dial_is_not_advertised(text: str) -> None:
     """Wildcards and nonsense raise ValueError."""
     with pytest.raises(ValueError, match=r"dial|port|host|address"):
-        values.advertised(text)
+        value_types.advertised(text)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +107,7 @@ def test_what_nobody_can_dial_is_not_advertised(text: str) -> None:
 )
 def test_origins_are_as_browsers_write_them(text: str, origins: tuple[str, ...]) -> None:
     """In small letters, without a port that is usual."""
-    assert values.origins(text) == origins
+    assert value_types.origins(text) == origins
 
 
 @pytest.mark.parametrize(
@@ -117,31 +117,35 @@ def test_origins_are_as_browsers_write_them(text: str, origins: tuple[str, ...])
 def test_what_is_no_origin_is_refused(text: str) -> None:
     """It would never match, or match all."""
     with pytest.raises(ValueError, match=r"\w"):
-        values.origins(text)
+        value_types.origins(text)
 
 
 def test_endpoints_may_be_written_as_urls() -> None:
     """What was copied from a browser works."""
-    assert values.endpoints("http://a:1/, b:2, https://c:3") == ("http://a:1", "b:2", "https://c:3")
+    assert value_types.endpoints("http://a:1/, b:2, https://c:3") == (
+        "http://a:1",
+        "b:2",
+        "https://c:3",
+    )
     with pytest.raises(ValueError, match="only http and https"):
-        values.endpoints("ftp://a:1")
+        value_types.endpoints("ftp://a:1")
     with pytest.raises(ValueError, match="names no endpoint"):
-        values.endpoints(",")
+        value_types.endpoints(",")
 
 
 def test_a_directory_may_start_at_home(monkeypatch: pytest.MonkeyPatch) -> None:
     """``--dir=~/x`` reaches us unexpanded."""
     monkeypatch.setenv("HOME", "/home/somebody")
-    assert values.directory("~/x") == Path("/home/somebody/x")
+    assert value_types.directory("~/x") == Path("/home/somebody/x")
     for text in ("", "a\0b", "~no-such-user-here/x"):
         with pytest.raises(ValueError, match="path"):
-            values.directory(text)
+            value_types.directory(text)
 
 
 @given(st.text(max_size=200))
 def test_printable_text_stays_on_one_line_and_can_be_encoded(text: str) -> None:
     """No control character and no half surrogate is left, whatever came in."""
-    shown = values.printable(text)
+    shown = value_types.printable(text)
     shown.encode()
     assert len(shown.splitlines()) <= 1
     assert not any(ord(character) < 32 or 0x7F <= ord(character) < 0xA0 for character in shown)
@@ -149,13 +153,13 @@ def test_printable_text_stays_on_one_line_and_can_be_encoded(text: str) -> None:
 
 def test_printable_text_shows_what_was_there() -> None:
     """Escapes are the usual ones, a stray byte is shown as that byte, long text is cut."""
-    assert values.printable("a\r\n\x1b[31m\x00\u202e\udcff") == r"a\r\n\x1b[31m\x00\u202e\xff"
-    assert values.printable("x" * 100, 5) == "xxxx…"
+    assert value_types.printable("a\r\n\x1b[31m\x00\u202e\udcff") == r"a\r\n\x1b[31m\x00\u202e\xff"
+    assert value_types.printable("x" * 100, 5) == "xxxx…"
 
 
 def test_a_rate_is_a_size_or_no_limit_at_all() -> None:
     """One chunk takes so long at a lower rate that the transfer would count as broken."""
-    rate = values.byte_rate(128 << 10, 1 << 30)
+    rate = value_types.byte_rate(128 << 10, 1 << 30)
     assert (rate("0"), rate("10MB"), rate("128KiB")) == (0, 10_000_000, 128 << 10)
     for text in ("1", "127KiB", "2GiB", "fast"):
         with pytest.raises(ValueError, match=r"bytes|size"):

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from anchor.cli import workers
-from anchor.cli.cluster import arguments_for
-from anchor.cli.plan import RunCluster, plan_for
+from anchor.cli.config import default_workers
+from anchor.cli.local_cluster import arguments_for
+from anchor.cli.parse import RunCluster, plan_for
 
 GIB = 1 << 30
 
@@ -26,17 +26,17 @@ def test_half_as_many_as_cores(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_bytes: int, nodes: int, expected: int
 ) -> None:
     """None on small machines, and no more than pay."""
-    monkeypatch.setattr(workers, "core_count", lambda: cores)
-    monkeypatch.setattr(workers, "memory_bytes", lambda: memory_bytes)
-    assert workers.as_many_as_make_sense(nodes, "linux") == expected
-    assert workers.as_many_as_make_sense(nodes, "darwin") == 0
+    monkeypatch.setattr(default_workers, "core_count", lambda: cores)
+    monkeypatch.setattr(default_workers, "memory_bytes", lambda: memory_bytes)
+    assert default_workers.as_many_as_make_sense(nodes, "linux") == expected
+    assert default_workers.as_many_as_make_sense(nodes, "darwin") == 0
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="front processes are Linux's")
 def test_nodes_of_a_cluster_on_one_machine_share_its_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each is told its part, unless somebody has said how many."""
-    monkeypatch.setattr(workers, "core_count", lambda: 12)
-    monkeypatch.setattr(workers, "memory_bytes", lambda: 64 * GIB)
+    monkeypatch.setattr(default_workers, "core_count", lambda: 12)
+    monkeypatch.setattr(default_workers, "memory_bytes", lambda: 64 * GIB)
     for words, flag in ([], "--workers=2"), (["--workers=1"], "--workers=1"):
         made = plan_for(["--cluster", "3", *words], {}, "anchor")
         assert isinstance(made, RunCluster)

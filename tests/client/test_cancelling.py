@@ -9,8 +9,9 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.client import connections, retrying
+from anchor.client import connections
 from anchor.client.aio import Client
+from anchor.client.core import retry
 from tests.client.fakes import Act, FakeNode, Reply, Seen
 from tests.client.test_watching import line, put, told
 
@@ -109,7 +110,7 @@ def test_a_call_may_be_cancelled_while_it_looks_whether_a_node_is_there(
 ) -> None:
     """It asks a second question then, over another connection."""
     monkeypatch.setattr(connections, "SILENCE_SECONDS", 0.01)
-    monkeypatch.setattr(retrying, "ASK_SECONDS", 0.05)
+    monkeypatch.setattr(retry, "ASK_SECONDS", 0.05)
 
     async def cancel_everywhere(one: FakeNode, other: FakeNode) -> int:
         for number in count(1):

@@ -15,8 +15,8 @@ from hypothesis import strategies as st
 
 from anchor.client import Client, ClientError, CommitUnknown, NoLeader, Refused, Unreachable
 from anchor.client.connections import Request
+from anchor.client.core.retry import BACKOFF_SECONDS, BACKOFF_SECONDS_MAX
 from anchor.client.download import open_download
-from anchor.client.retrying import BACKOFF_SECONDS, BACKOFF_SECONDS_MAX
 from anchor.settings import split_address
 from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, json_reply, problem
 from tests.stopwatch import Stopwatch
@@ -78,7 +78,7 @@ def test_any_key_travels_byte_for_byte(key: bytes) -> None:
 
 
 def _target_of(key: bytes) -> str:
-    from anchor.client.asking import _path  # noqa: PLC0415 - the one look inside
+    from anchor.client.core.operations import _path  # noqa: PLC0415 - the one look inside
 
     return _path(key)
 

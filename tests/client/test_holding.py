@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client.answers import SessionLost
 from anchor.client.connections import Answer, Request
+from anchor.client.core.lock_protocol import Holding, Lines
+from anchor.client.core.responses import SessionLost
 from anchor.client.errors import Refused
-from anchor.client.holding import Holding, Lines
 
 if TYPE_CHECKING:
-    from anchor.client.retrying import Span
+    from anchor.client.core.retry import Span
 
 
 class SlowToRenew:

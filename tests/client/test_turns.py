@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.client import Client, Unreachable, connections, download, retrying
+from anchor.client import Client, Unreachable, connections, download
 from anchor.client.connections import Request
+from anchor.client.core import retry
 from anchor.client.download import open_download
 from tests.client.fake_cluster import FakeEntry
 from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, Seen, json_reply, problem
@@ -81,8 +82,8 @@ def useless(
 @pytest.fixture
 def hasty(monkeypatch: pytest.MonkeyPatch) -> None:
     """A client that gives each endpoint a fifth of the usual time to be there."""
-    for module in (retrying, download):
-        monkeypatch.setattr(module, "CONNECT_SECONDS", retrying.CONNECT_SECONDS / 5)
+    for module in (retry, download):
+        monkeypatch.setattr(module, "CONNECT_SECONDS", retry.CONNECT_SECONDS / 5)
     for module in (connections, download):
         monkeypatch.setattr(module, "SILENCE_SECONDS", connections.SILENCE_SECONDS / 5)
 

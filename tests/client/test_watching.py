@@ -12,7 +12,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 
 from anchor.client import Change, Client, ClientError, Compacted, Entry, Refused, Unreachable
-from anchor.client import watching as watching_module
+from anchor.client.core import watch_resume as watching_module
 from tests.client.fakes import Act, FakeNode, Reply, Seen, json_reply, problem
 
 NUMBERS = {

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, CommitUnknown, NoLeader, PreconditionFailed, Refused, Unreachable
-from anchor.client import retrying as retrying_module
+from anchor.client.core import retry as retrying_module
 from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, Seen, problem
 from tests.stopwatch import Stopwatch
 

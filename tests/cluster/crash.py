@@ -1,6 +1,6 @@
 """A crash at each named point, again and again: ``python -m tests.cluster.crash --times 20``.
 
-Three nodes write for clients; one of them dies at the point (:mod:`anchor.system.crash`), as leader
+Three nodes write for clients; one of them dies at the point (:mod:`anchor.system.failpoints`), as leader
 or as follower, and is started again. Then it has to hold what the majority holds, and every write
 that was ever acknowledged has to be there.
 """
@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.system.crash import POINTS, VARIABLE
+from anchor.system.failpoints import POINTS, VARIABLE
 from tests.cluster.load import Writers, missing
 from tests.cluster.processes import READY_SECONDS, Cluster, eventually, running_cluster
 

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.system import crash
+from anchor.system import failpoints
 from tests.cluster.processes import (
     READY_SECONDS,
     Cluster,
@@ -105,8 +105,8 @@ def test_the_bootstrap_finishes_after_crashes_and_the_loss_of_the_founder(tmp_pa
         first.start()
         second.sources = third.sources = ROOT  # the built file has no crash points
         # A node writes the directory format, the first entry and the cluster id, in this order.
-        second.start(**{crash.VARIABLE: "append.before:3"})
-        third.start(**{crash.VARIABLE: "append.before:1"})
+        second.start(**{failpoints.VARIABLE: "append.before:3"})
+        third.start(**{failpoints.VARIABLE: "append.before:1"})
         eventually("both have crashed", lambda: second.has_ended and third.has_ended)
         assert_waits_for(first, "a majority of node1, node2, node3 to elect the first leader")
         founded = cluster_ids(cluster)

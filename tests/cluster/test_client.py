@@ -15,8 +15,9 @@ from typing import TYPE_CHECKING, Self
 
 import pytest
 
-from anchor.client import Client, Compacted, Key, PreconditionFailed, Watch, watching
+from anchor.client import Client, Compacted, Key, PreconditionFailed, Watch
 from anchor.client.connections import Request
+from anchor.client.core import watch_resume as watching
 from anchor.client.download import open_download
 from tests.client.waiting import pytest_generate_tests, waits
 from tests.cluster.load import PAUSE_SECONDS

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm import records
+from anchor.fsm.encoding import records
 from anchor.storage import DataDirectory
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.storage.room import BALLAST_FILE, MINIMUM_BYTES
+from anchor.storage.disk_space import BALLAST_FILE, MINIMUM_BYTES
 from tests.cluster.crash import FLAGS, Crashes
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
 from tests.cluster.shims import compiled

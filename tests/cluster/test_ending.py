@@ -6,7 +6,7 @@ import json
 import time
 from typing import TYPE_CHECKING
 
-from anchor.fsm.grace import GRACE_MS
+from anchor.fsm.apply.lease_grace import GRACE_MS
 from tests.cluster.processes import Cluster, NodeProcess, eventually
 from tests.cluster.test_exactly_once import open_session
 from tests.stopwatch import Stopwatch

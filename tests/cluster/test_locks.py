@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Key, Locked
-from anchor.client.holding import Lines
-from anchor.client.retrying import Calls
+from anchor.client.core.lock_protocol import Lines
+from anchor.client.core.retry import Calls
 from tests.client.waiting import pytest_generate_tests, waits
 from tests.cluster.processes import eventually
 from tests.cluster.test_client import endpoints, paused
@@ -19,7 +19,7 @@ from tests.cluster.test_client import endpoints, paused
 if TYPE_CHECKING:
     from anchor.client import Entry
     from anchor.client.connections import Answer, Request
-    from anchor.client.retrying import Span
+    from anchor.client.core.retry import Span
     from tests.cluster.processes import Cluster
 
 __all__ = ["pytest_generate_tests", "waits"]  # both clients are under these tests

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.listener import Listener
+from anchor.node.peer_handler import Listener
 from anchor.storage.recovery import examine
 from anchor.transport import LocalMember, Transport
 from tests.cluster.processes import NodeProcess, eventually, running_cluster

@@ -5,14 +5,14 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.node.backups.folder import look_into
+from anchor.node.backups.directory import look_into
 from anchor.storage.backup_reader import BackupReader
 from tests.cluster.processes import eventually, running_cluster
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.node.backups.folder import BackupFile
+    from anchor.node.backups.directory import BackupFile
     from tests.cluster.processes import NodeProcess
 
 EVERY_SECONDS = 5

@@ -7,7 +7,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.node.reclamation import MIN_GAIN_BYTES
+from anchor.node.diskspace.reclaim import MIN_GAIN_BYTES
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.client import Client, Refused
-from anchor.security.folder import replace_administrator
+from anchor.security.pki_directory import replace_administrator
 from tests.cluster.first_hour import begun_by_the_manual
 from tests.cluster.processes import NodeProcess, eventually
 from tests.cluster.secure import ask, cut_log, new_token

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import grpc
 import pytest
 
-from anchor.api.granted import described_rights
+from anchor.api.auth.permissions_json import described_rights
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import AUTH_CALLS, CALLS
+from anchor.etcd.methods import AUTH_CALLS, CALLS
 from anchor.security.names import NODE_FILES, USER_FILES
 from tests.api.callers import TABLE, USERS, refused
 from tests.cluster.processes import Cluster, NodeProcess

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Self
 import grpc
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import CALLS
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.methods import CALLS
 from tests.cluster.processes import running_cluster
 from tests.debian import wanted
 from tests.ports import free_ports

@@ -12,10 +12,10 @@ import pytest
 from gevent import socket
 from gevent.queue import Queue
 
-from anchor.api.capacity import Capacity
+from anchor.api.net.body_budget import Capacity
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.door import Door, intake, write_gate
 from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.etcd.grpc import Door, flow_control, write_gate
 from anchor.transport.rpc.framing import framed
 from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, WINDOW, frame
 from tests.etcd.test_slow_clients import MIB, Client, until
@@ -190,7 +190,7 @@ def test_stream_windows_are_narrow_while_unreserved_memory_is_scarce(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """So further calls wait in the client, and are not rejected."""
-    monkeypatch.setattr(intake, "NARROWING_BYTES", 0)
+    monkeypatch.setattr(flow_control, "NARROWING_BYTES", 0)
     client = server.connect()
     client.ping()
     windows = (
@@ -200,8 +200,8 @@ def test_stream_windows_are_narrow_while_unreserved_memory_is_scarce(
     )
     for number in range(1, 10, 2):
         begin(client, number, 15_000)
-    assert next(windows) == intake.NARROW_WINDOW
-    rest = begin(client, 11, 2000, sent=intake.NARROW_WINDOW)
+    assert next(windows) == flow_control.NARROW_WINDOW
+    rest = begin(client, 11, 2000, sent=flow_control.NARROW_WINDOW)
     await_window(client, 11)
     complete(client, 11, rest)
     for _ in range(6):

@@ -12,7 +12,7 @@ from gevent.event import Event
 from hpack import Encoder
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.door import Door
+from anchor.etcd.grpc import Door
 from anchor.transport.rpc.http2 import PREFACE
 from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, frame, message
 

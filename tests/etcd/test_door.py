@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import CALLS
+from anchor.etcd.methods import CALLS
 from tests.api.serving import SLEEPS, serving
 from tests.api.test_metrics import scrape
 from tests.etcd.door_serving import DONE, KILLED, DoorServer

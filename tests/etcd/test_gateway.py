@@ -11,9 +11,9 @@ from falcon.testing import Result, TestClient
 
 from anchor.api.app import create_app
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import CALLS
 from anchor.etcd.errors import Code, EtcdError, failed
 from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, answer_of, request_of
+from anchor.etcd.methods import CALLS
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
 from tests.api.test_two_paths import DETOURS, comparable, is_short

@@ -1,6 +1,6 @@
 """The rules of HTTP/2 (RFC 9113) and of its headers (RFC 7541) that a server has to keep.
 
-Where the door is laxer, ``anchor/etcd/door/__init__.py`` says why.
+Where the door is laxer, ``anchor/etcd/grpc/__init__.py`` says why.
 """
 
 from __future__ import annotations

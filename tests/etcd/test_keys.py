@@ -8,15 +8,15 @@ import gevent
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd import results
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.ranges import answer_range
 from anchor.etcd.service import EtcdService
+from anchor.etcd.services import txn_response
+from anchor.etcd.services.range import answer_range
 from anchor.fsm import MOST_KEYS, encode_put
-from anchor.fsm.recent import MOST_CHANGES
+from anchor.fsm.mvcc.recent_changes import MOST_CHANGES
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
-from anchor.system import turns
+from anchor.system import yielding
 from tests.etcd.nodes import PATIENCE_SECONDS
 
 if TYPE_CHECKING:
@@ -77,7 +77,7 @@ def test_a_range_of_many_keys_is_of_one_moment(
         service.delete_range(pb.DeleteRangeRequest(key=b"001", range_end=b"002"))
         _put_many(node, later_puts)
     expected_revision = node.revision
-    monkeypatch.setattr(turns, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
     asked = pb.RangeRequest(key=ALL, range_end=ALL, revision=revision if is_past else 0, limit=1500)
     reading = gevent.spawn(service.range, asked)
     while node.revision == expected_revision:
@@ -131,14 +131,14 @@ def test_a_transaction_reads_one_moment_though_that_is_forgotten_meanwhile(
     _put_many(node, 2000)
 
     def read_and_let_others(*asked: Any) -> object:  # noqa: ANN401 - whatever it takes
-        monkeypatch.setattr(results, "answer_range", answer_range)
+        monkeypatch.setattr(txn_response, "answer_range", answer_range)
         answer = answer_range(*asked)
         for value in (b"later", b"latest"):
             service.put(pb.PutRequest(key=b"000000", value=value))
         service.compact(pb.CompactionRequest(revision=node.revision))
         return answer
 
-    monkeypatch.setattr(results, "answer_range", read_and_let_others)
+    monkeypatch.setattr(txn_response, "answer_range", read_and_let_others)
     request = pb.TxnRequest()
     for _ in range(2):
         request.success.add().request_range.CopyFrom(pb.RangeRequest(key=ALL, range_end=ALL))

@@ -10,18 +10,19 @@ from typing import TYPE_CHECKING, NamedTuple
 import gevent
 import pytest
 
-from anchor.api.changes import ChangeFormat
+from anchor.api.kv.watch_format import ChangeFormat
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd import fragments
-from anchor.etcd.chunked import ChunkedMessage
+from anchor.etcd.context import Member
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.events import EventFormat
 from anchor.etcd.gateway import result_of
-from anchor.etcd.member import Member
-from anchor.etcd.watching import Watching
-from anchor.fsm import KEY_PREFIX, recent
-from anchor.node import catching_up, watches
-from anchor.node.watches import Scope
+from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.etcd.watch import fragments
+from anchor.etcd.watch.events import EventFormat
+from anchor.etcd.watch.service import Watching
+from anchor.fsm import KEY_PREFIX
+from anchor.fsm.mvcc import recent_changes
+from anchor.node.watch import fan_out, unsynced
+from anchor.node.watch.fan_out import Scope
 from tests.cluster.processes import running_cluster
 from tests.etcd.memory import MemoryNode
 from tests.etcd.raw import DATA, END_HEADERS, HEADERS, WATCH, Raw, frame
@@ -31,7 +32,7 @@ from tests.etcd.watching import events_of, watching
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.node.watches import Format
+    from anchor.node.watch.fan_out import Format
     from anchor.replica.errors import NodeError
 
 MIB = 1 << 20
@@ -73,7 +74,7 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
 ) -> None:
     """Both are encoded in pieces, and again for each chunk if the cache drops them."""
     monkeypatch.setattr(fragments, "FRAGMENT_BYTES", 150_000)
-    monkeypatch.setattr(catching_up, "KEPT_BYTES", 1)
+    monkeypatch.setattr(unsynced, "KEPT_BYTES", 1)
     node = MemoryNode()
     call = Watching(Member(node, 1.0))
     asked = pb.WatchCreateRequest(
@@ -166,7 +167,7 @@ class Recorder:
 @pytest.fixture
 def one_step_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make delivery pause after every step."""
-    monkeypatch.setattr(watches, "SENDING_SECONDS", -1.0)
+    monkeypatch.setattr(fan_out, "SENDING_SECONDS", -1.0)
 
 
 @pytest.mark.usefixtures("one_step_at_a_time")
@@ -204,8 +205,8 @@ def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
 @pytest.mark.usefixtures("one_step_at_a_time")
 def test_a_backlog_of_deliveries_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each follower then continues from the history, exactly where it is."""
-    monkeypatch.setattr(recent, "MOST_BYTES", 50_000)
-    monkeypatch.setattr(recent, "UNTOLD_BYTES", 50_000)
+    monkeypatch.setattr(recent_changes, "MOST_BYTES", 50_000)
+    monkeypatch.setattr(recent_changes, "UNTOLD_BYTES", 50_000)
     node, followers = MemoryNode(), [Recorder() for _ in range(50)]
     start = node.revision
     for follower in followers:

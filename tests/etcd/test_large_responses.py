@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.api.transaction_gets import result_of_get
+from anchor.api.kv.transaction_gets import result_of_get
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd import large_responses, sorting
-from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import answer_of, stream_of
-from anchor.etcd.large_responses import LargeResponse, serialized
+from anchor.etcd.responses import large, sorting
+from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.etcd.responses.large import LargeResponse, serialized
 from anchor.etcd.service import EtcdService
 from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS
 from anchor.node.reads.stream import CHUNK_BYTES
-from anchor.system import turns
+from anchor.system import yielding
 from anchor.system.requester import current_requester
 from tests.etcd.nodes import PATIENCE_SECONDS, running_node
 
@@ -50,7 +50,7 @@ def service(node: Node, monkeypatch: pytest.MonkeyPatch) -> Iterator[EtcdService
     service = EtcdService(node, PATIENCE_SECONDS)
     service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL))
     monkeypatch.setattr(sorting, "WINDOW_BYTES", 200_000)
-    monkeypatch.setattr(large_responses, "MAX_CACHED_BYTES", 300_000)
+    monkeypatch.setattr(large, "MAX_CACHED_BYTES", 300_000)
     monkeypatch.setattr(context, "STALL_SECONDS", 0.0)
     yield service
     assert (SCAN_SLOTS.used, CACHE_BYTES.used) == (0, 0)
@@ -179,7 +179,7 @@ def test_streamed_json_equals_the_json_of_the_whole_message(service: EtcdService
     assert isinstance(result, LargeResponse)
     text = b"".join(stream_of(result))
     result.context.pause()
-    assert text == answer_of(large_responses.whole(pb.TxnResponse, result))
+    assert text == answer_of(large.whole(pb.TxnResponse, result))
 
 
 def test_stalled_clients_do_not_starve_others_and_can_continue(service: EtcdService) -> None:
@@ -297,7 +297,7 @@ def test_a_cancelled_request_ends_its_scan(
 ) -> None:
     """It has its slot already."""
     _fill(service)
-    monkeypatch.setattr(turns, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
     client = _Client()
     scanning = client.range(service)
     _wait_until(lambda: SCAN_SLOTS.used == 1)
@@ -359,9 +359,9 @@ def test_a_suspended_get_survives_a_compaction_if_its_key_is_unchanged(
         each.context.reclaim()
     service.put(pb.PutRequest(key=b"b", value=b"n" * 100_000))
     _compact_all(service, node)
-    assert large_responses.whole(pb.RangeResponse, same).kvs[0].value == b"a" * 100_000
+    assert large.whole(pb.RangeResponse, same).kvs[0].value == b"a" * 100_000
     with pytest.raises(EtcdError):
-        large_responses.whole(pb.RangeResponse, changed)
+        large.whole(pb.RangeResponse, changed)
 
 
 def test_the_only_get_of_a_native_transaction_is_charged(service: EtcdService, node: Node) -> None:

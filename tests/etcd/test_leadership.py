@@ -7,7 +7,7 @@ import pytest
 from gevent.event import Event
 
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.leadership import check_leader, needing_leader
+from anchor.etcd.require_leader import check_leader, needing_leader
 from anchor.replica.errors import NoLeader, Stopping
 from tests.api.fakes import FakeStore
 

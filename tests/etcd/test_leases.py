@@ -14,8 +14,8 @@ from anchor.api.limits import Limits
 from anchor.api.sessions import Sessions
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.leases import ends_by, lease_of
 from anchor.etcd.service import EtcdService
+from anchor.etcd.services.lease import ends_by, lease_of
 from anchor.fsm import Ending
 from anchor.replica.errors import CommitUnknown
 from tests.api.fakes import FakeStore

@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import CALLS
+from anchor.etcd.methods import CALLS
 from anchor.etcd.service import EtcdService
 
 if TYPE_CHECKING:
-    from anchor.etcd.calls import Service
+    from anchor.etcd.methods import Service
     from anchor.node.node import Node
 
 

@@ -9,7 +9,7 @@ from gevent.event import AsyncResult
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.single_keys import SingleKeys
+from anchor.etcd.services.callback_path import SingleKeys
 from anchor.replica.errors import NoLeader, Overloaded
 from tests.etcd.nodes import PATIENCE_SECONDS
 

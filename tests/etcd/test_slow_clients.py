@@ -12,9 +12,9 @@ import pytest
 from gevent import socket
 from hpack import Decoder, Encoder
 
-from anchor.etcd.chunked import ChunkedMessage
-from anchor.etcd.door import Door, intake, telling, write_gate
 from anchor.etcd.errors import Code, failed
+from anchor.etcd.grpc import Door, flow_control, write_gate, writer
+from anchor.etcd.responses.chunked import ChunkedMessage
 from tests.etcd.raw import (
     DATA,
     END_HEADERS,
@@ -180,7 +180,7 @@ def test_a_call_that_is_not_read_ends_with_unavailable(server: Server, key: byte
     with server.client(window=0) as client:
         client.say(client.ask(1, key))
         client.ping()
-        server.door.sweep(telling.RESPONSE_LAG_SECONDS + 1)
+        server.door.sweep(writer.RESPONSE_LAG_SECONDS + 1)
         assert client.outcome(1)[0]["grpc-status"] == "14"
 
 
@@ -193,7 +193,7 @@ def test_a_slow_reader_is_not_disconnected(server: Server) -> None:
             received = 0
             while received < MIB // 2:
                 received += client.ping()
-            server.door.sweep(telling.RESPONSE_LAG_SECONDS / 2)
+            server.door.sweep(writer.RESPONSE_LAG_SECONDS / 2)
         client.widen(1, 5)
         assert client.outcome(1)[0]["grpc-status"] == "0"
 
@@ -210,7 +210,7 @@ def test_reads_wait_for_memory_and_displace_only_stalled_responses(server: Serve
         healthy.say(healthy.ask(1, b"1500000") + healthy.ask(3, b"20000"))
         assert healthy.outcome(3)[0]["grpc-status"] == "0"
         assert budget.used_bytes <= budget.limit_bytes + 20_000
-        server.door.sweep(telling.CONTENDED_LAG_SECONDS + 1)
+        server.door.sweep(writer.CONTENDED_LAG_SECONDS + 1)
         headers, data = healthy.outcome(1)
         assert (headers["grpc-status"], len(data)) == ("0", 1_500_005)
 
@@ -234,7 +234,7 @@ def test_incomplete_requests_are_bounded_and_do_not_block_others(
     server: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only the connection that holds the memory has calls rejected."""
-    monkeypatch.setattr(intake, "NODE_UNRESERVED_BYTES", 2 * MIB)
+    monkeypatch.setattr(flow_control, "NODE_UNRESERVED_BYTES", 2 * MIB)
     with server.client(window=MIB) as greedy, server.client(window=MIB) as other:
         for number in range(1, 400, 2):
             greedy.say(frame(HEADERS, END_HEADERS, number, greedy.block()))

@@ -11,21 +11,21 @@ from gevent.queue import Queue
 from google.protobuf.json_format import MessageToJson
 
 from anchor.api.app import etcd_service
-from anchor.api.judge import admit_to_call
+from anchor.api.auth.authorizer import admit_to_call
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import AUTH_CALLS, CALLS
+from anchor.etcd.context import Member
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import PATHS
-from anchor.etcd.member import Member
-from anchor.etcd.watching import Watching
+from anchor.etcd.methods import AUTH_CALLS, CALLS
+from anchor.etcd.watch.service import Watching
 from anchor.fsm import encode_put
 from anchor.replica.errors import NoLeader
-from anchor.security.gate import CALL_NEEDS, NOBODY, current
+from anchor.security.access_policy import CALL_NEEDS, NOBODY, current
 from anchor.security.passwords import fits, kept_of
-from anchor.security.rights import Rights
+from anchor.security.permissions import Rights
 from anchor.security.users import USER
-from anchor.system.on_behalf import spawn_on_behalf
+from anchor.system.context_spawn import spawn_on_behalf
 from tests.api.callers import Door
 from tests.api.serving import serving
 from tests.etcd.real import program
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from anchor.api.grpc_line import GrpcLine
-    from anchor.security.gate import Need
+    from anchor.api.net.grpc_socket import GrpcLine
+    from anchor.security.access_policy import Need
 
 READ, WRITE, BOTH = pb.Permission.READ, pb.Permission.WRITE, pb.Permission.READWRITE
 SECRET = "secret"  # noqa: S105 - of nobody

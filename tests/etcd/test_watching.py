@@ -8,11 +8,11 @@ import gevent
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd import fragments
-from anchor.etcd import watching as under_test
+from anchor.etcd.context import Member
 from anchor.etcd.errors import Code
-from anchor.etcd.member import Member
-from anchor.etcd.watching import Watching
+from anchor.etcd.watch import fragments
+from anchor.etcd.watch import service as under_test
+from anchor.etcd.watch.service import Watching
 from anchor.fsm import (
     Compact,
     Ends,
@@ -21,7 +21,7 @@ from anchor.fsm import (
     encode_ends,
     encode_put,
 )
-from anchor.node import watches
+from anchor.node.watch import fan_out
 from anchor.replica.errors import NoLeader, Stopping
 from tests.etcd.memory import MemoryNode
 from tests.etcd.watching import ended_by, events_of, watching
@@ -192,7 +192,7 @@ def test_a_revision_is_never_split(
     node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Not even where each answer has little of the history."""
-    monkeypatch.setattr(watches, "CAUGHT_UP_BYTES", 1)
+    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", 1)
     start = node.revision + 1
     keys = [b"a%d" % each for each in range(50)]
     for _ in range(3):
@@ -402,7 +402,7 @@ def test_a_quiet_watch_is_told_that_it_missed_nothing_if_it_asks_for_that(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Now and then, by its number."""
-    monkeypatch.setattr(watches, "PROGRESS_SECONDS", 0.0)
+    monkeypatch.setattr(fan_out, "PROGRESS_SECONDS", 0.0)
     with watching(Watching(Member(node, 1.0), progress_seconds=1e-9)) as client:
         client.create(b"a")
         client.create(b"a", progress_notify=True)
@@ -490,7 +490,7 @@ def test_one_that_catches_up_holds_up_no_other_on_its_stream(
     node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They are told of changes between the parts of the past."""
-    monkeypatch.setattr(watches, "CAUGHT_UP_BYTES", 1)
+    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", 1)
     start = node.revision + 1
     for _ in range(200):
         node.put(b"past")
@@ -547,7 +547,7 @@ def test_without_a_leader_who_has_read_all_holds_up_nobody_else(
     node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The past can be read all the same, by all watches of a stream."""
-    monkeypatch.setattr(watches, "CAUGHT_UP_BYTES", 1)
+    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", 1)
     monkeypatch.setattr(under_test, "LEADERLESS_SECONDS", 1000.0)
     start = node.revision + 1
     for _ in range(20):

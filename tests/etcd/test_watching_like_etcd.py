@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Protocol
 import grpc
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.member import Member
+from anchor.etcd.context import Member
 from anchor.etcd.service import EtcdService
-from anchor.etcd.watching import Watching
+from anchor.etcd.watch.service import Watching
 from tests.etcd.nodes import running_node
 from tests.etcd.real import running_etcd
 from tests.etcd.watching import Requests, watching

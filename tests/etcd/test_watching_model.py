@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.etcd import fragments
-from anchor.etcd import watching as under_test
-from anchor.etcd.member import Member
-from anchor.etcd.watching import Watching
-from anchor.node import catching_up, watches
+from anchor.etcd.context import Member
+from anchor.etcd.watch import fragments
+from anchor.etcd.watch import service as under_test
+from anchor.etcd.watch.service import Watching
+from anchor.node.watch import fan_out, unsynced
 from tests.etcd.memory import MemoryNode
 from tests.etcd.watching import WatchClient, events_of, watching
 
@@ -110,9 +110,9 @@ def test_each_watch_is_told_exactly_what_it_should_be(
     """Whatever is created, cancelled, forgotten and read slowly meanwhile."""
     chance = random.Random(seed)
     monkeypatch.setattr(under_test, "UNSENT_BYTES", chance.choice([1, 200, 64 << 10]))
-    monkeypatch.setattr(watches, "CAUGHT_UP_BYTES", chance.choice([1, 64 << 10]))
+    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", chance.choice([1, 64 << 10]))
     monkeypatch.setattr(fragments, "ANSWER_BYTES", chance.choice([1, 32 << 10]))
-    monkeypatch.setattr(catching_up, "KEPT_BYTES", chance.choice([1, 16 << 20]))
+    monkeypatch.setattr(unsynced, "KEPT_BYTES", chance.choice([1, 16 << 20]))
     node = MemoryNode()
     node.machine.recent._most_changes = chance.choice([3, 8192])
     call = Watching(Member(node, 1.0))

@@ -11,13 +11,13 @@ from gevent.event import Event
 from gevent.queue import Queue
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.errors import EtcdError
+from anchor.etcd.responses.chunked import ChunkedMessage
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.etcd.watching import Watching
+    from anchor.etcd.watch.service import Watching
 
 PATIENCE_SECONDS = 60  # only who hangs takes so long, however busy the machine is
 

@@ -5,8 +5,14 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING
 
-from anchor.fsm.records import HELD_PREFIX, KEY_PREFIX, SESSION_PREFIX, TIMED_PREFIX, decode_value
-from anchor.fsm.session_records import NOTHING, Held, held_by
+from anchor.fsm.encoding.records import (
+    HELD_PREFIX,
+    KEY_PREFIX,
+    SESSION_PREFIX,
+    TIMED_PREFIX,
+    decode_value,
+)
+from anchor.fsm.encoding.session_records import NOTHING, Held, held_by
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

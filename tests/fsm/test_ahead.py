@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import ahead
-from anchor.fsm.ahead import Ahead
-from anchor.fsm.changes import changes_key, encode_changes
+from anchor.fsm.mvcc import read_ahead
+from anchor.fsm.mvcc.read_ahead import Ahead
+from anchor.fsm.mvcc.records import changes_key, encode_changes
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
@@ -32,7 +32,7 @@ def revision_after(there: Ahead, key: bytes, revision: int) -> int | None:
 
 def test_the_next_change_of_a_key_is_found_behind_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """In the same entry, and in later ones; and what lies behind is not found again."""
-    monkeypatch.setattr(ahead, "READ_FIRST", 1)  # an entry at a time
+    monkeypatch.setattr(read_ahead, "READ_FIRST", 1)  # an entry at a time
     store = store_of([(2, b"a"), (3, b"b"), (4, b"a")], [(5, b"b")], [(6, b"a")])
     there = Ahead(store.iterate, 1)
     assert [revision_after(there, b"a", revision) for revision in (1, 2, 3)] == [2, 4, 4]
@@ -53,8 +53,8 @@ def test_what_comes_later_is_read_when_it_is_there() -> None:
 
 def test_no_more_lies_ahead_than_fits(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is further away is looked for in another way, until there is room."""
-    monkeypatch.setattr(ahead, "READ_FIRST", 1)
-    monkeypatch.setattr(ahead, "AHEAD_BYTES", 1000)  # two entries
+    monkeypatch.setattr(read_ahead, "READ_FIRST", 1)
+    monkeypatch.setattr(read_ahead, "AHEAD_BYTES", 1000)  # two entries
     store = store_of(*([(revision, b"%d" % revision)] for revision in range(2, 20)))
     there = Ahead(store.iterate, 1)
     assert [revision_after(there, b"9", 1) for _ in range(5)] == [None] * 5

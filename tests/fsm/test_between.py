@@ -17,7 +17,7 @@ from anchor.fsm import (
     keys_of,
 )
 from anchor.fsm.machine import MOST_AT_ONCE, MOST_BYTES_AT_ONCE
-from anchor.fsm.recent import RecentChanges
+from anchor.fsm.mvcc.recent_changes import RecentChanges
 from tests.fsm.test_history import Member
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]

@@ -6,9 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm import MalformedStateError, recent
-from anchor.fsm.changes import decode_changes, encode_changes, read_about
-from anchor.fsm.recent import RecentChanges
+from anchor.fsm import MalformedStateError
+from anchor.fsm.mvcc import recent_changes
+from anchor.fsm.mvcc.recent_changes import RecentChanges
+from anchor.fsm.mvcc.records import decode_changes, encode_changes, read_about
 
 if TYPE_CHECKING:
     from anchor.fsm import Change
@@ -56,7 +57,7 @@ def test_old_changes_make_room_for_new_ones() -> None:
     newest.add([entry(15)])
     assert newest.since == 12
     newest.told = 0
-    newest.add([entry(16, recent.UNTOLD_BYTES)])
+    newest.add([entry(16, recent_changes.UNTOLD_BYTES)])
     assert newest.since == 15  # the newest one is always there
     newest.add([entry(17)])
     assert newest.since == 16
@@ -66,7 +67,7 @@ def test_old_changes_make_room_for_new_ones() -> None:
 def test_little_is_remembered_where_nobody_follows() -> None:
     """Unless it is nowhere else."""
     newest = RecentChanges(10)
-    newest.add([entry(11, recent.UNFOLLOWED_BYTES)], only_here=True)
+    newest.add([entry(11, recent_changes.UNFOLLOWED_BYTES)], only_here=True)
     newest.told = 11
     newest.add([entry(12)])
     assert newest.since == 10

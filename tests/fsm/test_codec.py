@@ -28,7 +28,6 @@ from anchor.fsm import (
     batch_takes_space,
     check_batch,
     clock_suffix,
-    codec,
     decode_command,
     decode_more,
     encode_batch,
@@ -42,13 +41,14 @@ from anchor.fsm import (
     more_at,
     session_written_in,
     takes_space,
-    wire,
 )
 from anchor.fsm import Command as AnyCommand
-from anchor.fsm.codec import CLOCK_MS_MAX, More, decode_batch
 from anchor.fsm.commands import ANY_TOKEN, named_write
+from anchor.fsm.encoding import commands as codec
+from anchor.fsm.encoding import fast_path
+from anchor.fsm.encoding.commands import CLOCK_MS_MAX, More, decode_batch
+from anchor.fsm.encoding.fast_path import read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
-from anchor.fsm.wire import read_writes
 from tests.fsm.entries import entry_of, payload
 from tests.fsm.test_history_model import transactions
 
@@ -198,8 +198,8 @@ def test_usual_writes_need_no_protobuf(write: Write) -> None:
 
 def test_only_so_many_layouts_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those of longer writes are as many as there are sizes."""
-    monkeypatch.setattr(wire, "_longer_layouts", {})
-    monkeypatch.setattr(wire, "_LONGER_LAYOUTS_MAX", 2)
+    monkeypatch.setattr(fast_path, "_longer_layouts", {})
+    monkeypatch.setattr(fast_path, "_LONGER_LAYOUTS_MAX", 2)
     batches = [encode_batch(0, 0, [encode_put(b"k", bytes(size))]) for size in (200, 201, 202)]
     for _ in range(2):
         assert [len(read_writes(batch)[0]) for batch in batches] == [1, 1, 0]

@@ -25,16 +25,16 @@ from anchor.fsm import (
     Transaction,
     Write,
     check_batch,
-    codec,
     encode_batch,
     encode_command,
-    ending,
     ends_of_write,
     entries_below,
     has_ended,
     session_id,
 )
-from anchor.fsm.session_records import Held
+from anchor.fsm.apply import expiry
+from anchor.fsm.encoding import commands as codec
+from anchor.fsm.encoding.session_records import Held
 from tests.fsm.entries import entry_of
 from tests.fsm.history import TOKEN, TTL_MS, History
 from tests.fsm.places import check_places
@@ -241,7 +241,7 @@ def test_before_there_are_revisions_no_key_ends() -> None:
 
 def test_a_session_holds_so_much_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """In keys and in bytes; what it holds may be written again, and makes room when deleted."""
-    monkeypatch.setattr(ending, "MOST_HELD", Held(2, 1000))
+    monkeypatch.setattr(expiry, "MOST_HELD", Held(2, 1000))
     history = history_of()
     session = history.open()
 
@@ -296,7 +296,7 @@ def test_a_transaction_keeps_or_changes_what_keys_end_by() -> None:
 
 def test_what_is_due_ends_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the next entries, whoever writes them; a session ends as a whole."""
-    monkeypatch.setattr(ending, "MOST_AT_ONCE", Held(3, 1 << 20))
+    monkeypatch.setattr(expiry, "MOST_AT_ONCE", Held(3, 1 << 20))
     history = history_of()
     sessions = [history.open(ttl_ms=1000) for _ in range(2)]
     for session in sessions:
@@ -315,7 +315,7 @@ def test_what_is_due_ends_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> N
 
 def test_large_values_end_fewer_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """What they were is kept for the past, and has to be written."""
-    monkeypatch.setattr(ending, "MOST_AT_ONCE", Held(100, 1500))
+    monkeypatch.setattr(expiry, "MOST_AT_ONCE", Held(100, 1500))
     history = history_of(*(Write(key, bytes(1000), ends=Ends(1000)) for key in (b"a", b"b", b"c")))
     history.pass_time(3000)
     assert [key for _, key in ended(history)] == [b"a", b"b"]

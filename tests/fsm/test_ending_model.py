@@ -24,11 +24,11 @@ from anchor.fsm import (
     Store,
     Transaction,
     Write,
-    ending,
     has_ended,
     session_id,
 )
-from anchor.fsm.session_records import Held
+from anchor.fsm.apply import expiry
+from anchor.fsm.encoding.session_records import Held
 from tests.fsm.entries import entry_of
 from tests.fsm.places import check_places
 from tests.fsm.stores import DictStore
@@ -230,7 +230,7 @@ def test_keys_end_as_the_model_says_however_the_log_is_cut(most: Held, data: st.
     Where less ends with an entry than is due, all has ended some entries later.
     """
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ending, "MOST_AT_ONCE", most)
+        patch.setattr(expiry, "MOST_AT_ONCE", most)
         model, store = Model(), DictStore()
         log: list[Entry] = []
         machine = StateMachine(store, entries_a_write=data.draw(st.integers(1, 4), label="a write"))

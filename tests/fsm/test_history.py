@@ -30,18 +30,16 @@ from anchor.fsm import (
     Store,
     Transaction,
     Write,
-    ahead,
     decode_counts,
     forgetful_suffix,
-    history,
     list_keys,
-    past,
     session_id,
-    transacting,
     without_past,
 )
-from anchor.fsm.changes import encode_changes
-from anchor.fsm.records import unpack_header
+from anchor.fsm.apply import history, txn
+from anchor.fsm.encoding.records import unpack_header
+from anchor.fsm.mvcc import read_ahead, reader
+from anchor.fsm.mvcc.records import encode_changes
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.stores import DictStore
 
@@ -208,7 +206,7 @@ def test_what_is_known_of_the_past_takes_no_more_memory_than_it_may(changes: int
     record = encode_changes(0, 0, happened)
     tracemalloc.start()
     try:
-        entries = [past.PastEntry(0, changes, record) for _ in range(100)]
+        entries = [reader.PastEntry(0, changes, record) for _ in range(100)]
         taken_bytes, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
@@ -282,7 +280,7 @@ def test_no_transaction_looks_at_too_much(monkeypatch: pytest.MonkeyPatch) -> No
     assert isinstance(result, Result)
     assert decode_counts(result.counts) == (MOST_KEYS,)
     member.put(b"a", b"b", b"c")
-    monkeypatch.setattr(transacting, "MOST_BYTES", 150)
+    monkeypatch.setattr(txn, "MOST_BYTES", 150)
     (result,) = member.do(Transaction((), (all_of_them._replace(limit=MOST_KEYS),)))
     assert isinstance(result, Result)
     assert decode_counts(result.counts) == (2,)
@@ -306,8 +304,8 @@ def test_what_a_change_made_is_found_however_far_the_next_one_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Beside the next change, in what the key is now, or beside one that is far away."""
-    monkeypatch.setattr(ahead, "AHEAD_BYTES", 1)  # an entry
-    monkeypatch.setattr(past, "KNOWN_BYTES", 2000)  # two or three entries
+    monkeypatch.setattr(read_ahead, "AHEAD_BYTES", 1)  # an entry
+    monkeypatch.setattr(reader, "KNOWN_BYTES", 2000)  # two or three entries
     member = Member()
     member.do(Write(b"a", b"1"), Write(b"a", b"2"), Write(b"gone", b"1"), Write(b"b", b"1"))
     member.put(b"c", b"d", b"a", b"e", b"f", b"a", b"b")
@@ -487,7 +485,7 @@ def test_whoever_asks_how_all_is_may_be_told_of_changes_from_that_revision_on(
 
 def test_two_may_read_on_from_places_far_apart(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each finds what changes made of keys, though all of them change in turn."""
-    monkeypatch.setattr(ahead, "READ_CHANGES", 1)
+    monkeypatch.setattr(read_ahead, "READ_CHANGES", 1)
     member = Member()
     for _ in range(5):
         member.put(*(b"%d" % number for number in range(5)))

@@ -17,7 +17,7 @@ from anchor.fsm import (
     Write,
     session_id,
 )
-from anchor.fsm.history import LARGE_DELETION_KEYS
+from anchor.fsm.apply.history import LARGE_DELETION_KEYS
 from anchor.fsm.machine import LARGE_ENTRY_PAUSES
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore

@@ -25,7 +25,7 @@ from anchor.fsm import (
     encode_command,
     position_of,
 )
-from anchor.fsm import draft as draft_module
+from anchor.fsm.apply import batch as draft_module
 from anchor.raft.entry import EntryKind as LogEntryKind
 from tests.fsm.entries import Operation, command, delete, entry, entry_of, held, put
 from tests.fsm.stores import DictStore

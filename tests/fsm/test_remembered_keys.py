@@ -16,7 +16,7 @@ from anchor.fsm import (
     Write,
     digest_of_key,
 )
-from anchor.fsm import remembered_keys as module
+from anchor.fsm.apply import idempotency as module
 from tests.fsm.entries import entry_of
 from tests.fsm.history import History
 

@@ -24,7 +24,7 @@ from anchor.fsm import (
     fingerprint_of,
     session_id,
 )
-from anchor.fsm.answers import ANSWER_FIELDS
+from anchor.fsm.encoding.cached_results import ANSWER_FIELDS
 from tests.fsm.entries import entry_of
 from tests.fsm.history import TOKEN, TTL_MS, History
 

@@ -19,10 +19,10 @@ from anchor.fsm import (
     Transaction,
     Write,
 )
+from anchor.fsm.encoding.transactions import decode_transaction, message_of
 from anchor.fsm.fsm_pb2 import Comparison as ComparisonMessage
 from anchor.fsm.fsm_pb2 import Operation as OperationMessage
 from anchor.fsm.fsm_pb2 import Transaction as TransactionMessage
-from anchor.fsm.transaction_codec import decode_transaction, message_of
 from tests.fsm.test_history import Member
 
 EQUAL, GREATER, LESS, NOT_EQUAL = Relation

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from anchor.fsm import StateMachine, Write, revision_by_clock
-from anchor.fsm.unseen import LEAP, unseen_revision
+from anchor.fsm.mvcc.revision_bump import LEAP, unseen_revision
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.stores import DictStore
 

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import InSession, StateMachine, Status, Write, session_id
-from anchor.fsm.unwritten import MOST_BYTES, Unwritten
+from anchor.fsm.write_buffer import MOST_BYTES, Unwritten
 from tests.fsm.entries import command, entry_of, put
 from tests.fsm.history import TOKEN, History
 from tests.fsm.stores import DictStore

@@ -26,7 +26,7 @@ from anchor.storage.backup_format import (
     encode_backup,
 )
 from anchor.storage.backup_reader import BackupReader
-from anchor.storage.restoring import Founder, restore
+from anchor.storage.restore import Founder, restore
 from tests.fuzzing.batches import machine
 from tests.fuzzing.target import Target, kind_of, require
 from tests.storage.test_backup_format import HEADER

@@ -20,11 +20,11 @@ from anchor.fsm import (
     Write,
     check_batch,
     clock_suffix,
-    codec,
     session_id,
 )
 from anchor.fsm.commands import named_write
-from anchor.fsm.wire import read_writes
+from anchor.fsm.encoding import commands
+from anchor.fsm.encoding.fast_path import read_writes
 from anchor.raft import Entry, EntryKind
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
@@ -99,7 +99,7 @@ def fuzz(given: bytes) -> set[str]:
 def _read(given: bytes) -> object:
     """Give what a batch says, None if it is none."""
     try:
-        batch = codec.decode_batch(given)
+        batch = commands.decode_batch(given)
     except MalformedPayloadError:
         return None
     return (*batch[:3], [*map(named_write, batch.writes), *batch.others])
@@ -107,7 +107,7 @@ def _read(given: bytes) -> object:
 
 def _read_by_protobuf(given: bytes) -> object:
     """Do the same as versions did that read nothing by hand."""
-    with mock.patch.object(codec, "read_writes", return_value=([], 0)):
+    with mock.patch.object(commands, "read_writes", return_value=([], 0)):
         return _read(given)
 
 

@@ -30,8 +30,8 @@ from anchor.transport import (
     SnapshotManifest,
     SnapshotPosition,
     TargetMember,
+    admin_requests,
     codec,
-    orders,
 )
 from tests.fuzzing.batches import FORWARDED
 from tests.raft.harness import Cluster, configuration
@@ -50,11 +50,11 @@ NAMES: dict[type[Message], str] = {
     RequestVoteResponse: "vote_response",
     TimeoutNow: "timeout_now",
 }
-ORDERS: list[orders.Order] = [
-    orders.Promote("n4"),
-    orders.Transfer(),
-    orders.Replace((TargetMember("n4", "h:1", "h:2", voter=True),), force=True),
-    orders.Move("n4", 9, "h:1", "h:2"),
+ORDERS: list[admin_requests.Order] = [
+    admin_requests.Promote("n4"),
+    admin_requests.Transfer(),
+    admin_requests.Replace((TargetMember("n4", "h:1", "h:2", voter=True),), force=True),
+    admin_requests.Move("n4", 9, "h:1", "h:2"),
 ]
 
 

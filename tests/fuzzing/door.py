@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from hpack import Decoder, Encoder, HPACKError
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.calls import CALLS
+from anchor.etcd.methods import CALLS
 from tests.api.serving import Server
 from tests.api.test_two_paths import plain
 from tests.etcd.raw import (

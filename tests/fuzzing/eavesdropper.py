@@ -17,7 +17,7 @@ from unittest import mock
 sys.path[0] = str(Path(__file__).parents[2])  # not this directory, whose names are others' too
 
 from anchor.__main__ import main
-from anchor.api import server
+from anchor.api.server import application as server
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -11,10 +11,10 @@ import struct
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.answers import Problem
+from anchor.api.http.responses import Problem
+from anchor.api.kv.ndjson import Lines
 from anchor.api.limits import Limits
-from anchor.api.lines import Lines
-from anchor.cli.foreign import Unreadable, bbolt, content_of
+from anchor.cli.importers import Unreadable, bbolt, content_of
 from anchor.etcd import etcd_pb2 as pb
 from tests.cli.test_foreign import FILES
 from tests.fuzzing.target import Target, kind_of, require

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.security.credentials import Credentials
 from anchor.transport import TransportOptions
-from anchor.transport.encryption import Encryption
+from anchor.transport.mtls import Encryption
 from tests.api.serving import Server, say_no_more, serving
 from tests.api.test_two_paths import plain
 from tests.etcd.raw import PREFACE, SETTINGS, frame

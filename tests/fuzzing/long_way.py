@@ -16,12 +16,13 @@ start_node = serving._start_node
 
 def _start_node() -> Store:
     """In the worker, after the fork: let no request be plain, once it is there."""
-    from anchor.api import conversation, plain  # noqa: PLC0415
+    from anchor.api.http import fast_parser  # noqa: PLC0415
+    from anchor.api.server import dispatch  # noqa: PLC0415
 
     def never_plain(buffer: bytes, max_body_bytes: int) -> None:
-        plain.recognise(buffer, max_body_bytes)  # which may want more of it first
+        fast_parser.recognise(buffer, max_body_bytes)  # which may want more of it first
 
-    mock.patch.object(conversation, "recognise", never_plain).start()
+    mock.patch.object(dispatch, "recognise", never_plain).start()
     return start_node()
 
 

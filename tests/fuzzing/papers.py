@@ -13,13 +13,13 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.security import folder
+from anchor.security import pki_directory
 from anchor.security.admin_hash import hash_in
+from anchor.security.client_hello import prefers_x25519
 from anchor.security.credentials import BadCredentials, load
-from anchor.security.hello import prefers_x25519
 from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, AUTHORITY_KEY_FILE, NODE_FILES
 from anchor.security.passwords import kept_of, login_token
-from anchor.security.rights import Rights, span_of_key, span_of_prefix
+from anchor.security.permissions import Rights, span_of_key, span_of_prefix
 from anchor.security.tokens import token_in
 from anchor.security.users import (
     LOGINS,
@@ -89,11 +89,13 @@ class Folder:
             use = partial(self._with, self.node / name, lambda: load(files, "node1"))
             yield Reader(use, (self.node / name).read_bytes(), (BadCredentials,))
         for name in (AUTHORITY_FILE, AUTHORITY_KEY_FILE):
-            use = partial(self._with, self.path / name, lambda: folder._authority_in(self.path))
-            yield Reader(use, (self.path / name).read_bytes(), (folder.FolderError,))
+            use = partial(
+                self._with, self.path / name, lambda: pki_directory._authority_in(self.path)
+            )
+            yield Reader(use, (self.path / name).read_bytes(), (pki_directory.FolderError,))
         certificate = self.node / NODE_FILES[0]
-        use = partial(self._with, certificate, lambda: folder.renew(self.path))
-        yield Reader(use, certificate.read_bytes(), (folder.FolderError,))
+        use = partial(self._with, certificate, lambda: pki_directory.renew(self.path))
+        yield Reader(use, certificate.read_bytes(), (pki_directory.FolderError,))
         hashed = self.node / ADMIN_HASH_FILE
         use = partial(self._with, hashed, lambda: hash_in(hashed))
         yield Reader(use, hashed.read_bytes(), (ValueError,))

@@ -15,19 +15,19 @@ import time
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.client import blocking
+from anchor.client import sync_io
 from anchor.client.aio import connection as aio
-from anchor.client.answers import SessionLost, TryAgain, json_object, judge, mod_index_of
-from anchor.client.blocking import at_once
 from anchor.client.connections import Answer, Request
+from anchor.client.core.responses import SessionLost, TryAgain, json_object, judge, mod_index_of
+from anchor.client.core.retry import Span
+from anchor.client.core.watch_resume import Following
 from anchor.client.endpoints import Endpoints
 from anchor.client.entries import entry_of, page_of
 from anchor.client.errors import ClientError, Refused
-from anchor.client.retrying import Span
 from anchor.client.sessions import open_session
 from anchor.client.sockets import TimedSocket
+from anchor.client.sync_io import at_once
 from anchor.client.transactions import outcome_of
-from anchor.client.watching import Following
 from tests.fuzzing.answers import taken_apart
 from tests.fuzzing.target import Finding, Target, kind_of, require
 
@@ -195,7 +195,7 @@ def _by_blocking(request: Request, said: bytes) -> Answer | str:
         there.sendall(said)
         there.shutdown(socket.SHUT_WR)
         timed = TimedSocket(here, time.monotonic() + 60)
-        connection = blocking.Connection(ENDPOINT, timed, {})
+        connection = sync_io.Connection(ENDPOINT, timed, {})
         try:
             connection.send_request(request, timed.deadline)
             return at_once(connection.answer(request))[0]

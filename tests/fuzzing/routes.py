@@ -17,10 +17,12 @@ from typing import TYPE_CHECKING, Any
 from unittest import mock
 from urllib.parse import unquote_to_bytes
 
-from anchor.api import events, gateway, kv_queries
+from anchor.api import etcd_gateway
+from anchor.api.admin import events
 from anchor.api.app import create_app
+from anchor.api.kv import queries
 from anchor.api.limits import Limits
-from anchor.security.gate import NOBODY, current
+from anchor.security.access_policy import NOBODY, current
 from tests.api.callers import TABLE, Door
 from tests.fuzzing.answers import Answer
 from tests.fuzzing.calls import Complaints, complaints
@@ -176,10 +178,10 @@ def opened(_heard: Path | None = None) -> Iterator[Target]:
     inform()
     with (
         complaints() as heard,
-        mock.patch.object(kv_queries, "MAX_WAIT_SECONDS", 0.001),
+        mock.patch.object(queries, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "KEEP_ALIVE_SECONDS", 0.0001),
-        mock.patch.object(gateway, "_BEGIN_SECONDS", 0.001),
+        mock.patch.object(etcd_gateway, "_BEGIN_SECONDS", 0.001),
     ):
         yield Target(Asking(heard).fuzz, _seeds(), head_bytes=1)
 

@@ -10,24 +10,24 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.help import VERBS
-from anchor.cli.options import (
+from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,
     OFFLINE_OPTIONS,
     SECURE_OPTIONS,
     VERB_OPTIONS,
 )
-from anchor.cli.plan import Mistakes, RunInstall, plan_for
-from anchor.cli.service import settings_file
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
+from anchor.cli.help import VERBS
+from anchor.cli.parse import Mistakes, RunInstall, plan_for
+from anchor.cli.systemd import settings_file
 from anchor.settings import split_address
 from tests.fuzzing.target import Target, kind_of, require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.plan.kinds import Setting
+    from anchor.cli.parse.actions import Setting
     from anchor.settings import Settings
 
 OPTIONS = [*NODE_OPTIONS, *VERB_OPTIONS, *DASHBOARD_OPTIONS, *OFFLINE_OPTIONS, *SECURE_OPTIONS]

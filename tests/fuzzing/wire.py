@@ -8,7 +8,7 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.departure import report_of
+from anchor.node.bootstrap.removal_check import report_of
 from anchor.raft import Message
 from anchor.storage import checked_file
 from anchor.transport import (
@@ -17,8 +17,8 @@ from anchor.transport import (
     OrderRequest,
     OrderResponse,
     SnapshotManifest,
+    admin_requests,
     codec,
-    orders,
 )
 from tests.fuzzing import batches
 from tests.fuzzing import heard as recording
@@ -96,9 +96,9 @@ def _files(manifest: SnapshotManifest) -> set[str]:
     return {"files"}
 
 
-def _answered(order: orders.Order) -> set[str]:
+def _answered(order: admin_requests.Order) -> set[str]:
     """Whatever is said of it has to travel back."""
-    if isinstance(order, orders.Replace):
+    if isinstance(order, admin_requests.Replace):
         texts = [f"{each.id} {each.address} {each.http_address}" for each in order.targets]
     else:
         texts = [order.member_id]

@@ -11,7 +11,7 @@ import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.security import folder
+from anchor.security import pki_directory
 from tests.kubernetes.network import NODE_ADDRESS
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ class Api(ThreadingHTTPServer):
         super().__init__((NODE_ADDRESS, PORT), _Conversation)
         self.objects = objects
         self._directory = directory
-        folder.create(directory, {SERVICE: HOSTS})
+        pki_directory.create(directory, {SERVICE: HOSTS})
         context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         own = directory / SERVICE
         context.load_cert_chain(own / "node.crt", own / "node.key")

@@ -13,7 +13,7 @@ import pytest
 import yaml
 
 from anchor.cli import manual
-from anchor.cli.plan import RunNode, RunSecure, RunSnapshot, RunVerb, plan_for
+from anchor.cli.parse import RunNode, RunSecure, RunSnapshot, RunVerb, plan_for
 from anchor.settings import VERSION
 from tests.kubernetes import plain
 from tests.kubernetes.checking import NEWEST, OLDEST, loose_ends, pod_of, refusals, title

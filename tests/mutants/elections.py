@@ -61,7 +61,7 @@ ELECTIONS = (
     Mutant(
         "cut-off-leader-leads-on",
         "a leader that no majority answers does not step down (thesis §6.2; trap 6)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "            self._core.step_down()\n            return\n",
         "            return\n",
         Tested(

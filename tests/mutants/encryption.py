@@ -16,7 +16,7 @@ ENCRYPTION = (
     Mutant(
         "speaks-for-another-node",
         "one node whose key is stolen could speak for the leader",
-        "transport/admission.py",
+        "transport/peer_auth.py",
         "not holds_for(nodes, sender)",
         "not nodes",
         Tested(

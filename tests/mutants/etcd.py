@@ -9,7 +9,7 @@ ETCD = (
     Mutant(
         "unknown-told-as-refused",
         "who is told that a write was not done finds it done later, or does it twice",
-        "etcd/refusals.py",
+        "etcd/error_mapping.py",
         'CommitUnknown: (Code.UNAVAILABLE, "request timed out")',
         'CommitUnknown: (Code.RESOURCE_EXHAUSTED, "too many requests")',
         Simulated(plans.UNANSWERED, "not linearizable"),
@@ -17,7 +17,7 @@ ETCD = (
     Mutant(
         "range-without-leader",
         "a range is as this node has it, though nobody said that it may be old",
-        "etcd/keys.py",
+        "etcd/services/kv.py",
         "Consistency.STALE if request.serializable else Consistency.LINEARIZABLE",
         "Consistency.STALE",
         Simulated(plans.FOREIGN, "not linearizable"),
@@ -25,7 +25,7 @@ ETCD = (
     Mutant(
         "compared-with-the-past",
         "what a transaction expects is looked up on the node that was asked, which may be behind",
-        "etcd/keys.py",
+        "etcd/services/kv.py",
         "        transaction = transaction_of(request)\n",
         """        transaction = transaction_of(request)
         seen = {
@@ -43,7 +43,7 @@ ETCD = (
     Mutant(
         "told-as-of-now",
         "a range is told as of a revision that has changed it since",
-        "etcd/keys.py",
+        "etcd/services/kv.py",
         "self._store.between(span, revision, context)",
         "self._store.between(span, max(revision - 1, self._store.compacted), context)",
         Simulated(plans.FOREIGN, "a range is not what it was"),
@@ -51,7 +51,7 @@ ETCD = (
     Mutant(
         "lease-shorter-than-told",
         "a key ends before the time that its client was told",
-        "etcd/leases.py",
+        "etcd/services/lease.py",
         "OpenSession(ttl_seconds * 1000,",
         "OpenSession(ttl_seconds * 500,",
         Simulated(plans.FOREIGN, "a key ended early"),
@@ -67,7 +67,7 @@ ETCD = (
     Mutant(
         "single-keys-unasked",
         "a node that answers many at a time does not ask whether it is up to date",
-        "node/among_others.py",
+        "node/requests/callbacks.py",
         "        self._replica.read(asked, lease=consistency is Consistency.LEASE)\n",
         "        asked.resolve(None)\n",
         Tested("tests/etcd/test_single_keys.py::test_refusals_are_etcds", "DID NOT RAISE"),

@@ -13,7 +13,7 @@ HISTORY = (
     Mutant(
         "transaction-of-many-revisions",
         "the changes of a transaction are not one revision: who reads an earlier one sees half",
-        "fsm/values.py",
+        "fsm/apply/kv.py",
         "self._shared_revision or revision + 1",
         "revision + 1",
         Simulated(plans.FOLLOWED, "not what it does"),
@@ -21,7 +21,7 @@ HISTORY = (
     Mutant(
         "any-comparison-will-do",
         "a transaction is done if only some of the keys are as expected",
-        "fsm/transacting.py",
+        "fsm/apply/txn.py",
         "holds = all(map(self._holds",
         "holds = not transaction.comparisons or any(map(self._holds",
         Simulated(plans.FOLLOWED, "not what it does"),
@@ -29,7 +29,7 @@ HISTORY = (
     Mutant(
         "begins-with-the-log",
         "the first revision of a new store is not 1",
-        "fsm/history.py",
+        "fsm/apply/history.py",
         "1 if is_new else unseen_revision(context.index, by_clock)",
         "unseen_revision(context.index, by_clock)",
         Simulated(plans.FOLLOWED, "revisions differ"),
@@ -37,7 +37,7 @@ HISTORY = (
     Mutant(
         "lives-that-begin-alike",
         "a backup that is restored twice has the same revisions for other changes",
-        "fsm/unseen.py",
+        "fsm/mvcc/revision_bump.py",
         "return by_clock if known < by_clock < _LAST else known + LEAP",
         "return known + LEAP",
         Tested(
@@ -47,7 +47,7 @@ HISTORY = (
     Mutant(
         "forgotten-comes-back",
         "what was forgotten may be asked for again, and is not there",
-        "fsm/history.py",
+        "fsm/apply/history.py",
         "self.compacted = max(self.compacted, min(command.revision, values.revision))",
         "self.compacted = min(command.revision or self.compacted, values.revision)",
         Simulated(plans.FORGETFUL, "what is forgotten differs, or comes back"),
@@ -55,7 +55,7 @@ HISTORY = (
     Mutant(
         "removed-before-it-is-forgotten",
         "records go that somebody may still read",
-        "fsm/history.py",
+        "fsm/apply/history.py",
         "            self.trimmed = last\n            self.compacted = max(self.compacted, last)",
         "            self.trimmed = last",
         Simulated(plans.FOLLOWED, "not what it was"),
@@ -63,7 +63,7 @@ HISTORY = (
     Mutant(
         "deletions-not-found",
         "a key that was deleted and made anew never was before",
-        "fsm/past.py",
+        "fsm/mvcc/reader.py",
         "self.deleted_before(stored_key, changed_at)",
         "None",
         Simulated(plans.FOLLOWED, "not what it was"),
@@ -71,7 +71,7 @@ HISTORY = (
     Mutant(
         "seen-too-early",
         "a key is what it was before an entry, though some of that was done by then",
-        "fsm/changes.py",
+        "fsm/mvcc/records.py",
         "        if change.revision > revision:",
         "        if change.revision:",
         Simulated(plans.FOLLOWED, "not what it was"),
@@ -87,7 +87,7 @@ HISTORY = (
     Mutant(
         "told-backwards",
         "changes of several entries come with the newest first",
-        "node/watches.py",
+        "node/watch/fan_out.py",
         "for changes in reversed(list(self._machine.recent.after(before))):",
         "for changes in self._machine.recent.after(before):",
         Simulated(plans.FOLLOWED, "a watch is wrong"),
@@ -95,7 +95,7 @@ HISTORY = (
     Mutant(
         "joined-too-early",
         "who is behind is told of what happens now, and never of what it lacks",
-        "node/watches.py",
+        "node/watch/fan_out.py",
         "if revision != self.revision:\n            return False",
         "if revision > self.revision:\n            return False",
         Simulated(plans.FOLLOWED, "a watch is wrong"),
@@ -103,7 +103,7 @@ HISTORY = (
     Mutant(
         "snapshot-under-a-watch",
         "who keeps up misses what came with a snapshot",
-        "node/watches.py",
+        "node/watch/fan_out.py",
         "if delivered < machine.recent.since:",
         "if delivered < 0:",
         Simulated(plans.FOLLOWED, "a watch is wrong"),
@@ -111,7 +111,7 @@ HISTORY = (
     Mutant(
         "forgotten-is-skipped",
         "who is behind what is forgotten is not told so",
-        "node/watches.py",
+        "node/watch/fan_out.py",
         "if not machine.tells_after(revision):",
         "if revision < 0:",
         Simulated(plans.FOLLOWED, "a watch is wrong"),
@@ -119,7 +119,7 @@ HISTORY = (
     Mutant(
         "transaction-done-in-part",
         "what can be done of a transaction is, though not all can",
-        "fsm/transacting.py",
+        "fsm/apply/txn.py",
         "            plan.check_ranges()\n",
         "            pass\n",
         Tested(
@@ -129,7 +129,7 @@ HISTORY = (
     Mutant(
         "newest-changes-with-a-gap",
         "what had to make room in memory counts as if it were still there",
-        "fsm/recent.py",
+        "fsm/mvcc/recent_changes.py",
         "            self.since = changes[-1][0]",
         "            pass",
         Tested(TESTS + "fsm/test_changes.py::test_old_changes_make_room_for_new_ones"),
@@ -137,7 +137,7 @@ HISTORY = (
     Mutant(
         "not-kept-and-not-forgotten",
         "who asks for what a full disk had no room for gets something else",
-        "fsm/history.py",
+        "fsm/apply/history.py",
         "            self.compacted = values.revision\n            return",
         "            return",
         Tested(
@@ -148,7 +148,7 @@ HISTORY = (
     Mutant(
         "counts-too-early",
         "changes are counted while a member is there that cannot read that",
-        "replica/forgetting.py",
+        "replica/auto_compaction.py",
         ".protocol_version >= HISTORY_PROTOCOL",
         ".protocol_version > 0",
         Tested(
@@ -159,7 +159,7 @@ HISTORY = (
     Mutant(
         "forgets-again-and-again",
         "a leader without a quorum fills its log with what it wants to be forgotten",
-        "replica/forgetting.py",
+        "replica/auto_compaction.py",
         "machine.applied_index < self._proposed_index",
         "machine.applied_index < 0",
         Tested(

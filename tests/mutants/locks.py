@@ -9,7 +9,7 @@ LOCKS = (
     Mutant(
         "lock-counted-from-the-answer",
         "a holder counts its time from when it heard that it has it, and all of it",
-        "client/holding.py",
+        "client/core/lock_protocol.py",
         "session.settle(began)",
         "session.settle(clock() + (1 - SAFE_SHARE) * session.ttl_seconds)",
         Simulated(plans.LOCKED, "two hold a lock"),
@@ -17,7 +17,7 @@ LOCKS = (
     Mutant(
         "grace-outlasts-the-lock",
         "what a lock guards may go on when somebody else has it",
-        "client/holding.py",
+        "client/core/lock_protocol.py",
         "self._left(GRACE_SHARE)",
         "self._left(2 * GRACE_SHARE)",
         Simulated(plans.LOCKED, "two hold a lock"),
@@ -25,7 +25,7 @@ LOCKS = (
     Mutant(
         "line-in-order-of-keys",
         "who has opened a session first is served first, though another one has the lock",
-        "client/holding.py",
+        "client/core/lock_protocol.py",
         "key=lambda each: each.create_revision",
         "key=lambda each: each.key",
         Simulated(plans.LOCKED, "out of turn"),
@@ -33,7 +33,7 @@ LOCKS = (
     Mutant(
         "token-of-a-session",
         "the token is not that of the place in line",
-        "client/holding.py",
+        "client/core/lock_protocol.py",
         "self.token = ours[0].create_revision",
         "self.token = line.revision",
         Simulated(plans.LOCKED, "a token that is not of its place"),
@@ -41,7 +41,7 @@ LOCKS = (
     Mutant(
         "lost-answer-leaves-a-session",
         "who gave up waiting still stands in line, and will have the lock for a while",
-        "client/holding.py",
+        "client/core/lock_protocol.py",
         "        except BaseException:\n            await self.release()\n            raise",
         "        except BaseException:\n            self._session = None\n            raise",
         Simulated(plans.LOCKED, "a session is left behind"),
@@ -49,7 +49,7 @@ LOCKS = (
     Mutant(
         "lost-with-the-one-before",
         "a lock that is taken again counts as lost if an earlier one was",
-        "client/holding.py",
+        "client/core/lock_protocol.py",
         "self._lost = session",
         "self._lost = self._session",
         Tested(

@@ -25,7 +25,7 @@ MEMBERSHIP = (
     Mutant(
         "joint-phase-never-ends",
         "a joint configuration is committed, and the new one does not follow (thesis §4.3)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "if configuration.voters_outgoing:\n            # Thesis §4.3",
         "if not configuration.voters:\n            # Thesis §4.3",
         Simulated(plans.CHANGING, "not well in time after all was healed"),
@@ -49,7 +49,7 @@ MEMBERSHIP = (
     Mutant(
         "change-before-first-commit",
         "a new leader changes the members before it has committed anything (Ongaro 2015; trap 1)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "if not self.has_committed_in_term:\n            # Two leaders",
         "if self._first_index < 0:\n            # Two leaders",
         Tested(
@@ -61,7 +61,7 @@ MEMBERSHIP = (
     Mutant(
         "two-changes-at-once",
         "a change of membership begins before the last one is committed (§6)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "if core.configuration_index > self._log.commit_index or core.configuration.is_joint:",
         "if core.configuration.is_joint:",
         Simulated(plans.CHANGING, "two changes at once"),
@@ -69,7 +69,7 @@ MEMBERSHIP = (
     Mutant(
         "removed-member-counts",
         "who is being removed counts until that is committed (§6: in force once appended)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "self._core.put_into_force(proposed.last_index, configuration)",
         "pass",
         Simulated(plans.CHANGING, "not the newest configuration"),
@@ -108,7 +108,7 @@ MEMBERSHIP = (
     Mutant(
         "removed-leader-leads-on",
         "a leader that has no vote any more does not step down (thesis §4.2.2)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "core.step_down()  # thesis §4.2.2",
         "pass  # thesis §4.2.2",
         Simulated(plans.CHANGING, "not well in time after all was healed"),
@@ -139,7 +139,7 @@ MEMBERSHIP = (
     Mutant(
         "second-cluster-founded",
         "a first node that has lost its disk founds a second cluster, though it is missed",
-        "node/membership/alone.py",
+        "node/bootstrap/single_node.py",
         "if claim is None:\n        return Step.FOUND",
         "if claim is None or has_listened:\n        return Step.FOUND",
         Tested(
@@ -151,7 +151,7 @@ MEMBERSHIP = (
     Mutant(
         "second-cluster-serves",
         "a cluster that was founded by mistake goes on taking writes, which will be lost",
-        "node/membership/alone.py",
+        "node/bootstrap/single_node.py",
         "return self._clock() - claim.at < self._fresh_seconds",
         "return self._clock() < claim.at",
         Tested(
@@ -161,7 +161,7 @@ MEMBERSHIP = (
     Mutant(
         "wiped-member-may-speak",
         "who has lost its disk, and its promises with it, is heard under its old name",
-        "transport/admission.py",
+        "transport/peer_auth.py",
         "return known is not None and known.incarnation in {0, incarnation}",
         "return known is not None and incarnation >= 0",
         Tested(
@@ -171,7 +171,7 @@ MEMBERSHIP = (
     Mutant(
         "lost-disk-written-off-early",
         "a lost disk's place is taken while another lacks what it has helped to commit",
-        "node/membership/lost_disk.py",
+        "node/membership/auto_replace.py",
         "return max(raft.commit_index, 0 if progress is None else progress.match_index)",
         "return 0",
         Tested(
@@ -182,7 +182,7 @@ MEMBERSHIP = (
     Mutant(
         "founder-votes-alone",
         "the founder is the only voter at first, so it acknowledges writes that no other node has",
-        "node/membership/founding.py",
+        "node/bootstrap/expect.py",
         "Configuration(members, frozenset(members), protocol_version=protocol)",
         "Configuration({parts.itself.id: parts.itself}, frozenset({parts.itself.id}))",
         Tested(
@@ -192,7 +192,7 @@ MEMBERSHIP = (
     Mutant(
         "restored-node-writes-alone",
         "a restored node acknowledges writes before the expected members vote",
-        "node/membership/bootstrap.py",
+        "node/bootstrap/initial_voters.py",
         "self._directory.identity.restored or configuration.is_joint",
         "configuration.is_joint",
         Tested(

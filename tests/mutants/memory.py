@@ -12,7 +12,7 @@ MEMORY = (
     Mutant(
         "forgotten-term-passes",
         "who has forgotten a term, and a vote in it, takes part",
-        "raft/memory.py",
+        "raft/peer_acks.py",
         "term < self.term\n            or",
         "False\n            or",
         Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
@@ -20,7 +20,7 @@ MEMORY = (
     Mutant(
         "forgotten-acknowledgement-passes",
         "who has forgotten what it acknowledged in this term takes part",
-        "raft/memory.py",
+        "raft/peer_acks.py",
         "last_log_index < self.match_index",
         "last_log_index < 0",
         Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
@@ -28,7 +28,7 @@ MEMORY = (
     Mutant(
         "forgotten-commit-passes",
         "who has forgotten a committed entry takes part, if the term is a new one",
-        "raft/memory.py",
+        "raft/peer_acks.py",
         "last_log_index < self.committed_index",
         "last_log_index < 0",
         Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
@@ -36,7 +36,7 @@ MEMORY = (
     Mutant(
         "overruled-entries-are-missed",
         "who had an entry that a later leader has overruled is said to have lost it",
-        "raft/memory.py",
+        "raft/peer_acks.py",
         "(term == self.term and last_log_index < self.match_index)",
         "(term >= self.term and last_log_index < self.match_index)",
         Tested(TESTS + "a_disk_that_kept_its_word_has_not"),
@@ -44,7 +44,7 @@ MEMORY = (
     Mutant(
         "acknowledged-is-committed",
         "what a member acknowledged is remembered as if it could not be overruled",
-        "raft/leadership.py",
+        "raft/leader.py",
         "committed_index=min(progress.match_index, commit_index)",
         "committed_index=max(progress.match_index, commit_index)",
         Simulated(plans.DEPOSED, "who forgot nothing is accused"),
@@ -79,7 +79,7 @@ MEMORY = (
     Mutant(
         "who-was-away-takes-over",
         "leadership goes to who had everything before it was out of touch",
-        "raft/leadership.py",
+        "raft/leader.py",
         "if progress.state is ProgressState.REPLICATE:\n            self._asked",
         "if progress.epoch:\n            self._asked",
         Tested(
@@ -90,7 +90,7 @@ MEMORY = (
     Mutant(
         "leader-keeps-it-to-itself",
         "only the leader knows whose disks have what, and it may be gone",
-        "node/monitoring/digests.py",
+        "node/membership/corruption_check.py",
         "self._raft.memory.promised(incarnation, committed_index=question.applied_index)",
         "pass",
         Tested(
@@ -117,7 +117,7 @@ MEMORY = (
     Mutant(
         "asks-only-once",
         "nobody is told of a forgotten promise by who was away when it started",
-        "node/membership/old_copy.py",
+        "node/bootstrap/stale_directory.py",
         "            if forgotten:\n                self._directory.disown",
         "            if not others:\n                self._directory.disown",
         Tested(NODE_TESTS + "a_running_node_is_told_by_who_was_away", "Timeout"),

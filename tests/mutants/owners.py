@@ -10,7 +10,7 @@ OWNERS = (
     Mutant(
         "session-of-everybody",
         "whoever is known could keep another user's lock, and end it",
-        "api/owners.py",
+        "api/auth/ownership.py",
         "if known.owner or (by_number and",
         "if (by_number and",
         Tested(_TESTS + "test_a_lease_is_its_owners_alone_though_all_may_know_its_number"),
@@ -18,7 +18,7 @@ OWNERS = (
     Mutant(
         "session-behind-a-write",
         "what a write says besides its key and value would be judged by nobody",
-        "api/judged.py",
+        "api/auth/authorized_store.py",
         "if may_write and (says_no_more or",
         "if may_write or (says_no_more or",
         Tested(_TESTS + "test_a_session_is_its_owners_alone_whoever_knows_its_id"),
@@ -26,7 +26,7 @@ OWNERS = (
     Mutant(
         "session-in-a-nested-transaction",
         "a transaction in another one could use any session",
-        "api/owners.py",
+        "api/auth/ownership.py",
         "            return self._transaction(operation)\n",
         "            return operation\n",
         Tested(_TESTS + "test_a_lease_is_its_owners_alone_though_all_may_know_its_number"),
@@ -34,7 +34,7 @@ OWNERS = (
     Mutant(
         "session-unheard-of",
         "a node that is behind would not find a lease that its user has just got",
-        "api/owners.py",
+        "api/auth/ownership.py",
         "            self._judge.catch_up()  #",
         "            pass  #",
         Tested(_TESTS + "test_a_node_that_is_behind_lets_nobody_use_what_it_has_not_heard_of"),
@@ -42,7 +42,7 @@ OWNERS = (
     Mutant(
         "number-of-before",
         "a node that is behind would say of a lease that it is not there, as one of before is not",
-        "api/judged.py",
+        "api/auth/authorized_store.py",
         "was_behind = request.knew_by_number and",
         "was_behind = False and",
         Tested(_TESTS + "test_a_node_that_is_behind_takes_no_lease_for_a_later_one_of_that_number"),
@@ -50,7 +50,7 @@ OWNERS = (
     Mutant(
         "number-free-when-judged",
         "who names a lease before it is there could use it once it is somebody's",
-        "api/owners.py",
+        "api/auth/ownership.py",
         "    return session[:_NUMBER_BYTES] + os.urandom(len(_ANY_TOKEN))",
         "    return session",
         Tested(_TESTS + "test_a_number_that_was_free_is_nobody_elses_way_into_a_later_lease"),
@@ -58,7 +58,7 @@ OWNERS = (
     Mutant(
         "owner-lost-in-a-restart",
         "after a restart, or in a snapshot, sessions would be nobody's",
-        "fsm/session_records.py",
+        "fsm/encoding/session_records.py",
         "return Session(ttl_ms, used_ms, used_at, owner, sequence)",
         'return Session(ttl_ms, used_ms, used_at, b"", sequence)',
         Tested("tests/fsm/test_sessions.py::test_a_session_has_the_owner_that_opened_it_for_good"),
@@ -66,7 +66,7 @@ OWNERS = (
     Mutant(
         "idempotency-key-of-everybody",
         "a write would be taken for another user's, and not be done",
-        "api/owners.py",
+        "api/auth/ownership.py",
         "if self._judge.gate.is_open else (own, once.digest)",
         "if self else (own, once.digest)",
         Tested(_TESTS + "test_an_idempotency_key_is_its_users_alone"),
@@ -74,7 +74,7 @@ OWNERS = (
     Mutant(
         "retry-unknown-once-rights-bind",
         "a write that is sent again while its cluster becomes secure would be done twice",
-        "api/owners.py",
+        "api/auth/ownership.py",
         "ByKey(digests[0], once.fingerprint, digests[1])",
         "ByKey(digests[0], once.fingerprint)",
         Tested(_TESTS + "test_a_retry_that_is_under_way_when_rights_begin_to_bind_is_known"),

@@ -24,7 +24,7 @@ PARSERS = (
     Mutant(
         "json-of-any-kind",
         "a body that is no JSON is a fault of anchor's",
-        "api/bodies.py",
+        "api/http/body.py",
         "    except ValueError as error:",
         "    except RecursionError as error:",
         _found_by("routes", "a traceback was logged"),
@@ -32,7 +32,7 @@ PARSERS = (
     Mutant(
         "passed-on-without-its-beginning",
         "a request is another one once a front process has passed its connection on",
-        "api/front/passing.py",
+        "api/ipc/fd_passing.py",
         "return Passed(sock, heard, address",
         "return Passed(sock, heard[1:], address",
         _found_by("fronts", "the paths differ"),
@@ -56,7 +56,7 @@ PARSERS = (
     Mutant(
         "row-of-any-length",
         "a table with a row of one column ends in a traceback",
-        "cli/foreign/texts.py",
+        "cli/importers/csv_env.py",
         "except (csv.Error, ValueError):",
         "except csv.Error:",
         _found_by("foreign", "Error"),

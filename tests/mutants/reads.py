@@ -9,7 +9,7 @@ READS = (
     Mutant(
         "read-without-quorum",
         "a leader answers reads without asking whether it still leads (thesis §6.4)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "round_ = self._core.configuration.quorum_value(self._acked_round_of)",
         "round_ = self._rounds.current",
         Simulated(plans.SLOW_CLOCK, "a stale read"),
@@ -25,7 +25,7 @@ READS = (
     Mutant(
         "read-before-first-commit",
         "a new leader answers reads before it knows what is committed (thesis §6.4; trap 11)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "if not self.has_committed_in_term:\n            self._rounds.hold(context)",
         "if self._first_index < 0:\n            self._rounds.hold(context)",
         Tested(
@@ -77,7 +77,7 @@ READS = (
     Mutant(
         "lease-outlives-transfer",
         "a leader answers by its lease though it has asked another to take over (trap 12)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "            and self.transferring_to is None\n"
         "            and not self._asked_to_take_over\n",
         "",

@@ -9,7 +9,7 @@ REPLICATION = (
     Mutant(
         "figure-8",
         "a leader commits entries of earlier terms by counting (§5.4.2; trap 2)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "if index > self._log.commit_index and self._log.term(index) == self._core.term:",
         "if index > self._log.commit_index:",
         Simulated(plans.FALLING, "committed by counting an old term"),
@@ -17,7 +17,7 @@ REPLICATION = (
     Mutant(
         "acknowledgement-before-sync",
         "a follower acknowledges entries that are not on its disk (Figure 2; trap 4)",
-        "raft/following.py",
+        "raft/follower.py",
         "hand_out = core.promise\n",
         "hand_out = core.send\n",
         Simulated(plans.FALLING, "promised before durable"),
@@ -25,7 +25,7 @@ REPLICATION = (
     Mutant(
         "heartbeat-promises",
         "the answer to a heartbeat acknowledges what is still being written (trap 4)",
-        "raft/following.py",
+        "raft/follower.py",
         "match_index = min(match_index, self._log.persisted_index)",
         "match_index = min(match_index, self._log.last_index)",
         Simulated(plans.FALLING, "promised before durable"),
@@ -33,7 +33,7 @@ REPLICATION = (
     Mutant(
         "leader-counts-itself",
         "a leader counts itself before its own disk has the entry (trap 4)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "return self._log.persisted_index  #",
         "return self._log.last_index  #",
         Simulated(plans.SLOW_LEADER, "committed without a quorum"),
@@ -41,7 +41,7 @@ REPLICATION = (
     Mutant(
         "spared-for-good",
         "where members share a machine, nobody makes up for one that does not answer",
-        "raft/leadership.py",
+        "raft/leader.py",
         "self._spares_nobody or not progress.spared or bool(progress.awaited)",
         "not progress.spared or bool(progress.awaited)",
         Tested(
@@ -72,7 +72,7 @@ REPLICATION = (
     Mutant(
         "old-term-refusal",
         "a refusal of what an earlier leader sent passes for an answer to the present one",
-        "raft/following.py",
+        "raft/follower.py",
         "is_present = message.term == core.term",
         "is_present = True",
         Simulated(plans.ECHOES, "InvalidMessage in on_append_response"),
@@ -80,7 +80,7 @@ REPLICATION = (
     Mutant(
         "old-epoch-acknowledgement",
         "a leader counts what was acknowledged before the connection broke (trap 15)",
-        "raft/leadership.py",
+        "raft/leader.py",
         "if progress is None or message.epoch != progress.epoch:\n            return\n"
         "        self.may_owe = True\n        if message.match_index > self._log.last_index or",
         "if progress is None:\n            return\n"
@@ -94,7 +94,7 @@ REPLICATION = (
     Mutant(
         "truncate-on-match",
         "an append that is late truncates what came after it, though nothing conflicts (trap 5)",
-        "raft/following.py",
+        "raft/follower.py",
         "position = self._log.first_conflict(entries)\n        if position is None:\n",
         "position = 0\n        if not entries:\n",
         Simulated(plans.OUT_OF_ORDER, "counted what is not there"),
@@ -102,7 +102,7 @@ REPLICATION = (
     Mutant(
         "commit-beyond-match",
         "a follower commits what its leader has not compared (Figure 2, AppendEntries 5)",
-        "raft/following.py",
+        "raft/follower.py",
         "core.commit_to(min(message.commit_index, last_new_index))",
         "core.commit_to(min(message.commit_index, self._log.last_index))",
         Simulated(plans.DEPOSED, "two entries committed at one index"),
@@ -110,7 +110,7 @@ REPLICATION = (
     Mutant(
         "no-consistency-check",
         "a follower appends without comparing what comes before (§5.3)",
-        "raft/following.py",
+        "raft/follower.py",
         "if prev > self._log.commit_index and not self._log.matches(prev, message.prev_log_term):",
         "if prev > self._log.last_index:",
         Simulated(plans.DEPOSED, "logs differ at one index and term"),
@@ -118,7 +118,7 @@ REPLICATION = (
     Mutant(
         "deposed-leader-is-followed",
         "a follower takes entries from the leader of an earlier term (§5.1)",
-        "raft/following.py",
+        "raft/follower.py",
         "if message.term < core.term:\n            self._refuse_append(message, 0, 0)",
         "if message.term < core.term - 1:\n            self._refuse_append(message, 0, 0)",
         Simulated(plans.ASLEEP, "InvalidMessage in _check_against_committed"),

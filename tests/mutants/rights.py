@@ -8,7 +8,7 @@ RIGHTS = (
     Mutant(
         "range-sticks-out",
         "who may read some keys could list those behind them",
-        "security/rights.py",
+        "security/permissions.py",
         "(end is not None and end <= last)",
         "end is not None",
         Tested(
@@ -18,7 +18,7 @@ RIGHTS = (
     Mutant(
         "token-known-by-its-beginning",
         "a token could be found out piece by piece",
-        "security/gate.py",
+        "security/access_policy.py",
         "token = accounts.tokens.get(caller.hashed)",
         "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.hashed[:1]), None)",
         Tested("tests/security/test_gate.py::test_a_token_is_known_by_all_of_it"),
@@ -26,7 +26,7 @@ RIGHTS = (
     Mutant(
         "page-known-by-its-beginning",
         "https://tools.example.evil could do what https://tools.example may",
-        "api/browsers.py",
+        "api/http/origin_policy.py",
         'if environ.get("HTTP_ORIGIN") in self._origins:',
         'if environ.get("HTTP_ORIGIN", "-").startswith(tuple(self._origins)):',
         Tested("tests/api/test_browsers.py::test_a_page_may_ask_only_for_itself"),
@@ -34,7 +34,7 @@ RIGHTS = (
     Mutant(
         "browser-on-the-short-path",
         "any web page could write to a node that the browser reaches",
-        "api/plain.py",
+        "api/http/fast_parser.py",
         'b"origin": _ODD,',
         "",
         Tested("tests/api/test_browsers.py::test_no_door_is_left_open"),
@@ -42,7 +42,7 @@ RIGHTS = (
     Mutant(
         "route-past-the-gate",
         "a route that nobody thought of would be open to everybody",
-        "api/judge.py",
+        "api/auth/authorizer.py",
         "        if need is None:\n            raise Forbidden",
         "        if need is None:\n            return\n            raise Forbidden",
         Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
@@ -58,7 +58,7 @@ RIGHTS = (
     Mutant(
         "verb-without-a-rule",
         "nobody would have said who may do something new with a key",
-        "api/kv.py",
+        "api/kv/single_key.py",
         'METHODS = "GET, HEAD, PUT, POST, DELETE"',
         'METHODS = "GET, HEAD, PUT, POST, DELETE, PATCH"',
         Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
@@ -66,7 +66,7 @@ RIGHTS = (
     Mutant(
         "call-without-a-rule",
         "nobody would have said who may do a new call of etcd's",
-        "etcd/calls.py",
+        "etcd/methods.py",
         '    "/etcdserverpb.KV/Put"',
         '    "/etcdserverpb.KV/New": Call(pb.WatchRequest, "new", streams=True),\n'
         '    "/etcdserverpb.KV/Put"',
@@ -75,7 +75,7 @@ RIGHTS = (
     Mutant(
         "call-past-the-gate",
         "etcd's clients could do what nobody thought of",
-        "api/judge.py",
+        "api/auth/authorizer.py",
         "need = CALL_NEEDS.get(call)",
         "need = CALL_NEEDS.get(call, Need.NAME)",
         Tested("tests/etcd/test_users.py::test_each_call_says_what_it_needs", "DID NOT RAISE"),
@@ -94,7 +94,7 @@ RIGHTS = (
     Mutant(
         "command-without-a-rule",
         "whoever is known could have done what nobody thought of",
-        "api/judged.py",
+        "api/auth/authorized_store.py",
         "elif not isinstance(command, OpenSession | CloseSession | KeepAlive):",
         "elif isinstance(command, Compact):",
         Tested(
@@ -117,7 +117,7 @@ RIGHTS = (
     Mutant(
         "way-past-the-judge",
         "a route could tell whoever is known of keys of others",
-        "api/judged.py",
+        "api/auth/authorized_store.py",
         "check_reads(span_of_key(key))\n        return self._store.deleted_before",
         "rights()\n        return self._store.deleted_before",
         Tested(
@@ -129,7 +129,7 @@ RIGHTS = (
     Mutant(
         "condition-without-the-right-to-read",
         "who may only write a key could find out whether it is there, and its ETag",
-        "api/judged.py",
+        "api/auth/authorized_store.py",
         "if condition is not None:",
         "if False:",
         Tested(
@@ -147,7 +147,7 @@ RIGHTS = (
     Mutant(
         "version-without-the-right-to-read",
         "who may only write a key would be told how often it was written",
-        "api/transactions.py",
+        "api/kv/transactions.py",
         "if isinstance(store, JudgedStore) and not store.judge.may_read(operation.key):",
         "if False:",
         Tested(
@@ -158,7 +158,7 @@ RIGHTS = (
     Mutant(
         "state-told-to-strangers",
         "whoever asks for nonsense would be told who leads, and how much is written",
-        "api/kv.py",
+        "api/kv/single_key.py",
         "if self.judge is not None and self.judge.rights() is None:",
         "if problem.status == 401:",
         Tested(
@@ -169,7 +169,7 @@ RIGHTS = (
     Mutant(
         "reasons-told-to-strangers",
         "whoever asks whether a node is ready would be told who its peers are",
-        "api/judged.py",
+        "api/auth/authorized_store.py",
         "if self._judge.rights() is not None:\n            return checks",
         "if True:\n            return checks",
         Tested(
@@ -180,7 +180,7 @@ RIGHTS = (
     Mutant(
         "taken-for-who-asked-before",
         "behind a proxy a stranger would be told what others may know",
-        "api/conversation.py",
+        "api/server/dispatch.py",
         "self._judge.forget()",
         "pass",
         Tested(
@@ -191,7 +191,7 @@ RIGHTS = (
     Mutant(
         "call-refused-in-other-words",
         "etcd's clients would not know why they are refused",
-        "api/conversation.py",
+        "api/server/dispatch.py",
         "return self._calls.refuse(error, token) if is_call else self._key_values.refuse(error)",
         "return self._key_values.refuse(error)",
         Tested(
@@ -202,7 +202,7 @@ RIGHTS = (
     Mutant(
         "right-taken-back-binds-late",
         "a member that is behind could have a write done whose right is gone",
-        "replica/judging.py",
+        "replica/auth_revision.py",
         "if judged_by < machine.access_version:",
         "if judged_by < 0:",
         Tested(
@@ -212,7 +212,7 @@ RIGHTS = (
     Mutant(
         "told-after-a-right-was-taken-back",
         "who asks among others is told what he may not know any more",
-        "api/single_keys.py",
+        "api/server/callback_path.py",
         "self._access_version != self._judge.records.access_version",
         "False",
         Tested(
@@ -224,7 +224,7 @@ RIGHTS = (
     Mutant(
         "conditions-among-others-unjudged",
         "who writes among others uses the sessions and idempotency keys of any user",
-        "api/single_keys.py",
+        "api/server/callback_path.py",
         " and self._judge is None and ",
         " and ",
         Tested(

@@ -18,7 +18,7 @@ STATE = (
     Mutant(
         "condition-judged-early",
         "a condition is judged by the state before the entries that are applied with it",
-        "fsm/values.py",
+        "fsm/apply/kv.py",
         "if stored_key in self.changes:\n            return self.changes[stored_key]",
         "if not stored_key:\n            return self.changes[stored_key]",
         Simulated(plans.FALLING, "state machines differ"),
@@ -50,7 +50,7 @@ STATE = (
     Mutant(
         "configuration-forgotten",
         "a snapshot says who belonged when the cluster was founded (trap 10)",
-        "fsm/draft.py",
+        "fsm/apply/batch.py",
         "        if self.configuration is not None:\n            self._changes",
         "        if self.configuration is not None and self.configuration[0] == 1:\n"
         "            self._changes",
@@ -69,7 +69,7 @@ STATE = (
     Mutant(
         "clock-goes-back",
         "the time of a new leader may be before that of the last one",
-        "fsm/draft.py",
+        "fsm/apply/batch.py",
         "self._clock_ms = max(before_ms, clock_ms)",
         "self._clock_ms = clock_ms",
         Tested("tests/fsm/test_sessions.py::test_the_clock_never_goes_back"),
@@ -77,7 +77,7 @@ STATE = (
     Mutant(
         "keys-end-while-nobody-leads",
         "a new leader gives keys no more than what is left of their time",
-        "fsm/ending.py",
+        "fsm/apply/expiry.py",
         "end_ms = context.grace.expiry_ms(ending.since_ms, ending.ttl_ms)",
         "end_ms = ending.since_ms + ending.ttl_ms",
         Tested(
@@ -87,7 +87,7 @@ STATE = (
     Mutant(
         "digest-of-the-log-alone",
         "members that make different things of the same entry have the same digest",
-        "fsm/draft.py",
+        "fsm/apply/batch.py",
         'content = b"".join((head, entry.payload, *trace))',
         'content = b"".join((head, entry.payload))',
         Tested("tests/fsm/test_machine.py::test_the_digest_tells_what_an_entry_found"),
@@ -95,7 +95,7 @@ STATE = (
     Mutant(
         "minority-stops-majority",
         "a member stops because its digest is not that of any other one",
-        "node/monitoring/digests.py",
+        "node/membership/corruption_check.py",
         "return digest if count > voters // 2 else None",
         "return digest",
         Tested(
@@ -105,7 +105,7 @@ STATE = (
     Mutant(
         "two-leases-of-one-number",
         "a place in the log gives a session the number that a client has chosen for another",
-        "fsm/sessions.py",
+        "fsm/apply/sessions.py",
         "while self.id_of(number) is not None:",
         "while not number:",
         Tested("tests/fsm/test_lease_numbers.py::test_no_two_sessions_have_the_same_number"),
@@ -113,7 +113,7 @@ STATE = (
     Mutant(
         "undone-leases-keep-their-numbers",
         "a member that worked out what was never committed finds other leases than the others",
-        "fsm/sessions.py",
+        "fsm/apply/sessions.py",
         "for called in changed - self._known.keys():",
         "for called in ():",
         Tested(

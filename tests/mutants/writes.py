@@ -27,7 +27,7 @@ WRITES = (
     Mutant(
         "batch-done-twice",
         "a batch that two leaders were given is applied twice (trap 13)",
-        "fsm/draft.py",
+        "fsm/apply/batch.py",
         "if seen is not None and number <= seen.number:",
         "if seen is not None and number < 0:",
         Simulated(plans.HANDED_OVER, "not linearizable"),
@@ -43,7 +43,7 @@ WRITES = (
     Mutant(
         "batch-overtaken",
         "a batch is sent though the one before it could not be, whose number it makes void",
-        "node/forwarding.py",
+        "node/requests/forwarding.py",
         "                    return\n                part, size_bytes",
         "                part, size_bytes",
         Tested("tests/node/test_forwarding.py::test_no_batch_overtakes_one_that_could_not_be_sent"),
@@ -79,7 +79,7 @@ WRITES = (
     Mutant(
         "session-write-done-again",
         "a write of a session that is sent again is done again (thesis §6.3)",
-        "fsm/sessions.py",
+        "fsm/apply/sessions.py",
         "if sequence != session[4] + 1:",
         "if sequence > session[4] + 1:",
         Simulated(plans.IMPATIENT, "not linearizable"),
@@ -87,7 +87,7 @@ WRITES = (
     Mutant(
         "key-write-done-again",
         "a write with an idempotency key that is sent again is done again",
-        "fsm/remembered_keys.py",
+        "fsm/apply/idempotency.py",
         "if expires_ms > clock_ms:\n                return replay",
         "if expires_ms > clock_ms + 2 * KEPT_MS:\n                return replay",
         Simulated(plans.IMPATIENT, "not linearizable"),
@@ -95,7 +95,7 @@ WRITES = (
     Mutant(
         "ended-session-writes",
         "a write of a session that has ended is done, perhaps for the second time",
-        "fsm/sessions.py",
+        "fsm/apply/sessions.py",
         "if session is None:\n            return refusal",
         "if session is None:\n            return do(write, context)\n"
         "        if not session:\n            return refusal",

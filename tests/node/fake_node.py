@@ -6,13 +6,13 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
+from anchor.node.backups.failures import Troubles
 from anchor.node.backups.options import BackupOptions
-from anchor.node.backups.troubles import Troubles
-from anchor.node.monitoring.events import Events
-from anchor.node.monitoring.figures import figures_of
+from anchor.node.events import Events
 from anchor.node.monitoring.health import checks_of
+from anchor.node.monitoring.metrics import figures_of
+from anchor.node.monitoring.stats import Vitals
 from anchor.node.monitoring.timing import TimedMachine
-from anchor.node.monitoring.vitals import Vitals
 from anchor.storage import MemoryLog
 from tests.fsm.stores import DictStore
 from tests.replica.replicas import World
@@ -20,9 +20,9 @@ from tests.replica.replicas import World
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.node.monitoring.figures import Family
+    from anchor.node.dependencies import Parts
+    from anchor.node.monitoring.metrics import Family
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
     from anchor.raft import Configuration
     from anchor.transport import Transport
 

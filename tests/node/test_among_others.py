@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
-from anchor.node.among_others import TOLD_AT_ONCE, Asked, Line, tell
+from anchor.node.requests.callbacks import TOLD_AT_ONCE, Asked, Line, tell
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

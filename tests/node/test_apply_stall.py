@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.node.apply_stall import MIN_STALL_SECONDS, ApplyStall
+from anchor.node.monitoring.apply_stall import MIN_STALL_SECONDS, ApplyStall
 from anchor.replica.errors import CommitUnknown, Stalled, StalledWrite
 from tests.replica.replicas import World, put
 from tests.replica.test_writes import Client

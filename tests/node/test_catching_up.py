@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from anchor.api.changes import ChangeFormat
+from anchor.api.kv.watch_format import ChangeFormat
 from anchor.fsm import KEY_PREFIX, encode_put
-from anchor.node.catching_up import Parts
-from anchor.node.watches import Scope
+from anchor.node.watch.fan_out import Scope
+from anchor.node.watch.unsynced import Parts
 from tests.api.fakes import FakeStore
 
 

@@ -9,7 +9,7 @@ import time
 import gevent
 import pytest
 
-from anchor.node.disk import Disk
+from anchor.node.log_sync import Disk
 
 
 def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:

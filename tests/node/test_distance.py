@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.node.distance import (
+from anchor.node.batching.wan_pipelining import (
     MAX_ROUNDS,
     SPACING_SECONDS,
     Distance,
     Spaced,
     share_a_machine,
 )
-from anchor.node.forwarding import MAX_REMEMBERED, MAX_REQUEST_BYTES
+from anchor.node.requests.forwarding import MAX_REMEMBERED, MAX_REQUEST_BYTES
 from anchor.raft import Configuration, Member
-from anchor.replica.pace import AtOnce
+from anchor.replica.batch_policy import AtOnce
 from anchor.replica.writes import MAX_ROUND_BYTES
 
 if TYPE_CHECKING:

@@ -14,7 +14,7 @@ from anchor.fsm import (
     encode_delete,
     encode_put,
 )
-from anchor.node.forwarding import MAX_REQUEST_BYTES, Forwarding
+from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, Forwarding
 from anchor.replica.writes import Batch
 from anchor.transport import ForwardRequest, ForwardResponse, TransportError
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.gathering import QUIET_SECONDS, Gathering
+from anchor.node.batching.policy import QUIET_SECONDS, Gathering
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -10,7 +10,7 @@ import pytest
 
 from anchor.fsm import encode_put
 from anchor.node.node import Node
-from anchor.node.serving import Serving
+from anchor.node.requests.blocking import Serving
 from anchor.replica.errors import RightsChanged, Stopping
 from tests.node.test_space import MIB, Disk
 

@@ -6,9 +6,9 @@ import gevent
 import pytest
 from gevent import socket
 
-from anchor.node import idling
-from anchor.node.idling import PATIENCE_SECONDS, OnceIdle
-from anchor.replica.pace import AtOnce
+from anchor.node.batching import idle_flush
+from anchor.node.batching.idle_flush import PATIENCE_SECONDS, OnceIdle
+from anchor.replica.batch_policy import AtOnce
 
 
 class Owner:
@@ -39,7 +39,7 @@ def owner() -> Owner:
 
 def test_what_has_arrived_already_belongs_to_the_round(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever is looked at in the same turn of the hub, or in the next."""
-    monkeypatch.setattr(idling, "PATIENCE_SECONDS", 60.0)  # however slow this machine is now
+    monkeypatch.setattr(idle_flush, "PATIENCE_SECONDS", 60.0)  # however slow this machine is now
     owner = Owner()
     near, far = socket.socketpair()
 

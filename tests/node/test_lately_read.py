@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from anchor.fsm import Ends, Write
-from anchor.node.lately_read import MOST_BYTES, MOST_RECORDS, PAUSE_KEYS, LatelyRead
+from anchor.node.requests.read_cache import MOST_BYTES, MOST_RECORDS, PAUSE_KEYS, LatelyRead
 from tests.fsm.history import TTL_MS, History
 
 KEYS = [b"%d" % number for number in range(30)]

@@ -8,11 +8,11 @@ import gevent
 import pytest
 
 from anchor.fsm import KeyRange, ListedKey
-from anchor.node.listing import PAGE_BYTES, Moment, page_of, read_page
+from anchor.node.reads.listing import PAGE_BYTES, Moment, page_of, read_page
 from anchor.node.snapshots.backups import MAX_BACKUPS, Backups
 from anchor.replica.errors import Overloaded, Stopping
 from anchor.storage import StorageError
-from anchor.system import turns
+from anchor.system import yielding
 from tests.storage.building import opened
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ VALUE = b"\x01" + bytes(24) + b"value"
 
 def test_a_page_is_as_of_one_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Others have their turns meanwhile, and what they write is not seen."""
-    monkeypatch.setattr(turns, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
     with opened(tmp_path / "d") as directory:
         state = directory.state
         state.write({b"k%d" % i: VALUE for i in range(1, 9)})
@@ -43,7 +43,7 @@ def test_a_node_that_stops_ends_its_listings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """At their next turn: its files are about to be closed."""
-    monkeypatch.setattr(turns, "TURN_SECONDS", 0.0)
+    monkeypatch.setattr(yielding, "TURN_SECONDS", 0.0)
 
     def stopping() -> None:
         raise Stopping("the node is stopping")

@@ -15,10 +15,10 @@ from anchor.fsm import (
     encode_put,
     revisions_suffix,
 )
-from anchor.node import reclamation as reclamation_module
-from anchor.node.reclamation import CHECK_SECONDS, MAX_WAIT_SECONDS, Reclamation
+from anchor.node.diskspace import reclaim as reclamation_module
+from anchor.node.diskspace.compactor import Tidying
+from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, Reclamation
 from anchor.node.snapshots import snapshots as snapshots_module
-from anchor.node.tidying import Tidying
 from anchor.raft import Entry, EntryKind
 from tests.node.snapshots.test_snapshots import Member
 from tests.storage.building import opened
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from anchor.node.space import Space
+    from anchor.node.diskspace.monitor import Space
     from anchor.storage import DataDirectory
 
 VALUE_BYTES = 128 << 10

@@ -11,7 +11,7 @@ import gevent
 import pytest
 
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
-from anchor.node.forwarding import Forwarding
+from anchor.node.requests.forwarding import Forwarding
 from anchor.replica.errors import CommitUnknown
 from anchor.transport import ForwardRequest, TransportError
 from tests.replica.replicas import World

@@ -10,13 +10,13 @@ import gevent
 import pytest
 
 from anchor.fsm import encode_delete, encode_put
-from anchor.node.monitoring.events import Events
-from anchor.node.space import (
+from anchor.node.diskspace.monitor import (
     HOLD_PAUSE_SECONDS,
     MEASURE_SECONDS,
     TIDYING_SECONDS,
     Space,
 )
+from anchor.node.events import Events
 from anchor.raft import Room
 from anchor.replica.errors import DiskFull, QuotaExceeded
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from anchor.node.node import Node
-from anchor.system import beat
+from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,18 +47,18 @@ def test_a_tick_is_acted_on_at_once(*, more: bool) -> None:
 
 def test_those_who_look_round_do_it_together(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whenever they begin to wait, and however long their work took."""
-    monkeypatch.setattr(beat, "_FIRST", 3.25)
+    monkeypatch.setattr(aligned_timers, "_FIRST", 3.25)
     wake_ups = set()
     for now in (50.0, 50.02, 50.07):
         monkeypatch.setattr("time.monotonic", lambda now=now: now)
-        wake_ups |= {round(now + beat.until(interval), 6) for interval in (0.1, 0.2, 0.5)}
+        wake_ups |= {round(now + aligned_timers.until(interval), 6) for interval in (0.1, 0.2, 0.5)}
     assert wake_ups == {50.05, 50.15, 50.25}
 
 
 def test_who_comes_early_waits_for_the_next_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """A timer may ring a moment too soon: that must not make two of one."""
-    monkeypatch.setattr(beat, "_FIRST", 0.0)
+    monkeypatch.setattr(aligned_timers, "_FIRST", 0.0)
     monkeypatch.setattr("time.monotonic", lambda: 99.999)
-    assert beat.until(0.1) == pytest.approx(0.101)
+    assert aligned_timers.until(0.1) == pytest.approx(0.101)
     monkeypatch.setattr("time.monotonic", lambda: 100.03)
-    assert beat.until(0.1) == pytest.approx(0.07)
+    assert aligned_timers.until(0.1) == pytest.approx(0.07)

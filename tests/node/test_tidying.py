@@ -5,14 +5,14 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
+from anchor.node.diskspace.compactor import FORGOTTEN_BYTES, PAUSE_SECONDS, Tidying
 from anchor.node.snapshots.snapshots import REST_SECONDS_MAX
-from anchor.node.tidying import FORGOTTEN_BYTES, PAUSE_SECONDS, Tidying
 from anchor.storage.rocks import ORDINARY
 
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
+    from anchor.node.diskspace.monitor import Space
     from anchor.node.snapshots.snapshots import Snapshots
-    from anchor.node.space import Space
     from anchor.storage import DataDirectory
 
 

@@ -9,9 +9,9 @@ import weakref
 import gevent
 import pytest
 
-from anchor.node.waiting import Alarm, Signal, Waiter, hurry_if_alone
+from anchor.node.sync import Alarm, Signal, Waiter, hurry_if_alone
 from anchor.replica.errors import NoLeader, Stopping
-from anchor.system import haste
+from anchor.system import direct_switch
 
 
 def test_a_signal_set_before_the_wait_is_not_lost() -> None:
@@ -141,7 +141,7 @@ def test_who_was_answered_alone_goes_on_before_all_others(count: int) -> None:
 
     def ask(waiter: Waiter) -> None:
         waiter.wait()
-        steps.append("at once" if haste.is_called_for() else "in its turn")
+        steps.append("at once" if direct_switch.is_called_for() else "in its turn")
 
     for waiter in waiters:
         gevent.spawn(ask, waiter)
@@ -154,7 +154,7 @@ def test_who_was_answered_alone_goes_on_before_all_others(count: int) -> None:
     gevent.idle()
     alone = ["at once", "others", "who answered"]
     assert steps == (alone if count == 1 else ["who answered", "others", *["in its turn"] * count])
-    assert not haste.is_called_for()
+    assert not direct_switch.is_called_for()
 
 
 def test_who_was_killed_while_it_was_answered_is_not_woken() -> None:

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from anchor.fsm import StateMachine, Write, forgetful_suffix
-from anchor.node.watches import Scope, Watches
+from anchor.node.watch.fan_out import Scope, Watches
 from anchor.replica.errors import Compacted, Stopping
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli import manual
+from anchor.cli.config.options import NODE_OPTIONS, VERB_OPTIONS
 from anchor.cli.help import OFFLINE_VERBS, VERBS
-from anchor.cli.options import NODE_OPTIONS, VERB_OPTIONS
-from anchor.cli.plan import RunNode, plan_for
+from anchor.cli.parse import RunNode, plan_for
 from tests.packaging.conftest import ROOT
 from tests.ports import ports_in_a_row
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.plan import RunNode, plan_for
+from anchor.cli.parse import RunNode, plan_for
 from tests import debian
 from tests.cluster.processes import eventually
 from tests.packaging.containers import OFFLINE, Started

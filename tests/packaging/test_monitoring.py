@@ -12,7 +12,7 @@ from falcon.testing import TestClient
 from prometheus_client.parser import text_string_to_metric_families
 
 from anchor.api.app import create_app
-from anchor.api.certified import Certificate
+from anchor.api.auth.certificate_monitor import Certificate
 from anchor.security.credentials import Credentials
 from tests.api.fakes import FakeStore
 from tests.node.fake_node import FakeNode

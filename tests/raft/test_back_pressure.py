@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from anchor.raft import AppendEntries, Entry, EntryKind, HardState
-from anchor.raft.leadership import MAX_READ_BYTES
+from anchor.raft.leader import MAX_READ_BYTES
 from anchor.raft.log import Log
 from anchor.storage import MemoryLog
 from tests.raft.harness import Cluster

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.raft.memory import DISKS_MAX, NOTHING, Memory, Remembered
+from anchor.raft.peer_acks import DISKS_MAX, NOTHING, Memory, Remembered
 from tests.raft.harness import Cluster
 from tests.raft.messages import acknowledgement, request_vote, vote
 from tests.raft.network import between

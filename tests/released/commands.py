@@ -17,7 +17,7 @@ import tempfile
 from anchor.__main__ import main
 
 # So that they are there already; the released version has them in other places.
-for name in ("anchor.cli.run", "anchor.cli.verbs.asking", "anchor.cli", "anchor.verbs"):
+for name in ("anchor.cli.run", "anchor.cli.commands.dispatch", "anchor.cli", "anchor.verbs"):
     with contextlib.suppress(ModuleNotFoundError):
         importlib.import_module(name)
 

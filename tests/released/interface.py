@@ -16,10 +16,14 @@ from typing import Any
 
 import anchor.client
 
+# Each version keeps the command-line parser in a different module.
 try:
-    from anchor.cli.plan import plan_for
-except ModuleNotFoundError:  # the released version has it elsewhere
-    from anchor.plan import plan_for  # type: ignore[import-not-found,no-redef]
+    from anchor.cli.parse import plan_for
+except ModuleNotFoundError:
+    try:
+        from anchor.cli.plan import plan_for  # type: ignore[import-not-found,no-redef]
+    except ModuleNotFoundError:
+        from anchor.plan import plan_for  # type: ignore[import-not-found,no-redef]
 
 VERBS = (
     "get", "put", "del", "ls", "import", "export", "status", "members", "leader", "dashboard",

@@ -19,8 +19,8 @@ from anchor.raft import (
     Refused,
     SnapshotMetadata,
 )
+from anchor.replica.auth_revision import JudgedEarly, judged_by
 from anchor.replica.errors import DiskFull, NodeError, RightsChanged
-from anchor.replica.judging import JudgedEarly, judged_by
 from anchor.replica.replica import Replica
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import MemoryLog

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from anchor.fsm import CloseSession, DeleteRange, Result, Transaction, encode_command, encode_put
-from anchor.fsm.history import LARGE_DELETION_KEYS
+from anchor.fsm.apply.history import LARGE_DELETION_KEYS
 from anchor.raft import Options, Role
 from anchor.replica import replica as replica_module
 from anchor.replica.back_pressure import BULK_BACKLOG, FULL_BACKLOG, STUCK_ELECTION_TIMEOUTS

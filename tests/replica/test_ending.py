@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import Ends, Result, Status, Write, encode_command, ending
-from anchor.fsm.session_records import Held
+from anchor.fsm import Ends, Result, Status, Write, encode_command
+from anchor.fsm.apply import expiry
+from anchor.fsm.encoding.session_records import Held
 from anchor.raft import Room
 from tests.replica.replicas import TICK_MS, World
 from tests.replica.test_leader_clock import agreed, elected
@@ -41,7 +42,7 @@ def test_what_one_entry_leaves_ends_with_the_next_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The leader does not wait until somebody writes, nor until it looks again."""
-    monkeypatch.setattr(ending, "MOST_AT_ONCE", Held(3, 1 << 20))
+    monkeypatch.setattr(expiry, "MOST_AT_ONCE", Held(3, 1 << 20))
     world, leader = elected()
     hold(world, 10)
     pass_time(world, TTL_MS - 1000)

@@ -10,7 +10,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from anchor.security import folder
+from anchor.security import pki_directory
 from anchor.security.certificates import Authority
 from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, NODE_FILES, USER_FILES
 from anchor.settings import CredentialFiles
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 def made_in(directory: Path, *node_ids: str, users: tuple[str, ...] = ()) -> Path:
     """Make a folder for these nodes and users."""
-    folder.create(directory, dict.fromkeys(node_ids, ()))
+    pki_directory.create(directory, dict.fromkeys(node_ids, ()))
     if users:
-        folder.add(directory, {}, users)
+        pki_directory.add(directory, {}, users)
     return directory
 
 

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
-from anchor.security import folder
+from anchor.security import pki_directory
 from anchor.security.certificates import Authority, Pair
 from anchor.security.credentials import BadCredentials, Credentials, load
 from anchor.security.names import AUTHORITY_FILE, AUTHORITY_KEY_FILE, NODE_FILES
@@ -92,7 +92,7 @@ def test_a_python_that_knows_older_curves_only_will_do(
 
 def test_a_certificate_tells_the_names_of_its_node(tmp_path: Path) -> None:
     """Browsers may use them."""
-    folder.create(tmp_path / "s", {"node1": ["10.0.0.1", "Node1.lan", "*.svc.local"]})
+    pki_directory.create(tmp_path / "s", {"node1": ["10.0.0.1", "Node1.lan", "*.svc.local"]})
     hosts = load(files_in(tmp_path / "s/node1"), "node1").hosts
     assert hosts == {"localhost", "node1.lan", "*.svc.local"}
 
@@ -259,8 +259,8 @@ def test_what_cannot_be_renewed_is_named(directory: Path) -> None:
     whole = certificate.read_bytes()
     for damaged in (b"", whole[:200], (directory / AUTHORITY_FILE).read_bytes()):
         certificate.write_bytes(damaged)
-        with pytest.raises(folder.FolderError, match=f"{certificate} cannot be renewed"):
-            folder.renew(directory)
+        with pytest.raises(pki_directory.FolderError, match=f"{certificate} cannot be renewed"):
+            pki_directory.renew(directory)
     key = serialization.load_pem_private_key((directory / AUTHORITY_KEY_FILE).read_bytes(), None)
     locked = key.private_bytes(
         serialization.Encoding.PEM,
@@ -268,5 +268,5 @@ def test_what_cannot_be_renewed_is_named(directory: Path) -> None:
         serialization.BestAvailableEncryption(b"secret"),
     )
     (directory / AUTHORITY_KEY_FILE).write_bytes(locked)
-    with pytest.raises(folder.FolderError, match="cannot be used: Password"):
-        folder.renew(directory)
+    with pytest.raises(pki_directory.FolderError, match="cannot be used: Password"):
+        pki_directory.renew(directory)

@@ -10,9 +10,9 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from anchor.api.certified import Certificate
-from anchor.node.monitoring.events import Events
-from anchor.security import folder
+from anchor.api.auth.certificate_monitor import Certificate
+from anchor.node.events import Events
+from anchor.security import pki_directory
 from anchor.security.certificates import Authority
 from anchor.security.credentials import BadCredentials, Credentials
 from anchor.security.names import AUTHORITY_FILE, AUTHORITY_KEY_FILE
@@ -121,13 +121,13 @@ def replace_ca(directory: Path, days: int) -> None:
 def test_an_expired_ca_signs_nothing_and_an_expiring_one_warns(tmp_path: Path) -> None:
     """No file changes when ``secure renew`` or ``secure add`` fails."""
     directory = made_in(tmp_path / "secure", "n1")
-    assert not folder.ca_expiry_warning(directory)
+    assert not pki_directory.ca_expiry_warning(directory)
     replace_ca(directory, 2)
-    assert folder.ca_expiry_warning(directory).startswith("The CA expires on ")
+    assert pki_directory.ca_expiry_warning(directory).startswith("The CA expires on ")
     replace_ca(directory, -2)
     before = {path: path.read_bytes() for path in directory.glob("*/*")}
-    with pytest.raises(folder.FolderError, match=r"ca\.crt expired on"):
-        folder.renew(directory)
-    with pytest.raises(folder.FolderError, match=r"ca\.crt expired on"):
-        folder.add(directory, {"n2": ()}, ["bob"])
+    with pytest.raises(pki_directory.FolderError, match=r"ca\.crt expired on"):
+        pki_directory.renew(directory)
+    with pytest.raises(pki_directory.FolderError, match=r"ca\.crt expired on"):
+        pki_directory.add(directory, {"n2": ()}, ["bob"])
     assert {path: path.read_bytes() for path in directory.glob("*/*")} == before

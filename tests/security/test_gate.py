@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from anchor.etcd.calls import AUTH_CALLS, CALLS
-from anchor.security.gate import CALL_NEEDS, NOBODY, Gate, Need, Policy, meets
-from anchor.security.rights import ALL_RIGHTS, NO_RIGHTS, Rights, span_of_prefix
+from anchor.etcd.methods import AUTH_CALLS, CALLS
+from anchor.security.access_policy import CALL_NEEDS, NOBODY, Gate, Need, Policy, meets
+from anchor.security.permissions import ALL_RIGHTS, NO_RIGHTS, Rights, span_of_prefix
 from anchor.security.users import USER, Token, User, hash_of_token, token_name
 
 

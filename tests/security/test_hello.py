@@ -6,7 +6,7 @@ import random
 import ssl
 from contextlib import suppress
 
-from anchor.security.hello import prefers_x25519
+from anchor.security.client_hello import prefers_x25519
 
 
 def hello_of(curve: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> bytes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from anchor.security.rights import (
+from anchor.security.permissions import (
     ALL_KEYS,
     ALL_RIGHTS,
     Rights,

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from anchor.security.cert_chain import show_with_issuers
 from anchor.security.certificates import Authority
-from anchor.security.shown import show_with_issuers
 from tests.security.folders import below_a_root
 
 pytestmark = pytest.mark.skipif(

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.security.rights import ALL_RIGHTS, Rights, span_of_key, span_of_prefix
+from anchor.security.permissions import ALL_RIGHTS, Rights, span_of_key, span_of_prefix
 from anchor.security.users import (
     Accounts,
     Token,

@@ -12,8 +12,8 @@ from bisect import bisect_left
 from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact, Result, Status, Transaction, Write
-from anchor.fsm.codec import decode_batch
 from anchor.fsm.commands import named_write
+from anchor.fsm.encoding.commands import decode_batch
 from tests.fsm.model import Model
 from tests.linearizability.revisions import Point
 from tests.raft.invariants import require

@@ -51,7 +51,7 @@ def call(node: Node, ask: Callable[[EtcdService], object], tell: Callable[[objec
 
 
 class Wait:
-    """Somebody who waits for the replica, as :class:`anchor.node.waiting.Waiter` does."""
+    """Somebody who waits for the replica, as :class:`anchor.node.sync.Waiter` does."""
 
     def __init__(self, node: Node, lose: Callable[[object], None]) -> None:
         self.deadline = (node.clock_ms() + REQUEST_MS) / 1000

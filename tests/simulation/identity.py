@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.alone import Step, next_step
+from anchor.node.bootstrap.single_node import Step, next_step
 from anchor.raft import (
     AppendEntriesResponse,
     InstallSnapshotResponse,
@@ -13,9 +13,9 @@ from anchor.raft import (
     TimeoutNow,
 )
 from anchor.settings import OLDEST_PROTOCOL
-from anchor.transport.admission import Admission, Rejection
 from anchor.transport.codec.header import Envelope
 from anchor.transport.options import LocalMember
+from anchor.transport.peer_auth import Admission, Rejection
 
 if TYPE_CHECKING:
     from anchor.raft import Configuration, Message

@@ -1,6 +1,6 @@
 """Clients that want the same lock, and what it guards.
 
-They run :mod:`anchor.client.holding` itself, each in a process with a clock of its own that is
+They run :mod:`anchor.client.core.lock_protocol` itself, each in a process with a clock of its own that is
 stopped and killed now and then. What may never be: two who both know that they hold the lock, one
 who came later and is first, or a lock that nobody can have any more.
 
@@ -13,10 +13,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, cast
 
 from anchor.client.clock import clock
+from anchor.client.core.lock_protocol import GRACE_SHARE, SAFE_SHARE, Holding, Lines
+from anchor.client.core.retry import Calls
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError, Locked
-from anchor.client.holding import GRACE_SHARE, SAFE_SHARE, Holding, Lines
-from anchor.client.retrying import Calls
 from tests.raft.invariants import require
 from tests.simulation.exchanges import Exchanges
 from tests.simulation.plan import DRIFT

@@ -166,7 +166,7 @@ class Network:
 
 
 class Stream:
-    """One node's questions to its leader: what ``anchor.node.forwarding`` needs of a stream."""
+    """One node's questions to its leader: what ``anchor.node.requests.forwarding`` needs of a stream."""
 
     def __init__(self, network: Network, asker: Node, leader: Node) -> None:
         self.asker = asker

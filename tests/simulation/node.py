@@ -11,17 +11,17 @@ import random
 from typing import TYPE_CHECKING, cast
 
 from anchor.fsm import StateMachine
-from anchor.fsm.recent import RecentChanges
-from anchor.node.apply_stall import ApplyStall
+from anchor.fsm.mvcc.recent_changes import RecentChanges
+from anchor.node.batching.wan_pipelining import Distance, Spaced
+from anchor.node.bootstrap.single_node import LISTEN_SECONDS, Step
 from anchor.node.consistency import Consistency
-from anchor.node.distance import Distance, Spaced
-from anchor.node.forwarding import Forwarding
-from anchor.node.membership.alone import LISTEN_SECONDS, Step
 from anchor.node.membership.promotion import promote
-from anchor.node.out_of_touch import OutOfTouch
+from anchor.node.monitoring.apply_stall import ApplyStall
+from anchor.node.requests.forwarding import Forwarding
 from anchor.node.snapshots.compaction import Thresholds, place_among
 from anchor.node.startup import LEASE_SHARE
-from anchor.node.watches import Watches
+from anchor.node.watch.fan_out import Watches
+from anchor.node.watch.leader_loss import OutOfTouch
 from anchor.raft import (
     Configuration,
     InstallSnapshot,
@@ -30,8 +30,8 @@ from anchor.raft import (
     Role,
     SnapshotMetadata,
 )
+from anchor.replica.batch_policy import AtOnce
 from anchor.replica.errors import NodeError, Removed
-from anchor.replica.pace import AtOnce
 from anchor.replica.replica import FORGET_NOTHING, Replica
 from anchor.settings import HISTORY_PROTOCOL
 from tests.raft.invariants import require

@@ -93,7 +93,7 @@ class Upgrade(Fault):
 
 
 def upgrade(cluster: Cluster) -> None:
-    """Have all members speak what they can, as ``anchor.node.membership.versions`` does."""
+    """Have all members speak what they can, as ``anchor.node.membership.protocol_version`` does."""
     leader = cluster.leader()
     if leader is not None:
         if leader.raft.cluster_speaks(NEWEST_PROTOCOL):

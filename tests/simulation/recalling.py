@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
-from anchor.node.monitoring.digests import Digests
+from anchor.node.membership.corruption_check import Digests
 from anchor.raft import Role
 from anchor.transport import CompareDigest
 from tests.raft.invariants import require

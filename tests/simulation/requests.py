@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import TYPE_CHECKING, ClassVar, NamedTuple, TypeAlias, cast
 
-from anchor.api.answers import Problem
-from anchor.api.transactions import results_of
+from anchor.api.http.responses import Problem
+from anchor.api.kv.transactions import results_of
 from anchor.fsm import (
     ByKey,
     Comparison,

@@ -11,16 +11,16 @@ from http.client import HTTPMessage
 from typing import TYPE_CHECKING, cast
 from urllib.parse import parse_qs
 
-from anchor.api.answers import Problem, json_answer, not_found, ok
-from anchor.api.changes import fields_of
-from anchor.api.history import revision_line
-from anchor.api.keys import key_of
+from anchor.api.http.key_path import key_of
+from anchor.api.http.query import seconds_of
+from anchor.api.http.responses import Problem, json_answer, not_found, ok
+from anchor.api.http.revision_header import revision_line
+from anchor.api.kv.listing import Listing
+from anchor.api.kv.transaction_parser import Reading
+from anchor.api.kv.transactions import results_of
+from anchor.api.kv.watch_format import fields_of
 from anchor.api.limits import Limits
-from anchor.api.listing import Listing
-from anchor.api.quantities import seconds_of
 from anchor.api.sessions import SessionId, parse_id
-from anchor.api.transaction_text import Reading
-from anchor.api.transactions import results_of
 from anchor.client.connections import Answer, Broken
 from anchor.fsm import (
     ANSWERS_KEPT,
@@ -37,7 +37,7 @@ from anchor.fsm import (
     session_id,
 )
 from anchor.node.consistency import Consistency
-from anchor.node.listing import KeyPage, Moment, page_of
+from anchor.node.reads.listing import KeyPage, Moment, page_of
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
 
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     import random
     from collections.abc import Callable
 
-    from anchor.api.answers import Answer as ApiAnswer
+    from anchor.api.http.responses import Answer as ApiAnswer
     from anchor.api.store import Store
     from anchor.client.connections import Request
     from anchor.fsm import Ending, KeyRange, KeyValue

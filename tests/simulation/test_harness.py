@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import CloseSession, KeyValue, Result, StateMachine, encode_command
-from anchor.node.watches import Watches
+from anchor.node.watch.fan_out import Watches
 from tests.simulation.network import Network
 from tests.simulation.node import Node
 from tests.simulation.operators import Nobody
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.fsm import Change
-    from anchor.node.watches import Scope
+    from anchor.node.watch.fan_out import Scope
     from anchor.replica.writes import Pending
     from tests.simulation.story import Story
 

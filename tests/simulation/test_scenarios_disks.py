@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.membership.lost_disk import needed_of_others, other_voters, who_lacks
+from anchor.node.membership.auto_replace import needed_of_others, other_voters, who_lacks
 from tests.simulation.lost_disks import propose_in_place, replace_disk
 from tests.simulation.plan import Plan
 from tests.simulation.story import Story, told

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.membership.alone import LISTEN_SECONDS
+from anchor.node.bootstrap.single_node import LISTEN_SECONDS
 from anchor.raft import Configuration, Member, NotReady
 from tests.simulation.lost_disks import propose_in_place
 from tests.simulation.operators import ChangeMembers, Join, with_learners

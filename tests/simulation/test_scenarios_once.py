@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.fsm.codec import decode_batch
+from anchor.fsm.encoding.commands import decode_batch
 from anchor.raft import EntryKind
 from tests.linearizability import Outcome
 from tests.simulation.requests import Once

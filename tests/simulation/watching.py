@@ -11,9 +11,9 @@ import json
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.changes import ChangeFormat, fields_of
+from anchor.api.kv.watch_format import ChangeFormat, fields_of
 from anchor.fsm import KEY_PREFIX
-from anchor.node.watches import Scope
+from anchor.node.watch.fan_out import Scope
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
 from tests.simulation.network import CLOSE_MS
@@ -34,7 +34,7 @@ UNREAD_BYTES = 1000  # more than that, and a node waits until the client has rea
 
 
 class Telling:
-    """What :mod:`anchor.api.watching` does on a greenlet of its own for each client."""
+    """What :mod:`anchor.api.kv.watch` does on a greenlet of its own for each client."""
 
     def __init__(self, node: Node, watcher: Watcher, scope: Scope, form: ChangeFormat) -> None:
         self.revision = watcher.revision

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.client import ClientError, CommitUnknown, Compacted, Refused
 from anchor.client.aio import Client
 from anchor.client.connections import Request
-from anchor.client.retrying import Span
+from anchor.client.core.retry import Span
 from tests.soak.asking import HARMLESS, Fate, Reply, fate_of, number_in
 from tests.soak.watchers import PAUSE_SECONDS, SILENCE_SECONDS, Watcher
 

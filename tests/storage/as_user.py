@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli import checks
+from anchor.cli import preflight
 from anchor.storage import StorageError
 from tests.storage.building import opened
 from tests.storage.test_snapshots import grow
@@ -43,8 +43,8 @@ def main(uid: int, gid: int, path: Path, last_index: int) -> None:
     os.setuid(uid)
     os.umask(0o077)  # as a node has it
     try:
-        checks.check_directory(path)
-        checks.await_predecessor(path)
+        preflight.check_directory(path)
+        preflight.await_predecessor(path)
         with opened(path) as directory:
             grow(directory, last_index)
             directory.create_snapshot().verify()

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.storage import DataDirectory
-from anchor.storage.sharing import Sharing
+from anchor.storage.hard_links import Sharing
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

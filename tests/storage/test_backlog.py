@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import encode_delete
-from anchor.node.storage_load import DirectoryLoad
+from anchor.node.diskspace.storage_load import DirectoryLoad
 from tests.cluster.shims import compiled
 from tests.storage import hung_syncs
 from tests.storage.building import opened

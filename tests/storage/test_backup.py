@@ -9,20 +9,16 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import SetAccess, StateMachine
-from anchor.fsm.records import CONFIGURATION_KEY, encode_configuration
+from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Configuration, EntryKind, HardState, Member
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.storage import (
-    DataDirectory,
-    ForeignDirectoryError,
-    StorageError,
-    restoring,
-)
+from anchor.storage import DataDirectory, ForeignDirectoryError, StorageError
+from anchor.storage import restore as restoring
 from anchor.storage.backup import Backup
 from anchor.storage.backup_format import BackupError, encode_backup
 from anchor.storage.backup_reader import BackupReader
-from anchor.storage.restoring import Founder, restore
-from anchor.storage.sharing import Sharing
+from anchor.storage.hard_links import Sharing
+from anchor.storage.restore import Founder, restore
 from tests.fsm.entries import entry_of
 from tests.storage.building import copy_at_rest, opened
 from tests.storage.test_snapshots import grow

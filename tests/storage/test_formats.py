@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import StateMachine
-from anchor.fsm.records import APPLIED_KEY
+from anchor.fsm.encoding.records import APPLIED_KEY
 from anchor.raft import Entry, EntryKind, HardState
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import CorruptionError, DataDirectory, UnsupportedFormatError
 from anchor.storage.formats import FORMAT_OF_PROTOCOL
 from anchor.storage.recovery import examine, recover
-from anchor.storage.restoring import restore
+from anchor.storage.restore import restore
 from anchor.storage.stable import DIRECTORY_FORMAT
 from tests.storage.building import NODE_ID, as_after_a_crash, configuration, opened
 from tests.storage.test_backup import FOUNDER, backup_of, drained, reader

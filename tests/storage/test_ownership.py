@@ -13,7 +13,7 @@ import pytest
 
 from anchor.storage import ForeignDirectoryError
 from anchor.storage.ownership import why_denied
-from anchor.storage.restoring import check_empty
+from anchor.storage.restore import check_empty
 from tests.storage.as_user import as_root, run_as
 from tests.storage.building import opened
 

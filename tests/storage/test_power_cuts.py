@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import DataDirectory, StorageError
-from anchor.system.durable import sync_file
+from anchor.system.fsync import sync_file
 from tests.cluster import power
 from tests.storage.building import NODE_ID, configuration, opened
 from tests.storage.test_torn_tails import PAGE_BYTES, append, newest_log

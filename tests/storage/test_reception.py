@@ -117,7 +117,7 @@ def test_a_disk_that_cannot_take_it_is_said_so(
     def fail(*_: object) -> int:
         raise OSError(code, os.strerror(code))
 
-    monkeypatch.setattr("anchor.storage.reception.os.write", fail)
+    monkeypatch.setattr("anchor.storage.snapshot_staging.os.write", fail)
     with pytest.raises(StorageError) as caught:
         fill(source, reception)
     assert isinstance(caught.value, DiskFullError) == (code != errno.EIO)

@@ -20,7 +20,7 @@ from anchor.storage import (
     LockedError,
     RocksLog,
     StorageError,
-    restoring,
+    restore,
 )
 from anchor.storage.recovery import examine, mistakes_in, recover
 from tests.fsm.entries import command, entry_of, put
@@ -371,7 +371,7 @@ def test_root_leaves_no_files_of_its_own_in_a_directory_of_another_user(tmp_path
     with pytest.raises(ForeignDirectoryError, match=r"belongs to user .*, and you are root"):
         examine(tmp_path / "d")
     with pytest.raises(ForeignDirectoryError, match="and you are root"):
-        restoring.check_empty(tmp_path / "d")
+        restore.check_empty(tmp_path / "d")
 
 
 def test_a_damaged_snapshot_of_the_old_cluster_stops_nothing(tmp_path: Path) -> None:

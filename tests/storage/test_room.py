@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.storage import Room, rocks
-from anchor.storage.room import (
+from anchor.storage.disk_space import (
     BALLAST_BYTES,
     BALLAST_FILE,
     BALLAST_PIECES,

@@ -10,7 +10,7 @@ import pytest
 
 from anchor.fsm import StateMachine
 from anchor.storage import DiskFullError
-from anchor.storage.sharing import Sharing
+from anchor.storage.hard_links import Sharing
 from tests.storage.building import opened, sharing
 from tests.storage.test_snapshots import carried, grow, join
 

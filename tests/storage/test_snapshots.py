@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from anchor.fsm import KeyValue, StateMachine
-from anchor.fsm.records import CONFIGURATION_KEY, encode_configuration
+from anchor.fsm.encoding.records import CONFIGURATION_KEY, encode_configuration
 from anchor.raft import Entry, EntryKind, HardState, SnapshotMetadata
 from anchor.storage import (
     CorruptionError,

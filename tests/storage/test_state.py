@@ -14,7 +14,7 @@ import pytest
 from anchor.fsm import StateMachine, Write
 from anchor.storage import CorruptionError, RocksState, StorageError, checkpoint, state_cache
 from anchor.storage.rocksdb_files import manifest
-from anchor.system import share
+from anchor.system import cgroup_limits
 from tests.cluster.processes import eventually
 from tests.fsm.entries import command, entry_of, put
 from tests.storage.building import copy_at_rest, sharing
@@ -216,7 +216,7 @@ def test_a_state_takes_a_modest_part_of_the_memory(
     """Of that of its container, where there is one; however many records it has."""
     pages = {"SC_PAGE_SIZE": 4096, "SC_PHYS_PAGES": 64 << 18}
     monkeypatch.setattr("os.sysconf", pages.__getitem__)
-    monkeypatch.setattr(share, "_GROUPS", tmp_path)
+    monkeypatch.setattr(cgroup_limits, "_GROUPS", tmp_path)
     if limit is not None:
         (tmp_path / "memory.max").write_text(f"{limit}\n")
     monkeypatch.setattr(RocksState, "key_count", lambda _: 1_000_000_000)

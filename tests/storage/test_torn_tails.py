@@ -18,7 +18,7 @@ from anchor.raft import Entry, EntryKind
 from anchor.storage import CorruptionError, DataDirectory, ForeignDirectoryError
 from anchor.storage.raft_database import RaftDatabase, WriteCounts
 from anchor.storage.recovery import examine, recover
-from anchor.storage.restoring import check_empty
+from anchor.storage.restore import check_empty
 from anchor.storage.rocksdb_files.manifest import current_manifest
 from anchor.storage.rocksdb_files.record_file import BLOCK_BYTES, HEADER
 from anchor.storage.rocksdb_files.unwritten import SECTOR_BYTES, Tail, find_tails

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.reading import unknown_variables
-from anchor.system import crash
+from anchor.cli.config.loader import unknown_variables
+from anchor.system import failpoints
 
-SOURCES = Path(crash.__file__).parents[1]
+SOURCES = Path(failpoints.__file__).parents[1]
 
 
 def test_every_point_is_passed_at_one_place_and_has_a_meaning() -> None:
@@ -24,14 +24,14 @@ def test_every_point_is_passed_at_one_place_and_has_a_meaning() -> None:
         for path in sorted(SOURCES.rglob("*.py"))
         for name in re.findall(r"^ +point\(\"([a-z.]+)\"\)", path.read_text(), re.MULTILINE)
     ]
-    assert sorted(passed) == sorted(crash.POINTS)
+    assert sorted(passed) == sorted(failpoints.POINTS)
 
 
 @pytest.mark.parametrize(("wanted", "passes"), [("sync.after", 0), ("sync.after:3", 2)])
 def test_a_process_dies_at_the_point_it_was_told(wanted: str, passes: int) -> None:
     """The nth time it gets there, by SIGKILL, whatever else it passes."""
     program = (
-        "from anchor.system.crash import point\n"
+        "from anchor.system.failpoints import point\n"
         "while True:\n"
         "    point('sync.before')\n"
         "    point('sync.after')\n"
@@ -39,7 +39,7 @@ def test_a_process_dies_at_the_point_it_was_told(wanted: str, passes: int) -> No
     )
     ended = subprocess.run(
         [sys.executable, "-c", program],
-        env=os.environ | {crash.VARIABLE: wanted},
+        env=os.environ | {failpoints.VARIABLE: wanted},
         capture_output=True,
         timeout=20,
         check=False,
@@ -50,26 +50,26 @@ def test_a_process_dies_at_the_point_it_was_told(wanted: str, passes: int) -> No
 
 def test_without_the_variable_a_point_is_nothing() -> None:
     """Not even a comparison."""
-    assert crash._resolve({}) is crash._nothing
+    assert failpoints._resolve({}) is failpoints._nothing
 
 
 def test_what_was_built_ignores_the_variable_and_says_so() -> None:
     """One line; nothing where it is not set."""
-    line = crash.complaint({crash.VARIABLE: "sync.after"}, available=False)
+    line = failpoints.complaint({failpoints.VARIABLE: "sync.after"}, available=False)
     assert line == "ANCHOR_CRASH_AT: ignored: crash points work from the sources only"
-    assert crash.complaint({}, available=False) is None
-    assert crash.complaint({crash.VARIABLE: "sync.after"}) is None
+    assert failpoints.complaint({}, available=False) is None
+    assert failpoints.complaint({failpoints.VARIABLE: "sync.after"}) is None
 
 
 def test_an_installed_package_has_no_points(tmp_path: Path) -> None:
     """What tells the sources is the project's own file beside the package."""
-    assert crash.is_available()
-    assert not crash.is_available(tmp_path / "site-packages" / "anchor")
+    assert failpoints.is_available()
+    assert not failpoints.is_available(tmp_path / "site-packages" / "anchor")
 
 
 @pytest.mark.parametrize("wanted", ["sync", "sync.after:0", "sync.after:x", "no.such"])
 def test_a_name_that_is_none_is_said_to_be_ignored(wanted: str) -> None:
     """A test that waits for a crash should know why there is none."""
-    (line,) = unknown_variables({crash.VARIABLE: wanted})
+    (line,) = unknown_variables({failpoints.VARIABLE: wanted})
     assert "is not a crash point's name" in line
-    assert crash._resolve({crash.VARIABLE: wanted}) is crash._nothing
+    assert failpoints._resolve({failpoints.VARIABLE: wanted}) is failpoints._nothing

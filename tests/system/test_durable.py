@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.system import durable
+from anchor.system import fsync as durable
 
 
 @pytest.fixture

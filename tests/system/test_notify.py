@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.system.notify import ServiceManager
+from anchor.system.sd_notify import ServiceManager
 from tests.system.manager import Listening
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.system import share
+from anchor.system import cgroup_limits
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -23,18 +23,18 @@ def groups(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setattr("os.sysconf", pages.__getitem__)
     monkeypatch.setattr(os, "sched_getaffinity", lambda _: set(range(8)), raising=False)
     monkeypatch.setattr("sys.platform", "linux")
-    monkeypatch.setattr(share, "_GROUPS", tmp_path)
-    monkeypatch.setattr(share, "_OWN", own)
+    monkeypatch.setattr(cgroup_limits, "_GROUPS", tmp_path)
+    monkeypatch.setattr(cgroup_limits, "_OWN", own)
     return tmp_path
 
 
 def test_without_limits_it_is_what_the_machine_has(groups: Path) -> None:
     """Whether there are no files, or none that says anything."""
-    assert (share.core_count(), share.memory_bytes()) == (8, 8 << 30)
+    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
     (groups / "cpu.max").write_text("max 100000\n")
     (groups / "memory.max").write_text("max\n")
-    share._OWN.unlink()
-    assert (share.core_count(), share.memory_bytes()) == (8, 8 << 30)
+    cgroup_limits._OWN.unlink()
+    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
 
 
 @pytest.mark.parametrize("where", ["", "system.slice", "system.slice/anchor.service"])
@@ -43,13 +43,13 @@ def test_the_tightest_limit_counts(groups: Path, where: str) -> None:
     (groups / "cpu.max").write_text("700000 100000\n")
     (groups / where / "cpu.max").write_text("350000 100000\n")
     (groups / where / "memory.max").write_text("1000000\n")
-    assert (share.core_count(), share.memory_bytes()) == (3, 1_000_000)
+    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (3, 1_000_000)
 
 
 def test_there_is_always_one_core(groups: Path) -> None:
     """Or half of one."""
     (groups / "cpu.max").write_text("50000 100000\n")
-    assert share.core_count() == 1
+    assert cgroup_limits.core_count() == 1
 
 
 def write_v1_limits(groups: Path, group: str, quota: int, memory: int) -> None:
@@ -64,8 +64,10 @@ def write_v1_limits(groups: Path, group: str, quota: int, memory: int) -> None:
 @pytest.mark.parametrize("where", ["", "docker", "docker/1a2b"])
 def test_cgroup_v1_limits_apply(groups: Path, where: str) -> None:
     """The limit may be on the process's own cgroup, on an ancestor, or on a container's root."""
-    share._OWN.write_text("5:cpuset:/\n4:memory:/docker/1a2b\n3:cpu,cpuacct:/docker/1a2b\n0::/\n")
+    cgroup_limits._OWN.write_text(
+        "5:cpuset:/\n4:memory:/docker/1a2b\n3:cpu,cpuacct:/docker/1a2b\n0::/\n"
+    )
     write_v1_limits(groups, "", -1, 9223372036854771712)
-    assert (share.core_count(), share.memory_bytes()) == (8, 8 << 30)
+    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (8, 8 << 30)
     write_v1_limits(groups, where, 250_000, 1_000_000)
-    assert (share.core_count(), share.memory_bytes()) == (2, 1_000_000)
+    assert (cgroup_limits.core_count(), cgroup_limits.memory_bytes()) == (2, 1_000_000)

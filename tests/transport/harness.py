@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, TypeVar
 from anchor.raft.configuration import Member
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.errors import InvalidMessage
-from anchor.raft.memory import Remembered
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -21,6 +20,7 @@ from anchor.raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
+from anchor.raft.peer_acks import Remembered
 from anchor.transport import (
     CompareDigest,
     ForwardRequest,
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.transport.channel import Channel
-    from anchor.transport.encryption import Encryption
+    from anchor.transport.mtls import Encryption
     from anchor.transport.outbox import Outbox
 
 CLUSTER = "cluster-of-tests"

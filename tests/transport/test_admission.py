@@ -8,15 +8,15 @@ import pytest
 
 from anchor.raft.configuration import Member
 from anchor.settings import NEWEST_PROTOCOL
-from anchor.transport.admission import (
+from anchor.transport.codec import Envelope
+from anchor.transport.options import LocalMember
+from anchor.transport.peer_auth import (
     Admission,
     Claim,
     RefusalLog,
     Rejection,
     check_certificate,
 )
-from anchor.transport.codec import Envelope
-from anchor.transport.options import LocalMember
 from anchor.transport.rpc import Status
 
 OURS = 11

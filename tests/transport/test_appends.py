@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.transport.appends import Appends, join_appends, overtaking
+from anchor.transport.chunk_size import FIRST_BYTES, LEAST_BYTES, Portions
 from anchor.transport.options import TransportOptions
-from anchor.transport.portions import FIRST_BYTES, LEAST_BYTES, Portions
 from tests.transport.harness import acknowledge, append
 
 if TYPE_CHECKING:
@@ -124,7 +124,7 @@ def test_a_heartbeat_overtakes_once_the_core_knows_where_the_logs_meet() -> None
 def test_a_portion_is_as_large_as_leaves_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """They grow while they leave at once, and after one that took too long the next fits."""
     now = 100.0
-    monkeypatch.setattr("anchor.transport.portions.time.monotonic", lambda: now)
+    monkeypatch.setattr("anchor.transport.chunk_size.time.monotonic", lambda: now)
     portions = Portions(1 << 20, seconds=0.25)
 
     def leaves_in(seconds: float) -> int:

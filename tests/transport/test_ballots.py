@@ -7,8 +7,8 @@ import threading
 import pytest
 
 from anchor.raft.messages import RequestVote, RequestVoteResponse
-from anchor.transport.admission import Rejection
 from anchor.transport.inbound import Ballots
+from anchor.transport.peer_auth import Rejection
 from tests.transport.harness import FakeNode
 
 

@@ -17,7 +17,7 @@ from anchor.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from anchor.transport import OrderRequest, TargetMember, codec, orders, raft_pb2
+from anchor.transport import OrderRequest, TargetMember, admin_requests, codec, raft_pb2
 from anchor.transport.codec import Malformed
 
 if TYPE_CHECKING:
@@ -197,24 +197,26 @@ def test_a_forward_request_must_ask_something() -> None:
         codec.decode_forward(b"")
 
 
-ORDERS: list[orders.Order] = [
-    orders.Promote("n1"),
-    orders.Transfer(),
-    orders.Replace((TargetMember("n1", "a:1", "h:1", voter=False),), force=True),
-    orders.Replace(()),
+ORDERS: list[admin_requests.Order] = [
+    admin_requests.Promote("n1"),
+    admin_requests.Transfer(),
+    admin_requests.Replace((TargetMember("n1", "a:1", "h:1", voter=False),), force=True),
+    admin_requests.Replace(()),
 ]
 
 
-@pytest.mark.parametrize("order", [*ORDERS, orders.Move("n1", DISK, "a:1", "h:1")])
+@pytest.mark.parametrize("order", [*ORDERS, admin_requests.Move("n1", DISK, "a:1", "h:1")])
 @pytest.mark.parametrize("forwarded", [False, True])
-def test_orders_survive_the_wire(order: orders.Order, *, forwarded: bool) -> None:
+def test_orders_survive_the_wire(order: admin_requests.Order, *, forwarded: bool) -> None:
     """What the leader reads is what was asked."""
     request = OrderRequest(order, forwarded)
     assert codec.decode_order(codec.encode_order(HEADER, request)) == (HEADER, request)
 
 
 @pytest.mark.parametrize("order", ORDERS)
-def test_the_first_releases_are_understood_when_they_give_orders(order: orders.Order) -> None:
+def test_the_first_releases_are_understood_when_they_give_orders(
+    order: admin_requests.Order,
+) -> None:
     """They write them as joins, which are read as what they are."""
     request = OrderRequest(order, forwarded=True)
     assert codec.decode_join(codec.encode_order_as_join(HEADER, request)) == (HEADER, request)

@@ -15,9 +15,9 @@ from anchor.raft.messages import AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
 from anchor.transport import JoinRequest, RemoveRequest, codec
 from anchor.transport import channel as channels
+from anchor.transport.admin_requests import OrderRequest, Promote
 from anchor.transport.channel import Channel
-from anchor.transport.encryption import Encryption
-from anchor.transport.orders import OrderRequest, Promote
+from anchor.transport.mtls import Encryption
 from anchor.transport.rpc import CallFailed, Status
 from anchor.transport.rpc.http2 import PREFACE
 from tests.security.folders import files_in, made_in

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from anchor.raft.memory import Remembered
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -12,6 +11,7 @@ from anchor.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
+from anchor.raft.peer_acks import Remembered
 from anchor.transport import (
     CallRefused,
     CompareDigest,
@@ -23,7 +23,7 @@ from anchor.transport import (
     RemoveRequest,
     TransportOptions,
     Unreachable,
-    orders,
+    admin_requests,
 )
 from anchor.transport import channel as channels
 from tests.transport.harness import CLUSTER, append, incarnation_of, net_of
@@ -260,7 +260,7 @@ def test_orders_are_asked_at_an_address(path: str, monkeypatch: pytest.MonkeyPat
     with net_of("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         monkeypatch.setattr(channels, "ORDER", path)
-        request = OrderRequest(orders.Promote("z"), forwarded=True)
+        request = OrderRequest(admin_requests.Promote("z"), forwarded=True)
         refusal = a.transport.order(net.members["b"].address, request, 5)
         assert b.orders == [request]
         assert refusal == OrderResponse("not_a_member", "no such member")

@@ -16,7 +16,7 @@ from anchor.transport.rpc import CallFailed, Status
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.transport.parts import Parts
+    from anchor.transport.dependencies import Parts
 
 OPTIONS = TransportOptions(silence_timeout_ms=1000)
 TIMEOUT_SECONDS = 0.6

@@ -6,10 +6,10 @@ import datetime as dt
 import math
 from typing import Any
 
-from anchor.tui.cluster import Sighting, cluster_of
-from anchor.tui.report import Report
-from anchor.tui.status import Event, read_event, read_status
-from anchor.tui.traffic import Traffic
+from anchor.tui.model.cluster import Sighting, cluster_of
+from anchor.tui.model.rates import Traffic
+from anchor.tui.model.status import Event, read_event, read_status
+from anchor.tui.model.view_model import Report
 
 NOW = 100_000.0
 CLOCK = dt.datetime(2026, 12, 17, 12, 4, 7, tzinfo=dt.UTC)

@@ -6,12 +6,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.tui.dashboard import Dashboard
-from anchor.tui.following import Changed
+from anchor.tui.model.watcher import Changed
 from tests.tui import clusters
 from tests.tui.store import AtOnce, Store
 
 if TYPE_CHECKING:
-    from anchor.tui.report import Report
+    from anchor.tui.model.view_model import Report
 
 WELL = {"node1": 0, "node2": 0, "node3": 312}
 

@@ -5,18 +5,18 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from anchor.client import Change, Compacted, Entry, KeyPage, ListedKey, PreconditionFailed
-from anchor.tui.client import Look
-from anchor.tui.history import Stage, stage_of
-from anchor.tui.locks import LockPage, Place
+from anchor.tui.model.client import Look
+from anchor.tui.model.key_history import Stage, stage_of
+from anchor.tui.model.locks import LockPage, Place
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.tui.ending import Ending
+    from anchor.tui.model.ttl import Ending
 
 
 class Store:
-    """What is needed of :class:`anchor.tui.client.DashboardClient`.
+    """What is needed of :class:`anchor.tui.model.client.DashboardClient`.
 
     ``done`` lists the changes of members.
     """

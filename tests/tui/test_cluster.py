@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from anchor.tui.cluster import Cluster, Sighting, State, Verdict, cluster_of, natural
-from anchor.tui.status import read_status
+from anchor.tui.model.cluster import Cluster, Sighting, State, Verdict, cluster_of, natural
+from anchor.tui.model.status import read_status
 from tests.tui.clusters import NOW, sightings, status
 
 THREE = {"node1": 0, "node2": 0, "node3": 5000}

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.tui.commands import COMMANDS
-from anchor.tui.help_view import KEYS
+from anchor.tui.views.help import KEYS
 from tests.tui import clusters
 from tests.tui.drawing import Drawn
 from tests.tui.store import Store

@@ -6,7 +6,7 @@ import queue
 from typing import Any
 
 from anchor.client import Unreachable
-from anchor.tui.fetching import HASTY_BEAT_SECONDS, Answered, Failed, Fetcher, Finding, Happened
+from anchor.tui.model.poller import HASTY_BEAT_SECONDS, Answered, Failed, Fetcher, Finding, Happened
 
 PATIENCE_SECONDS = 20.0
 

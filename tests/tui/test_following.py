@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.tui import following
-from anchor.tui.following import LINES_MAX, Changed, Follower, Following
+from anchor.tui.model import watcher
+from anchor.tui.model.watcher import LINES_MAX, Changed, Follower, Following
 from tests.client.fakes import FakeNode, Reply, problem
 
 if TYPE_CHECKING:
@@ -64,7 +64,7 @@ def followed(*replies: Reply) -> Iterator[tuple[FakeNode, Heard]]:
 def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Come back at once."""
     for name in ("RETRY_SECONDS", "DEAF_SECONDS"):
-        monkeypatch.setattr(following, name, 0.001)
+        monkeypatch.setattr(watcher, name, 0.001)
 
 
 def test_it_goes_on_from_the_last_revision_that_was_told_whole() -> None:
@@ -103,8 +103,8 @@ def test_a_node_that_knows_no_watches_is_left_alone(
     refusal: Reply, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """For a while, and nothing is said of it."""
-    monkeypatch.setattr(following, "RETRY_SECONDS", 1000.0)
-    monkeypatch.setattr(following, "NO_WATCH_SECONDS", 0.001)
+    monkeypatch.setattr(watcher, "RETRY_SECONDS", 1000.0)
+    monkeypatch.setattr(watcher, "NO_WATCH_SECONDS", 0.001)
     with followed(refusal, refusal, told(revision=7)) as (_, heard):
         assert heard.next() == (None, 7)
 

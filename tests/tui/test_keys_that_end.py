@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from anchor.tui.ending import Ending
+from anchor.tui.model.ttl import Ending
 from tests.tui.drawing import Drawn
 from tests.tui.store import Store
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui import locks_view
-from anchor.tui.locks import LockPage, Place, locks_in
-from anchor.tui.text import UNKNOWN
+from anchor.tui.model.locks import LockPage, Place, locks_in
+from anchor.tui.views import locks
+from anchor.tui.widgets.text import UNKNOWN
 from tests.tui.drawing import Drawn
 from tests.tui.store import Store
 from tests.tui.test_keys_that_end import pass_time
@@ -94,7 +94,7 @@ def test_locks_are_asked_for_while_they_are_shown_and_not_all_the_time(
     pass_time(dashboard, 10)
     assert dashboard.store.asked == asked + 10
     times = iter(range(100))
-    monkeypatch.setattr(locks_view, "monotonic", lambda: next(times) / 4)
+    monkeypatch.setattr(locks, "monotonic", lambda: next(times) / 4)
     pass_time(dashboard, 10)
     assert dashboard.store.asked == asked + 12
     assert " 8 s" in rows(dashboard)[0]  # counted down meanwhile

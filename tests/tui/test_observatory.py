@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.events_screen import first_told
-from anchor.tui.fetching import Answered, Failed, Happened
-from anchor.tui.observatory import Observatory
-from anchor.tui.status import Requests, read_event, read_events, read_status
-from anchor.tui.traffic import Flow, Traffic, total_of
+from anchor.tui.model.collector import Observatory
+from anchor.tui.model.poller import Answered, Failed, Happened
+from anchor.tui.model.rates import Flow, Traffic, total_of
+from anchor.tui.model.status import Requests, read_event, read_events, read_status
+from anchor.tui.views.event_list import first_told
 from tests.tui.clusters import CLOCK, NOW, status
 
 if TYPE_CHECKING:
-    from anchor.tui.status import Status
+    from anchor.tui.model.status import Status
 
 
 def said(node_id: str, leader_id: str | None = "node2") -> Status:

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from anchor.tui.ages import Ages
-from anchor.tui.history import KEPT_BYTES, PAGE_STAGES
-from anchor.tui.text import UNKNOWN
+from anchor.tui.model.key_history import KEPT_BYTES, PAGE_STAGES
+from anchor.tui.model.revision_times import Ages
+from anchor.tui.widgets.text import UNKNOWN
 from tests.tui.drawing import Drawn
 from tests.tui.store import Store
 

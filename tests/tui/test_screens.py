@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.tui.cluster import Sighting, cluster_of
-from anchor.tui.ending import Ending
-from anchor.tui.report import Report
-from anchor.tui.themes import in_ascii
-from anchor.tui.verdict import wording
+from anchor.tui.model.cluster import Sighting, cluster_of
+from anchor.tui.model.ttl import Ending
+from anchor.tui.model.view_model import Report
+from anchor.tui.views.health_banner import wording
+from anchor.tui.widgets.themes import in_ascii
 from tests.tui import clusters
 from tests.tui.drawing import WELL, Drawn
 from tests.tui.store import Store

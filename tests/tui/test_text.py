@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from anchor.tui.charts import bar, chart, sparkline
-from anchor.tui.editor import Editor
-from anchor.tui.line import Line
-from anchor.tui.picture import Picture
-from anchor.tui.text import UNKNOWN, clip, milliseconds, shown, size, span, width_of
-from anchor.tui.values import form_of, lines_of
+from anchor.tui.widgets.canvas import Picture
+from anchor.tui.widgets.charts import bar, chart, sparkline
+from anchor.tui.widgets.editor import Editor
+from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.text import UNKNOWN, clip, milliseconds, shown, size, span, width_of
+from anchor.tui.widgets.value_format import form_of, lines_of
 
 
 def test_nothing_in_a_text_can_do_anything_to_the_terminal() -> None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.kv import consistency_of
+from anchor.api.kv.single_key import consistency_of
 
 if TYPE_CHECKING:
     import falcon

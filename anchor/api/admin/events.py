@@ -11,9 +11,9 @@ import json
 import re
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import bad_request
-from anchor.api.listeners import Listener, Listeners
-from anchor.api.quantities import seconds_of
+from anchor.api.http.query import seconds_of
+from anchor.api.http.responses import bad_request
+from anchor.api.net.subscribers import Listener, Listeners
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.store import Store
-    from anchor.node.monitoring.events import Event, Events
+    from anchor.node.events import Event, Events
 
 MAX_WAIT_SECONDS = 60.0
 KEEP_ALIVE_SECONDS = 15.0  # a stream with nothing to say says so, for proxies on the way

@@ -9,8 +9,8 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Answer, Problem, json_answer, ok, send
-from anchor.etcd.cluster import ETCD_VERSION
+from anchor.api.http.responses import Answer, Problem, json_answer, ok, send
+from anchor.etcd.services.cluster import ETCD_VERSION
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Removed, WrongCluster
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL, VERSION

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Answer, send
+from anchor.api.http.responses import Answer, send
 from anchor.settings import VERSION
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.api.answers import Answer, bad_request, json_answer, ok
-from anchor.api.bodies import check_object, parse, parse_object
+from anchor.api.http.body import check_object, parse, parse_object
+from anchor.api.http.responses import Answer, bad_request, json_answer, ok
 from anchor.replica.errors import WrongCluster
 from anchor.transport import TargetMember
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.node.monitoring.durations import Durations
+from anchor.node.monitoring.histograms import Durations
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     import falcon
     from prometheus_client import CollectorRegistry, Metric
 
-    from anchor.api.listeners import Listeners
+    from anchor.api.net.request_counters import Traffic
+    from anchor.api.net.subscribers import Listeners
     from anchor.api.store import Store
-    from anchor.api.traffic import Traffic
-    from anchor.node.monitoring.figures import Family
+    from anchor.node.monitoring.metrics import Family
 
 
 class Metrics:

@@ -1,6 +1,6 @@
 """Rights as JSON: what is granted, and what is taken back.
 
-They are written by :func:`anchor.api.granted.described_rights`.
+They are written by :func:`anchor.api.auth.permissions_json.described_rights`.
 
 ``{"read": [{"prefix": "app/"}], "write": [{"key": "app/x"}], "state": true, "admin": false}``: each
 may be missing. A prefix or a key is text, unless ``"encoding"`` says ``base64``.
@@ -10,11 +10,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, cast
 
-from anchor.api.answers import bad_request
-from anchor.api.bodies import check_object
-from anchor.api.documents import named
-from anchor.api.lines import bytes_of
-from anchor.security.rights import Rights, span_of_key, span_of_prefix
+from anchor.api.http.body import check_object
+from anchor.api.http.key_json import named
+from anchor.api.http.responses import bad_request
+from anchor.api.kv.ndjson import bytes_of
+from anchor.security.permissions import Rights, span_of_key, span_of_prefix
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -11,13 +11,13 @@ import secrets
 import time
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Problem, bad_request, json_answer, not_found, ok, send
-from anchor.api.bodies import parse_object
-from anchor.api.environ import json_body_of
-from anchor.api.granted import described_rights
-from anchor.api.grants import GRANT_FIELDS, grants_of, with_grants, without_grants
-from anchor.api.registrar import is_last_administrator
-from anchor.security.rights import NO_RIGHTS
+from anchor.api.admin.permissions_parser import GRANT_FIELDS, grants_of, with_grants, without_grants
+from anchor.api.auth.permissions_json import described_rights
+from anchor.api.auth.user_admin import is_last_administrator
+from anchor.api.http.body import parse_object
+from anchor.api.http.responses import Problem, bad_request, json_answer, not_found, ok, send
+from anchor.api.http.wsgi import json_body_of
+from anchor.security.permissions import NO_RIGHTS
 from anchor.security.tokens import TOKEN_BEGINS
 from anchor.security.users import (
     TOKEN_ID_DIGITS,
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
     import falcon
 
+    from anchor.api.auth.user_admin import Registrar
     from anchor.api.limits import Limits
-    from anchor.api.registrar import Registrar
     from anchor.security.users import Accounts
 
 _ID = re.compile(rf"[0-9a-f]{{{TOKEN_ID_DIGITS},64}}")

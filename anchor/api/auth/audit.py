@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.api.connections import place
-from anchor.security.gate import current
+from anchor.api.net.connections import place
+from anchor.security.access_policy import current
 from anchor.security.tokens import TOKEN_BEGINS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
 
 GATHERED_SECONDS = 60.0
 MOST_KINDS = 32

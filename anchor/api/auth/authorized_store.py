@@ -1,15 +1,15 @@
 """The store as its callers may use it: each call is judged by who asks, whichever door it came by.
 
 It stands between all routes and the node, so none can read or write a key past it. Who asks is
-:data:`anchor.security.gate.current`.
+:data:`anchor.security.access_policy.current`.
 
 - A read is judged before it waits for the newest state, and once more behind that, if rights have
   changed meanwhile.
 - A write is judged here by the rights that this node knows. If the leader knows newer ones, it is
-  sent back (:mod:`anchor.replica.judging`), and judged again.
+  sent back (:mod:`anchor.replica.auth_revision`), and judged again.
 - What happens only if a key is as expected tells how it is. So who may not read it may not ask for
   that, nor is told anything of what was there before.
-- Which sessions a write may use is judged with it: :mod:`anchor.api.owners`.
+- Which sessions a write may use is judged with it: :mod:`anchor.api.auth.ownership`.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.api.judge import Judge
-from anchor.api.judged_watches import JudgedWatches
-from anchor.api.owners import Owners, names_no_session
-from anchor.api.registrar import Registrar, member_ids
+from anchor.api.auth.authorized_watches import JudgedWatches
+from anchor.api.auth.authorizer import Judge
+from anchor.api.auth.ownership import Owners, names_no_session
+from anchor.api.auth.user_admin import Registrar, member_ids
 from anchor.fsm import (
     CloseSession,
     Compact,
@@ -36,8 +36,8 @@ from anchor.fsm import (
     spans_of,
 )
 from anchor.replica.errors import RightsChanged
-from anchor.security.gate import Gate, current
-from anchor.security.rights import (
+from anchor.security.access_policy import Gate, current
+from anchor.security.permissions import (
     ALL_KEYS,
     has_key,
     span_of_key,
@@ -48,8 +48,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
     from typing import TypeVar
 
-    from anchor.api.certified import Certificate
-    from anchor.api.owners import Request
+    from anchor.api.auth.certificate_monitor import Certificate
+    from anchor.api.auth.ownership import Request
     from anchor.api.store import Backup, Entries, Membership, Store
     from anchor.etcd.store import Watches
     from anchor.fsm import (
@@ -62,12 +62,12 @@ if TYPE_CHECKING:
         Span,
     )
     from anchor.node.consistency import Consistency
-    from anchor.node.listing import KeyPage, LockPage
-    from anchor.node.monitoring.events import Events
-    from anchor.node.monitoring.figures import Family
+    from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
+    from anchor.node.monitoring.metrics import Family
     from anchor.node.reads.context import ReadContext
-    from anchor.security.gate import AccessRecords, Policy
+    from anchor.node.reads.listing import KeyPage, LockPage
+    from anchor.security.access_policy import AccessRecords, Policy
 
     _T = TypeVar("_T")
     _Judged = TypeVar("_Judged")

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING
 
 from anchor.fsm import KEY_PREFIX, prefix_end, span_of
 from anchor.replica.errors import Forbidden, Unauthenticated
-from anchor.security.gate import NOBODY, current
-from anchor.security.rights import span_of_key
+from anchor.security.access_policy import NOBODY, current
+from anchor.security.permissions import span_of_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.judge import Judge
+    from anchor.api.auth.authorizer import Judge
     from anchor.api.store import Store
     from anchor.fsm import Change, Span
-    from anchor.node.watches import Follower, Format, Scope
+    from anchor.node.watch.fan_out import Follower, Format, Scope
     from anchor.replica.errors import NodeError
-    from anchor.security.gate import Caller
+    from anchor.security.access_policy import Caller
 
 
 class JudgedWatches:

@@ -7,23 +7,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.audit import Audit
-from anchor.api.connections import place
-from anchor.api.unready import Unready
+from anchor.api.auth.audit import Audit
+from anchor.api.net.connections import place
+from anchor.api.net.permissive_warnings import Unready
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.refusals import refusal_of
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
-from anchor.security.gate import CALL_NEEDS, NOBODY, Gate, Need, current, meets
-from anchor.security.rights import Rights, has_key, is_single_key, span_of_prefix
+from anchor.security.access_policy import CALL_NEEDS, NOBODY, Gate, Need, current, meets
+from anchor.security.permissions import Rights, has_key, is_single_key, span_of_prefix
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.api.grpc_line import GrpcLine as Line
+    from anchor.api.net.grpc_socket import GrpcLine as Line
     from anchor.api.store import Store
     from anchor.fsm import Span
-    from anchor.security.gate import Caller
+    from anchor.security.access_policy import Caller
 
 
 # Each request comes by these: to look them up anew takes as long as to use them.

@@ -9,13 +9,13 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.node.monitoring.figures import counter, gauge
+from anchor.node.monitoring.metrics import counter, gauge
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.node.monitoring.events import Events
-    from anchor.node.monitoring.figures import Family
+    from anchor.node.events import Events
+    from anchor.node.monitoring.metrics import Family
     from anchor.security.credentials import Credentials
 
 WARNED_DAYS = 30

@@ -41,15 +41,15 @@ from anchor.fsm import (
     session_written_in,
 )
 from anchor.replica.errors import Forbidden, ForeignSession
-from anchor.security.gate import current
-from anchor.security.rights import has_key
+from anchor.security.access_policy import current
+from anchor.security.permissions import has_key
 
 if TYPE_CHECKING:
-    from anchor.api.judge import Judge
+    from anchor.api.auth.authorizer import Judge
     from anchor.api.store import Store as Node
     from anchor.fsm import Command, KnownSession, Operation
-    from anchor.security.gate import Caller
-    from anchor.security.rights import Rights
+    from anchor.security.access_policy import Caller
+    from anchor.security.permissions import Rights
 
 _NUMBER_BYTES = 8
 _ANY_TOKEN = bytes(8)

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.documents import named
-from anchor.security.rights import is_single_key
+from anchor.api.http.key_json import named
+from anchor.security.permissions import is_single_key
 
 if TYPE_CHECKING:
     from anchor.fsm import Span
-    from anchor.security.rights import Rights
+    from anchor.security.permissions import Rights
 
 
 def described_rights(rights: Rights) -> dict[str, object]:
-    """Write them as :mod:`anchor.api.grants` reads them."""
+    """Write them as :mod:`anchor.api.admin.permissions_parser` reads them."""
     return {
         "read": [_place_of(span) for span in rights.reads],
         "write": [_place_of(span) for span in rights.writes],

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.granted import described_rights
-from anchor.api.history import check_history
+from anchor.api.auth.permissions_json import described_rights
+from anchor.api.http.revision_header import check_history
 from anchor.fsm import SetAccess, Status, encode_command
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Forbidden, NodeError, RightsChanged, Unauthenticated
-from anchor.security.gate import Need, current, meets
-from anchor.security.rights import Rights
+from anchor.security.access_policy import Need, current, meets
+from anchor.security.permissions import Rights
 from anchor.security.users import (
     ADMINISTRATOR,
     ENTERED,
@@ -30,14 +30,14 @@ from anchor.security.users import (
     User,
     token_name,
 )
-from anchor.system import beat
+from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.audit import Audit
+    from anchor.api.auth.audit import Audit
     from anchor.api.store import Store
-    from anchor.security.gate import Gate
+    from anchor.security.access_policy import Gate
     from anchor.security.users import Accounts
 
 _log = logging.getLogger("anchor.api")
@@ -180,7 +180,7 @@ class Introduction:
     def keep_up(self) -> None:
         """Say it once this node is a member, and whenever it is not said any more; for ever."""
         while True:
-            gevent.sleep(beat.until(LOOK_SECONDS))
+            gevent.sleep(aligned_timers.until(LOOK_SECONDS))
             self.look()
 
     def look(self) -> None:

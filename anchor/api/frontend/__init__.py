@@ -10,12 +10,12 @@ Theory of operation
 ===================
 
 All front processes accept connections at the node's port for clients. While few ask at a time, the
-owner has them all (``sharing.py``). Else they deal themselves with what most requests are, a read
+owner has them all (``balancing.py``). Else they deal themselves with what most requests are, a read
 or a write of a single key: decrypt, parse, judge, answer. The owner gets batches of serialized
-commands and of keys, over a socket of each (``channel.py``), and gives results and records; it has
+commands and of keys, over a socket of each (``anchor/api/ipc/channel.py``), and gives results and records; it has
 a greenlet for none of them.
 
-Everything else is the owner's. It gets the connection itself (``passing.py``), with what has been
+Everything else is the owner's. It gets the connection itself (``anchor/api/ipc/fd_passing.py``), with what has been
 heard on it, and goes on as if it had accepted it: so all routes, sessions, watches, and etcd's
 clients, are as they are without front processes. An encrypted connection cannot change hands: its
 front process goes on with the encryption, and the owner talks to it in plain text. A client that
@@ -36,21 +36,21 @@ The files
 =========
 
 ====================  ===========================================================================
-``board.py``          counters that all processes of a node see
-``channel.py``        messages between two of them
-``passing.py``        passes connections on
-``sharing.py``        which clients the owner serves itself
-``relay.py``          between an encrypted connection and the owner
-``store.py``          the node, as a front process sees it
-``gathering.py``      has requests leave together; ``batches.py``: what leaves then
-``among_others.py``   serves those there who ask at the same time
-``judge.py``          judges callers there
-``conversations.py``  serves a client's connection there
-``serving.py``        the front process
-``owner.py``          what the owner does for them
+``anchor/api/net/shared_counters.py``          counters that all processes of a node see
+``anchor/api/ipc/channel.py``        messages between two of them
+``anchor/api/ipc/fd_passing.py``        passes connections on
+``balancing.py``        which clients the owner serves itself
+``anchor/api/ipc/tls_relay.py``          between an encrypted connection and the owner
+``remote_store.py``          the node, as a front process sees it
+``batcher.py``      has requests leave together; ``batches.py``: what leaves then
+``callback_path.py``   serves those there who ask at the same time
+``authorizer.py``          judges callers there
+``dispatch.py``  serves a client's connection there
+``process.py``        the front process
+``backend.py``          what the owner does for them
 ``workers.py``        Gunicorn's workers: both kinds of processes
-``arbiter.py``        their parent; ``processes.py``: what it keeps of them
-``errors.py``         what a node answers instead of a result, on its way
+``arbiter.py``        their parent; ``anchor/api/ipc/process_table.py``: what it keeps of them
+``anchor/api/ipc/errors.py``         what a node answers instead of a result, on its way
 ====================  ===========================================================================
 """
 

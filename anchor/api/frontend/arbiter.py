@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.front.workers import FrontWorker
-from anchor.api.server import NodeArbiter
+from anchor.api.frontend.workers import FrontWorker
+from anchor.api.server.application import NodeArbiter
 
 if TYPE_CHECKING:
-    from anchor.api.front.processes import FrontProcesses
-    from anchor.api.server import NodeApplication
+    from anchor.api.ipc.process_table import FrontProcesses
+    from anchor.api.server.application import NodeApplication
 
 
 class FrontsArbiter(NodeArbiter):

@@ -8,16 +8,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NoReturn, cast
 
-from anchor.api.front.store import Elsewhere
-from anchor.api.judge import Judge
-from anchor.api.judged import JudgedStore
-from anchor.api.registrar import Registrar
-from anchor.security.gate import Gate, Policy
+from anchor.api.auth.authorized_store import JudgedStore
+from anchor.api.auth.authorizer import Judge
+from anchor.api.auth.user_admin import Registrar
+from anchor.api.frontend.remote_store import Elsewhere
+from anchor.security.access_policy import Gate, Policy
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.front.store import FrontStore
+    from anchor.api.frontend.remote_store import FrontStore
     from anchor.api.store import Store
     from anchor.fsm import Span
 

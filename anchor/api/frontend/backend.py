@@ -10,10 +10,8 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 from gevent import get_hub, socket
 
-from anchor.api.front.channel import Channel
-from anchor.api.front.errors import said
-from anchor.api.front.passing import Passage, receive_files
-from anchor.api.front.store import (
+from anchor.api.auth.authorized_store import JudgedStore
+from anchor.api.frontend.remote_store import (
     ACCESS,
     ASK,
     CONSISTENCIES,
@@ -25,20 +23,22 @@ from anchor.api.front.store import (
     TOLD,
     WRITE,
 )
-from anchor.api.judged import JudgedStore
+from anchor.api.ipc.channel import Channel
+from anchor.api.ipc.errors import said
+from anchor.api.ipc.fd_passing import Passage, receive_files
 from anchor.fsm import REPLAYED, Ending, keys_written
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded, RightsChanged
-from anchor.system import beat
+from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.conversation import Conversations
-    from anchor.api.front.conversations import OwnerConversations
+    from anchor.api.frontend.dispatch import OwnerConversations
+    from anchor.api.server.dispatch import Conversations
     from anchor.api.store import Store
     from anchor.fsm import ResultFields
-    from anchor.node.together import Outcome, Together
+    from anchor.node.requests.batched import Outcome, Together
 
 _log = logging.getLogger("anchor.api")
 
@@ -102,7 +102,7 @@ class Fronts:
     def keep_telling(self) -> None:
         """Tell all of them how the node is, where they do not ask; for ever."""
         while True:
-            gevent.sleep(beat.until(STATE_SECONDS))
+            gevent.sleep(aligned_timers.until(STATE_SECONDS))
             for front in self._open:
                 front.answer()
 

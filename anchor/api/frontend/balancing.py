@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from anchor.api.front.board import Board
+    from anchor.api.net.shared_counters import Board
 
 FEW, MANY = 4, 8
 """While fewer ask, whoever comes is the owner's; once more do, it gives them back. It is not known

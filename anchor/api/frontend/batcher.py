@@ -1,6 +1,6 @@
 """Requests gather in a front process, and leave together.
 
-They go by the pace of a member's own rounds (:mod:`anchor.node.gathering`): those who were answered
+They go by the pace of a member's own rounds (:mod:`anchor.node.batching.policy`): those who were answered
 together come back together, and to wait for them a moment makes one message of two. While messages
 are under way others gather, but not for long: one that waits for a leader, say, holds nobody up.
 """
@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from gevent import get_hub
 
-from anchor.node.gathering import QUIET_SECONDS, Gathering
-from anchor.node.idling import OnceIdle
-from anchor.node.waiting import Alarm
+from anchor.node.batching.idle_flush import OnceIdle
+from anchor.node.batching.policy import QUIET_SECONDS, Gathering
+from anchor.node.sync import Alarm
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.front.batches import Requests
+    from anchor.api.frontend.batches import Requests
     from anchor.replica.writes import Pending
 
 Kind = TypeVar("Kind")

@@ -1,19 +1,19 @@
 """Has clients that ask at the same time served without a greenlet for each, in a front process.
 
-It does what :mod:`anchor.node.among_others` does in the node's own.
+It does what :mod:`anchor.node.requests.callbacks` does in the node's own.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor.node.among_others import Asked, Line, tell
+from anchor.node.requests.callbacks import Asked, Line, tell
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.api.front.store import FrontStore
+    from anchor.api.frontend.remote_store import FrontStore
     from anchor.node.consistency import Consistency
 
 

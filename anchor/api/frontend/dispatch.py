@@ -5,24 +5,24 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.api.connections import NEVER, Connection
-from anchor.api.conversation import Conversations
-from anchor.api.front import sharing
-from anchor.api.front.relay import Relays
-from anchor.api.front.store import Elsewhere
-from anchor.api.plain import CALL_PREFIX
+from anchor.api.frontend import balancing
+from anchor.api.frontend.remote_store import Elsewhere
+from anchor.api.http.fast_parser import CALL_PREFIX
+from anchor.api.ipc.tls_relay import Relays
+from anchor.api.net.connections import NEVER, Connection
+from anchor.api.server.dispatch import Conversations
 
 if TYPE_CHECKING:
     import socket
 
-    from anchor.api.connections import Connections
-    from anchor.api.conversation import GunicornWorker
-    from anchor.api.entrance import Entrance
-    from anchor.api.front.board import SharedConnections
-    from anchor.api.front.passing import Passage, Passed
-    from anchor.api.plain import Plain
-    from anchor.api.single_keys import Server
-    from anchor.etcd.door import Door
+    from anchor.api.http.fast_parser import Plain
+    from anchor.api.ipc.fd_passing import Passage, Passed
+    from anchor.api.net.connections import Connections
+    from anchor.api.net.shared_counters import SharedConnections
+    from anchor.api.net.tls_accept import Entrance
+    from anchor.api.server.callback_path import Server
+    from anchor.api.server.dispatch import GunicornWorker
+    from anchor.etcd.grpc import Door
 
 
 class FrontConversations(Conversations):
@@ -43,7 +43,7 @@ class FrontConversations(Conversations):
 
     def hold(self, listener: socket.socket, client: socket.socket, address: object) -> None:
         """Serve a connection to its end, or have the owner do that."""
-        may_go = self._entrance is None or sharing.may_encrypt(self._board)
+        may_go = self._entrance is None or balancing.may_encrypt(self._board)
         if may_go and self._offer(Connection(client, address, self.connections)):
             client.close()
         else:
@@ -56,14 +56,14 @@ class FrontConversations(Conversations):
         assert take is not None  # noqa: S101 - it was just made
 
         def take_most(connection: Connection, heard: bytes) -> bool:
-            is_to_look = (connection.served + 1) % sharing.LOOK_EVERY == 0
-            return not (is_to_look and sharing.are_few(self._board)) and take(connection, heard)
+            is_to_look = (connection.served + 1) % balancing.LOOK_EVERY == 0
+            return not (is_to_look and balancing.are_few(self._board)) and take(connection, heard)
 
         self._take = take_most
 
     def _offer(self, connection: Connection, heard: bytes | None = None) -> bool:
         """Have the owner go on with a connection, if few ask and it has time."""
-        if self._shared.offered >= sharing.FEW or not sharing.are_few(self._board):
+        if self._shared.offered >= balancing.FEW or not balancing.are_few(self._board):
             return False
         self._shared.offered += 1
         with suppress(OSError):
@@ -73,7 +73,7 @@ class FrontConversations(Conversations):
     def _serve_plain(self, connection: Connection, buffer: bytes, plain: Plain) -> bytes | None:
         if plain[1].startswith(CALL_PREFIX):
             return self._pass_on(connection, buffer)
-        is_to_look = connection.served % sharing.LOOK_EVERY == 0 and not connection.is_encrypted
+        is_to_look = connection.served % balancing.LOOK_EVERY == 0 and not connection.is_encrypted
         if is_to_look and self._offer(connection, buffer):
             return None
         connection.deadline = NEVER
@@ -151,7 +151,7 @@ class OwnerConversations(Conversations):
         connection = PassedConnection(passed, self.connections, passage)
         connection.user, connection.served = passed.user, passed.served
         is_its_to_encrypt = passed.heard is None and self._entrance is not None
-        if is_its_to_encrypt and not sharing.may_encrypt(self._board):  # many came at once
+        if is_its_to_encrypt and not balancing.may_encrypt(self._board):  # many came at once
             with suppress(OSError):
                 if passage.offer(connection, None):
                     connection.close()
@@ -175,7 +175,7 @@ class OwnerConversations(Conversations):
         connection.single_keys += 1
         if plain[1].startswith(CALL_PREFIX):
             connection.single_keys = 0
-        elif connection.single_keys % sharing.GIVEN_BACK_AFTER == 0 and self._is_better_off(
+        elif connection.single_keys % balancing.GIVEN_BACK_AFTER == 0 and self._is_better_off(
             connection
         ):
             connection.stays = True
@@ -188,7 +188,7 @@ class OwnerConversations(Conversations):
         """Whether a front process should go on with this one, and can."""
         if connection.stays or (connection.is_encrypted and not connection.relay):
             return False
-        return connection.relay > 0 or sharing.are_many(self._board)
+        return connection.relay > 0 or balancing.are_many(self._board)
 
     def _serve_unusual(
         self, listener: socket.socket, connection: Connection, buffer: bytes

@@ -11,30 +11,30 @@ import gevent
 from gevent import socket
 from gevent.event import Event
 
-from anchor.api.connections import SWEEP_SECONDS
-from anchor.api.front.among_others import FrontAmongOthers
-from anchor.api.front.board import SharedConnections
-from anchor.api.front.channel import Channel
-from anchor.api.front.conversations import FrontConversations
-from anchor.api.front.judge import judged
-from anchor.api.front.passing import Passage, send_files
-from anchor.api.front.processes import LEFT_ALONE
-from anchor.api.front.store import Elsewhere, FrontStore
-from anchor.api.judged import JudgedStore
-from anchor.api.kv import KeyValues
-from anchor.api.traffic import Traffic
-from anchor.api.worker import POLL_SECONDS, STOP_SECONDS, SWITCH_SECONDS
-from anchor.system import beat, cycles
-from anchor.system.ending import end_process
+from anchor.api.auth.authorized_store import JudgedStore
+from anchor.api.frontend.authorizer import judged
+from anchor.api.frontend.callback_path import FrontAmongOthers
+from anchor.api.frontend.dispatch import FrontConversations
+from anchor.api.frontend.remote_store import Elsewhere, FrontStore
+from anchor.api.ipc.channel import Channel
+from anchor.api.ipc.fd_passing import Passage, send_files
+from anchor.api.ipc.process_table import LEFT_ALONE
+from anchor.api.kv.single_key import KeyValues
+from anchor.api.net.connections import SWEEP_SECONDS
+from anchor.api.net.request_counters import Traffic
+from anchor.api.net.shared_counters import SharedConnections
+from anchor.api.server.worker import POLL_SECONDS, STOP_SECONDS, SWITCH_SECONDS
+from anchor.system import aligned_timers, gc_tuning
+from anchor.system.process_exit import end_process
 
 if TYPE_CHECKING:
     from collections.abc import MutableSequence
 
-    from anchor.api.answers import Answer
-    from anchor.api.entrance import Entrance
-    from anchor.api.front.workers import FrontWorker
+    from anchor.api.frontend.workers import FrontWorker
+    from anchor.api.http.responses import Answer
+    from anchor.api.net.tls_accept import Entrance
     from anchor.api.store import Store
-    from anchor.etcd.door import Door
+    from anchor.etcd.grpc import Door
 
 _log = logging.getLogger("anchor.api")
 
@@ -69,7 +69,7 @@ class FrontProcess:
 
     def run(self) -> None:
         """Serve once the node does, until told to stop."""
-        cycles.look_at_what_comes()
+        gc_tuning.look_at_what_comes()
         worker, is_told = self._worker, Event()
         self._store.when_told = is_told.set
         gevent.spawn(self._listen)
@@ -82,7 +82,7 @@ class FrontProcess:
         while worker.alive:
             worker.notify()
             self._row.spend(time.process_time())
-            gevent.sleep(beat.until(POLL_SECONDS))
+            gevent.sleep(aligned_timers.until(POLL_SECONDS))
         worker.stop_serving(servers, time.monotonic() + STOP_SECONDS)
 
     def _listen(self) -> None:
@@ -131,6 +131,6 @@ class FrontProcess:
         failed = entrance.failed_handshakes
         counted = failed["client"]
         while True:
-            gevent.sleep(beat.until(SWEEP_SECONDS))
+            gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
             self._row.failed_handshakes += failed["client"] - counted
             counted = failed["client"]

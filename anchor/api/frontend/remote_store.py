@@ -5,18 +5,18 @@ from __future__ import annotations
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from anchor.api.front.batches import Reads, Writes
-from anchor.api.front.errors import error_of
-from anchor.api.front.gathering import Gatherer
+from anchor.api.frontend.batcher import Gatherer
+from anchor.api.frontend.batches import Reads, Writes
+from anchor.api.ipc.errors import error_of
 from anchor.fsm import Ending, KeyValue, KnownSession, decode_value, result_of
 from anchor.node.consistency import Consistency
-from anchor.node.waiting import Waiter, answered, hurry_if_alone
+from anchor.node.sync import Waiter, answered, hurry_if_alone
 from anchor.replica.errors import CommitUnknown, RightsChanged, Stopping
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from anchor.api.front.channel import Channel
+    from anchor.api.ipc.channel import Channel
     from anchor.fsm import Result, ResultFields
     from anchor.replica.writes import Pending
 

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.connections import SWEEP_SECONDS
-from anchor.api.front.board import SharedConnections
-from anchor.api.worker import NodeWorker
-from anchor.system import beat
+from anchor.api.net.connections import SWEEP_SECONDS
+from anchor.api.net.shared_counters import SharedConnections
+from anchor.api.server.worker import NodeWorker
+from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
-    from anchor.api.connections import Connections
-    from anchor.api.conversation import Conversations
-    from anchor.system.accepting import Acceptor
+    from anchor.api.net.connections import Connections
+    from anchor.api.server.dispatch import Conversations
+    from anchor.system.acceptor import Acceptor
 
 
 class OwnerWorker(NodeWorker):
@@ -29,13 +29,13 @@ class OwnerWorker(NodeWorker):
         return SharedConnections(self.app.limits, board, board.owner)
 
     def _conversations(self) -> type[Conversations]:
-        from anchor.api.front.conversations import OwnerConversations  # noqa: PLC0415 - see above
+        from anchor.api.frontend.dispatch import OwnerConversations  # noqa: PLC0415 - see above
 
         return OwnerConversations
 
     def accept(self) -> list[Acceptor]:
         """Wait for front processes, not for clients."""
-        from anchor.api.front.owner import Fronts  # noqa: PLC0415 - see above
+        from anchor.api.frontend.backend import Fronts  # noqa: PLC0415 - see above
 
         assert self.app.fronts is not None  # noqa: S101 - narrows the type
         self._fronts = Fronts(self.app.store, self.conversations, self.sockets[0])
@@ -49,7 +49,7 @@ class OwnerWorker(NodeWorker):
         """Count those that failed with clients whose hands front processes have shaken too."""
         counted = 0
         while True:
-            gevent.sleep(beat.until(SWEEP_SECONDS))
+            gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
             theirs = sum(row.failed_handshakes for row in self.app.board.fronts)
             failed["client"] += theirs - counted
             counted = theirs
@@ -69,7 +69,7 @@ class FrontWorker(NodeWorker):
 
     def load_wsgi(self) -> None:
         """Introduce this process to the owner."""
-        from anchor.api.front.serving import FrontProcess  # noqa: PLC0415 - see above
+        from anchor.api.frontend.process import FrontProcess  # noqa: PLC0415 - see above
 
         self._front = FrontProcess(self)
 

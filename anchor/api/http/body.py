@@ -6,7 +6,7 @@ import json
 from collections import Counter
 from typing import TYPE_CHECKING, NoReturn, Protocol
 
-from anchor.api.answers import Problem, bad_request
+from anchor.api.http.responses import Problem, bad_request
 from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:

@@ -10,12 +10,12 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.answers import Problem
-from anchor.api.asked import WriteConditions
+from anchor.api.http.request_headers import WriteConditions
+from anchor.api.http.responses import Problem
 from anchor.fsm import Condition
 
 if TYPE_CHECKING:
-    from anchor.api.asked import ConditionFields
+    from anchor.api.http.request_headers import ConditionFields
 
 TAGS_MAX = 64
 

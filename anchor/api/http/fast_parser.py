@@ -14,9 +14,15 @@ import re
 from binascii import unhexlify
 from typing import TypeAlias
 
-from anchor.api.asked import CONDITION_NAMES, AskedValues, ConditionFields, WriteConditions, named
-from anchor.api.documents import wants_json
-from anchor.api.keys import HOST
+from anchor.api.http.key_json import wants_json
+from anchor.api.http.key_path import HOST
+from anchor.api.http.request_headers import (
+    CONDITION_NAMES,
+    AskedValues,
+    ConditionFields,
+    WriteConditions,
+    named,
+)
 from anchor.security.tokens import token_in
 
 MAX_LINE_BYTES = 16 << 10  # a key of 4 KiB, each byte escaped, and some

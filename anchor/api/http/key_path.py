@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from urllib.parse import unquote_to_bytes
 
-from anchor.api.answers import Problem, bad_request
+from anchor.api.http.responses import Problem, bad_request
 
 KEY_PREFIX = b"/kv/"
 KEY_ROUTE = "/kv/{key}"

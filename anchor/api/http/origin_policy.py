@@ -24,8 +24,8 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Answer, Problem, send
-from anchor.api.asked import CONDITION_NAMES
+from anchor.api.http.request_headers import CONDITION_NAMES
+from anchor.api.http.responses import Answer, Problem, send
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -52,7 +52,7 @@ _ALLOWED = (
 
 
 def is_browser(environ: Mapping[str, str]) -> bool:
-    """Whether a request looks like a browser's; ``plain.py`` goes by the same fields."""
+    """Whether a request looks like a browser's; ``fast_parser.py`` goes by the same fields."""
     return (
         "HTTP_ORIGIN" in environ
         or "HTTP_SEC_FETCH_SITE" in environ

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from anchor.api.answers import bad_request
+from anchor.api.http.responses import bad_request
 
 _REVISION = re.compile(rb"[0-9]{1,19}")
 _SECONDS = re.compile(rb"([0-9]{1,9}(?:\.[0-9]{0,9})?)(ms|s|m|h)?")

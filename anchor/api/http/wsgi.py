@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Problem
-from anchor.api.asked import CONDITION_NAMES, Asked, ConditionFields
-from anchor.api.bodies import read_body
-from anchor.api.documents import wants_json
+from anchor.api.http.body import read_body
+from anchor.api.http.key_json import wants_json
+from anchor.api.http.request_headers import CONDITION_NAMES, Asked, ConditionFields
+from anchor.api.http.responses import Problem
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

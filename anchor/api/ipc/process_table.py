@@ -9,7 +9,7 @@ import socket
 import time
 from typing import TYPE_CHECKING
 
-from anchor.api.front.board import Board
+from anchor.api.net.shared_counters import Board
 
 if TYPE_CHECKING:
     from collections.abc import Collection

@@ -12,12 +12,12 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.connections import NEVER
-from anchor.api.grpc_line import notice_its_end
+from anchor.api.net.connections import NEVER
+from anchor.api.net.grpc_socket import notice_its_end
 
 if TYPE_CHECKING:
-    from anchor.api.connections import Connection
-    from anchor.api.front.passing import Passage
+    from anchor.api.ipc.fd_passing import Passage
+    from anchor.api.net.connections import Connection
 
 _PIECE_BYTES = 64 << 10
 

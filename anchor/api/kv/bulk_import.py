@@ -16,22 +16,22 @@ from typing import TYPE_CHECKING
 
 from gevent.lock import BoundedSemaphore
 
-from anchor.api.answers import Problem, json_answer
-from anchor.api.ending import why_not
-from anchor.api.history import check_history, revision_line
-from anchor.api.kv import as_problem
-from anchor.api.lines import Lines
+from anchor.api.http.responses import Problem, json_answer
+from anchor.api.http.revision_header import check_history, revision_line
+from anchor.api.kv.ndjson import Lines
+from anchor.api.kv.single_key import as_problem
+from anchor.api.kv.ttl import why_not
 from anchor.fsm import ends_of_write
 from anchor.replica.errors import CommitUnknown, NotAllDone
-from anchor.system.on_behalf import spawn_on_behalf
-from anchor.system.turns import Turns
+from anchor.system.context_spawn import spawn_on_behalf
+from anchor.system.yielding import Turns
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     import gevent
 
-    from anchor.api.answers import Answer
+    from anchor.api.http.responses import Answer
     from anchor.api.limits import Limits
     from anchor.api.store import Store
 

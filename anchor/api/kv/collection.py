@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Problem, bad_request, send
-from anchor.api.asked import CONDITION_NAMES
-from anchor.api.environ import asked_of
-from anchor.api.kv import consistency_of
-from anchor.api.lines import PIECE_CHARACTERS, write_line, write_lines
-from anchor.api.listing import Listing, parameters_of
-from anchor.api.loading import Loads
-from anchor.api.transactions import Deletions
-from anchor.system.turns import give_way
+from anchor.api.http.request_headers import CONDITION_NAMES
+from anchor.api.http.responses import Problem, bad_request, send
+from anchor.api.http.wsgi import asked_of
+from anchor.api.kv.bulk_import import Loads
+from anchor.api.kv.listing import Listing, parameters_of
+from anchor.api.kv.ndjson import PIECE_CHARACTERS, write_line, write_lines
+from anchor.api.kv.single_key import consistency_of
+from anchor.api.kv.transactions import Deletions
+from anchor.system.yielding import give_way
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

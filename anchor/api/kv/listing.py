@@ -8,12 +8,12 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from anchor.api.answers import Answer, bad_request
-from anchor.api.documents import text_of
-from anchor.api.ending import described, described_now
-from anchor.api.history import check_history, revision_line
-from anchor.api.keys import BAD_ESCAPE
-from anchor.api.quantities import revision_of
+from anchor.api.http.key_json import text_of
+from anchor.api.http.key_path import BAD_ESCAPE
+from anchor.api.http.query import revision_of
+from anchor.api.http.responses import Answer, bad_request
+from anchor.api.http.revision_header import check_history, revision_line
+from anchor.api.kv.ttl import described, described_now
 from anchor.fsm import KeyRange, ListedKey
 
 if TYPE_CHECKING:

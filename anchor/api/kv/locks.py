@@ -5,12 +5,12 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Answer, send
-from anchor.api.documents import text_of
-from anchor.api.ending import described_now
-from anchor.api.history import revision_line
-from anchor.api.listing import KEYS_MAX, limit_of, parameters_of
-from anchor.api.many import consistency_in, query_of
+from anchor.api.http.key_json import text_of
+from anchor.api.http.responses import Answer, send
+from anchor.api.http.revision_header import revision_line
+from anchor.api.kv.collection import consistency_in, query_of
+from anchor.api.kv.listing import KEYS_MAX, limit_of, parameters_of
+from anchor.api.kv.ttl import described_now
 from anchor.fsm import KeyRange
 
 if TYPE_CHECKING:

@@ -23,14 +23,14 @@ from binascii import Error as NotBase64
 from binascii import a2b_base64
 from typing import TYPE_CHECKING, TypeAlias, cast
 
-from anchor.api.answers import Problem, bad_request
-from anchor.api.bodies import MAX_JSON_DEPTH, MAX_JSON_VALUES
-from anchor.api.cures import cure_of_fields, cure_of_text
-from anchor.api.documents import named
-from anchor.api.ending import NAMES as ENDING_NAMES
-from anchor.api.ending import ends_of_texts
-from anchor.api.keys import wrong_key
-from anchor.api.kv import value_too_large
+from anchor.api.http.body import MAX_JSON_DEPTH, MAX_JSON_VALUES
+from anchor.api.http.key_json import named
+from anchor.api.http.key_path import wrong_key
+from anchor.api.http.responses import Problem, bad_request
+from anchor.api.kv.format_hints import cure_of_fields, cure_of_text
+from anchor.api.kv.single_key import value_too_large
+from anchor.api.kv.ttl import NAMES as ENDING_NAMES
+from anchor.api.kv.ttl import ends_of_texts
 from anchor.fsm import encode_delete, encode_ends, encode_put
 from anchor.system.json_limits import JsonLimitError, check_json_limits
 

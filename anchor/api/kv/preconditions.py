@@ -6,9 +6,9 @@ import re
 from binascii import hexlify
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Problem, bad_idempotency_key
-from anchor.api.asked import WriteConditions, named
-from anchor.api.etags import condition_failed, condition_of
+from anchor.api.http.etags import condition_failed, condition_of
+from anchor.api.http.request_headers import WriteConditions, named
+from anchor.api.http.responses import Problem, bad_idempotency_key
 from anchor.api.sessions import no_session, parse_id
 from anchor.fsm import (
     ANSWERS_KEPT,
@@ -23,7 +23,7 @@ from anchor.fsm import (
 )
 
 if TYPE_CHECKING:
-    from anchor.api.asked import ConditionFields
+    from anchor.api.http.request_headers import ConditionFields
     from anchor.api.store import Store
 
 SEQUENCE_MAX = 2**63 - 1

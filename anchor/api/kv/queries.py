@@ -7,28 +7,28 @@ from typing import TYPE_CHECKING, Any
 
 from gevent.event import Event
 
-from anchor.api.answers import Problem, bad_request, not_found
-from anchor.api.environ import RERUN
-from anchor.api.etags import read_conditions_of
-from anchor.api.history import check_history
-from anchor.api.keys import key_of
-from anchor.api.kv import consistency_of
-from anchor.api.listeners import LOOK_SECONDS, has_hung_up
-from anchor.api.listing import parameters_of
-from anchor.api.quantities import revision_of, seconds_of
+from anchor.api.http.etags import read_conditions_of
+from anchor.api.http.key_path import key_of
+from anchor.api.http.query import revision_of, seconds_of
+from anchor.api.http.responses import Problem, bad_request, not_found
+from anchor.api.http.revision_header import check_history
+from anchor.api.http.wsgi import RERUN
+from anchor.api.kv.listing import parameters_of
+from anchor.api.kv.single_key import consistency_of
+from anchor.api.net.subscribers import LOOK_SECONDS, has_hung_up
 from anchor.fsm import KEY_PREFIX
 from anchor.node.consistency import Consistency
-from anchor.node.watches import Scope
+from anchor.node.watch.fan_out import Scope
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
-    from anchor.api.answers import Answer
-    from anchor.api.asked import Asked
-    from anchor.api.etags import ReadConditions
-    from anchor.api.kv import KeyValues
+    from anchor.api.http.etags import ReadConditions
+    from anchor.api.http.request_headers import Asked
+    from anchor.api.http.responses import Answer
+    from anchor.api.kv.single_key import KeyValues
     from anchor.api.limits import Limits
-    from anchor.api.places import Places
+    from anchor.api.net.watch_limit import Places
     from anchor.api.store import Store
     from anchor.fsm import Change, KeyValue
     from anchor.replica.errors import NodeError
@@ -151,7 +151,7 @@ _SILENCE = _Silence()
 
 
 class _Change:
-    """The next change of a key: a :class:`anchor.node.watches.Follower`."""
+    """The next change of a key: a :class:`anchor.node.watch.fan_out.Follower`."""
 
     def __init__(self, store: Store, key: bytes, revision: int) -> None:
         self._watches = store.watches

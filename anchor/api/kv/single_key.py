@@ -7,16 +7,16 @@ import re
 from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.api.answers import Answer, Problem, bad_request, method_not_allowed, not_found
-from anchor.api.asked import named
-from anchor.api.conditions import REPLAYED_LINE, command_on, refusal_on, write_conditions_of
-from anchor.api.documents import document_of
-from anchor.api.ending import NAMES, described, described_now, ends_of, why_not
-from anchor.api.etags import read_conditions_of
-from anchor.api.history import check_history, revision_line
-from anchor.api.judged import JudgedStore
-from anchor.api.keys import key_of
-from anchor.api.listing import parameters_of
+from anchor.api.auth.authorized_store import JudgedStore
+from anchor.api.http.etags import read_conditions_of
+from anchor.api.http.key_json import document_of
+from anchor.api.http.key_path import key_of
+from anchor.api.http.request_headers import named
+from anchor.api.http.responses import Answer, Problem, bad_request, method_not_allowed, not_found
+from anchor.api.http.revision_header import check_history, revision_line
+from anchor.api.kv.listing import parameters_of
+from anchor.api.kv.preconditions import REPLAYED_LINE, command_on, refusal_on, write_conditions_of
+from anchor.api.kv.ttl import NAMES, described, described_now, ends_of, why_not
 from anchor.api.sessions import check_spoken
 from anchor.fsm import Result, Status, encode_delete, encode_ends, encode_put
 from anchor.node.consistency import Consistency
@@ -25,8 +25,8 @@ from anchor.replica.errors import NodeError, Unauthenticated
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.asked import AskedValues, ConditionFields, WriteConditions
-    from anchor.api.etags import ReadConditions
+    from anchor.api.http.etags import ReadConditions
+    from anchor.api.http.request_headers import AskedValues, ConditionFields, WriteConditions
     from anchor.api.limits import Limits
     from anchor.api.store import Store
     from anchor.fsm import Ends, KeyValue, SessionResult

@@ -6,8 +6,8 @@ import json
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from anchor.api.changes import fields_of
-from anchor.api.documents import named
+from anchor.api.http.key_json import named
+from anchor.api.kv.watch_format import fields_of
 from anchor.fsm import decode_value, span_of
 from anchor.node.reads.context import INLINE_BYTES
 from anchor.node.reads.stream import ResponseStream

@@ -21,12 +21,12 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, cast
 
-from anchor.api.answers import Problem, bad_request
-from anchor.api.ending import NAMES as ENDING_NAMES
-from anchor.api.ending import ends_of_texts
-from anchor.api.keys import wrong_key
-from anchor.api.kv import value_too_large
-from anchor.api.lines import bytes_of
+from anchor.api.http.key_path import wrong_key
+from anchor.api.http.responses import Problem, bad_request
+from anchor.api.kv.ndjson import bytes_of
+from anchor.api.kv.single_key import value_too_large
+from anchor.api.kv.ttl import NAMES as ENDING_NAMES
+from anchor.api.kv.ttl import ends_of_texts
 from anchor.fsm import (
     MOST_OPERATIONS,
     Comparison,

@@ -4,16 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Answer, Problem, StreamedAnswer, bad_request, json_answer, send
-from anchor.api.bodies import parse, parse_object
-from anchor.api.conditions import REPLAYED_LINE, refusal_on, write_conditions_of
-from anchor.api.documents import named, text_of
-from anchor.api.ending import why_not
-from anchor.api.environ import asked_of, body_of, json_body_of
-from anchor.api.history import check_history, revision_line
-from anchor.api.judged import JudgedStore
-from anchor.api.transaction_gets import LargeGet, result_of_get, stream_of
-from anchor.api.transaction_text import Reading
+from anchor.api.auth.authorized_store import JudgedStore
+from anchor.api.http.body import parse, parse_object
+from anchor.api.http.key_json import named, text_of
+from anchor.api.http.responses import (
+    Answer,
+    Problem,
+    StreamedAnswer,
+    bad_request,
+    json_answer,
+    send,
+)
+from anchor.api.http.revision_header import check_history, revision_line
+from anchor.api.http.wsgi import asked_of, body_of, json_body_of
+from anchor.api.kv.preconditions import REPLAYED_LINE, refusal_on, write_conditions_of
+from anchor.api.kv.transaction_gets import LargeGet, result_of_get, stream_of
+from anchor.api.kv.transaction_parser import Reading
+from anchor.api.kv.ttl import why_not
 from anchor.fsm import (
     MOST_KEYS,
     ByKey,
@@ -40,7 +47,7 @@ from anchor.replica.errors import Compacted, FutureRevision, NodeError
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.asked import ConditionFields, WriteConditions
+    from anchor.api.http.request_headers import ConditionFields, WriteConditions
     from anchor.api.limits import Limits
     from anchor.api.store import Store
     from anchor.fsm import Operation

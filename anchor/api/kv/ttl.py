@@ -9,8 +9,8 @@ from __future__ import annotations
 from binascii import hexlify
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Problem, bad_request
-from anchor.api.quantities import seconds_of
+from anchor.api.http.query import seconds_of
+from anchor.api.http.responses import Problem, bad_request
 from anchor.api.sessions import no_session, parse_id
 from anchor.fsm import MOST_HELD, Ends, Impossible, session_id
 

@@ -7,24 +7,24 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gevent import get_hub
 
-from anchor.api.answers import bad_request
-from anchor.api.changes import ChangeFormat
-from anchor.api.endless import TakenOver
-from anchor.api.history import check_history
-from anchor.api.listing import parameters_of
-from anchor.api.quantities import revision_of
+from anchor.api.http.query import revision_of
+from anchor.api.http.responses import bad_request
+from anchor.api.http.revision_header import check_history
+from anchor.api.kv.listing import parameters_of
+from anchor.api.kv.watch_format import ChangeFormat
+from anchor.api.net.streaming import TakenOver
 from anchor.fsm import KEY_PREFIX
-from anchor.node.catching_up import Part, Parts
 from anchor.node.consistency import Consistency
-from anchor.node.watches import PROGRESS_SECONDS, Scope
+from anchor.node.watch.fan_out import PROGRESS_SECONDS, Scope
+from anchor.node.watch.unsynced import Part, Parts
 from anchor.replica.errors import Compacted, NodeError
 
 if TYPE_CHECKING:
     import falcon
 
-    from anchor.api.connections import Connection
     from anchor.api.limits import Limits
-    from anchor.api.places import Places
+    from anchor.api.net.connections import Connection
+    from anchor.api.net.watch_limit import Places
     from anchor.api.store import Store
 
 _PARAMETERS = ("key", "prefix", "since", "previous")

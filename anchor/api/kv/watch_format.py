@@ -9,10 +9,10 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.documents import named, numbers_of
-from anchor.api.ending import described
+from anchor.api.http.key_json import named, numbers_of
+from anchor.api.kv.ttl import described
 from anchor.fsm import KEY_PREFIX, decode_value, has_ended
-from anchor.node.watches import in_steps
+from anchor.node.watch.fan_out import in_steps
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -24,7 +24,7 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 class ChangeFormat(NamedTuple):
-    """How somebody is told of changes: a :class:`anchor.node.watches.Format`.
+    """How somebody is told of changes: a :class:`anchor.node.watch.fan_out.Format`.
 
     ``previous``: with what each replaced. ``chunked``: each time as a chunk of an answer (RFC 9112
     §7.1).

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from gevent.event import AsyncResult
 
-from anchor.api.answers import Problem
+from anchor.api.http.responses import Problem
 
 if TYPE_CHECKING:
     from collections.abc import Callable

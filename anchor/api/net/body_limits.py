@@ -7,20 +7,20 @@ from typing import TYPE_CHECKING, Protocol
 
 from gunicorn.http import errors as refused
 
-from anchor.api.answers import Problem, bad_idempotency_key, bad_request
-from anchor.api.bodies import whole_length
-from anchor.api.connections import NEVER
-from anchor.api.keys import KEY_PREFIX
-from anchor.api.pacing import Paced
-from anchor.system.turns import give_way
+from anchor.api.http.body import whole_length
+from anchor.api.http.key_path import KEY_PREFIX
+from anchor.api.http.responses import Problem, bad_idempotency_key, bad_request
+from anchor.api.net.chunked import Paced
+from anchor.api.net.connections import NEVER
+from anchor.system.yielding import give_way
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from gunicorn.http.message import Request
 
-    from anchor.api.connections import Connection
-    from anchor.api.endless import Endless
+    from anchor.api.net.connections import Connection
+    from anchor.api.net.streaming import Endless
 
 _DISCARD_BYTES = 64 << 10
 _TLS_BEGINS = b"\x16\x03"  # RFC 8446 §5.1: a handshake, of any version

@@ -26,10 +26,10 @@ from gevent import get_hub, getcurrent
 from gevent.hub import Waiter
 from gevent.monkey import get_original
 
-from anchor.api.answers import Problem
-from anchor.api.capacity import Capacity
-from anchor.system import beat, haste
-from anchor.system.turns import give_way
+from anchor.api.http.responses import Problem
+from anchor.api.net.body_budget import Capacity
+from anchor.system import aligned_timers, direct_switch
+from anchor.system.yielding import give_way
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from greenlet import greenlet
 
     from anchor.api.limits import Limits
-    from anchor.etcd.door.line import Speaker
+    from anchor.etcd.grpc.socket_protocol import Speaker
     from anchor.security.tls import TlsStream
 
 RECEIVE_BYTES = 64 << 10
@@ -95,7 +95,7 @@ class Connections:
 
         Of a client that waited alone it is sent at once.
         """
-        if haste.is_called_for():
+        if direct_switch.is_called_for():
             connection.flush()
             return
         if not self._unflushed:
@@ -148,7 +148,7 @@ class Connections:
         """Sweep, on the greenlet that this is called on."""
         self._since_looked()
         while True:
-            gevent.sleep(beat.until(SWEEP_SECONDS))
+            gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
             self.sweep(self._since_looked())
 
 

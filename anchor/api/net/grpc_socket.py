@@ -5,11 +5,11 @@ from __future__ import annotations
 import socket
 from typing import TYPE_CHECKING
 
-from anchor.api.answers import Problem
-from anchor.api.connections import NEVER
+from anchor.api.http.responses import Problem
+from anchor.api.net.connections import NEVER
 
 if TYPE_CHECKING:
-    from anchor.api.connections import Connection
+    from anchor.api.net.connections import Connection
 
 HTTP2_BEGINS = b"PRI *"  # RFC 9113 §3.4 and §11.6: no request of HTTP/1.1 does
 
@@ -26,7 +26,7 @@ def notice_its_end(sock: socket.socket) -> None:
 
 
 class GrpcLine:
-    """An :class:`anchor.etcd.door.Line`."""
+    """An :class:`anchor.etcd.grpc.Line`."""
 
     __slots__ = ("_connection", "_connections", "flush_soon", "host", "socket", "user")
 

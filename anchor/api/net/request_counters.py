@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from anchor.api.keys import KEY_ROUTE
+from anchor.api.http.key_path import KEY_ROUTE
 
 if TYPE_CHECKING:
     from collections.abc import MutableSequence
 
     import falcon
 
-    from anchor.api.connections import Connections
-    from anchor.api.front.board import Board
-    from anchor.api.places import Places
-    from anchor.etcd.door import Door
+    from anchor.api.net.connections import Connections
+    from anchor.api.net.shared_counters import Board
+    from anchor.api.net.watch_limit import Places
+    from anchor.etcd.grpc import Door
 
 NO_ROUTE = "none"  # nothing is there, or not for this method, or the request made no sense
 

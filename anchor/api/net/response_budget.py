@@ -9,17 +9,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.answers import Problem
-from anchor.api.connections import NEVER, SMALL_BYTES
-from anchor.api.environ import CONNECTION, RERUN
-from anchor.system.turns import line_up
+from anchor.api.http.responses import Problem
+from anchor.api.http.wsgi import CONNECTION, RERUN
+from anchor.api.net.connections import NEVER, SMALL_BYTES
+from anchor.system.yielding import line_up
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     import falcon
 
-    from anchor.api.connections import Connection
+    from anchor.api.net.connections import Connection
 
 _PIECE_BYTES = 32 << 10
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 import mmap
 from typing import TYPE_CHECKING
 
-from anchor.api.connections import Connections
+from anchor.api.net.connections import Connections
 
 if TYPE_CHECKING:
-    from anchor.api.connections import Connection
     from anchor.api.limits import Limits
+    from anchor.api.net.connections import Connection
 
 _STATUSES = 600  # of HTTP: answers are counted by them
 _CELLS = _STATUSES + 7

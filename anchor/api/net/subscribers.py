@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Self
 
 from gevent.monkey import get_original
 
-from anchor.api.answers import Problem
+from anchor.api.http.responses import Problem
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.node.monitoring.events import Event, Events
+    from anchor.node.events import Event, Events
 
 MAX_LISTENERS = 1000
 LOOK_SECONDS = 2.0  # how often it is looked whether a client is still there

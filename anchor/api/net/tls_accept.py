@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.unready import Unready
+from anchor.api.net.permissive_warnings import Unready
 from anchor.security.credentials import LOOK_SECONDS
 from anchor.security.handshakes import BEGINS, SECONDS, shake_hands
 from anchor.security.names import user_in
 from anchor.security.tls import RECORD_BYTES
 
 if TYPE_CHECKING:
-    from anchor.api.connections import Connection
+    from anchor.api.net.connections import Connection
     from anchor.security.credentials import Credentials
 
 _log = logging.getLogger("anchor.api")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.api.answers import Problem
+from anchor.api.http.responses import Problem
 
 
 class Places:

@@ -20,24 +20,24 @@ from gunicorn.arbiter import Arbiter
 from gunicorn.errors import HaltServer
 from gunicorn.glogging import Logger
 
-from anchor.system import cycles
-from anchor.system.ending import end_process
+from anchor.system import gc_tuning
+from anchor.system.process_exit import end_process
 
 if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from anchor.api.browsers import Browsers
-    from anchor.api.entrance import Entrance
-    from anchor.api.front.board import Board
-    from anchor.api.front.processes import FrontProcesses
-    from anchor.api.gateway import Calls
-    from anchor.api.judge import Judge
-    from anchor.api.kv import KeyValues
+    from anchor.api.auth.authorizer import Judge
+    from anchor.api.etcd_gateway import Calls
+    from anchor.api.http.origin_policy import Browsers
+    from anchor.api.ipc.process_table import FrontProcesses
+    from anchor.api.kv.single_key import KeyValues
     from anchor.api.limits import Limits
+    from anchor.api.net.request_counters import Traffic
+    from anchor.api.net.shared_counters import Board
+    from anchor.api.net.tls_accept import Entrance
     from anchor.api.store import Store
-    from anchor.api.traffic import Traffic
-    from anchor.etcd.calls import Service
+    from anchor.etcd.methods import Service
 
 _log = logging.getLogger("anchor.api")
 
@@ -69,12 +69,12 @@ def serve(  # noqa: PLR0913, PLR0917 - what a command line brings together
     """Serve until stopped; return the exit status. Takes the bound listening socket over.
 
     ``directory`` can be written to, whatever else on this machine can. There will be so many
-    ``fronts``: processes that take connections in (:mod:`anchor.api.front`).
+    ``fronts``: processes that take connections in (:mod:`anchor.api.frontend`).
     """
     limits = raise_file_limit(limits)
     application = NodeApplication(limits, start_node, listener, directory, guards or Guards())
     if fronts:
-        from anchor.api.front.processes import FrontProcesses  # noqa: PLC0415 - not all have them
+        from anchor.api.ipc.process_table import FrontProcesses  # noqa: PLC0415 - not all have them
 
         application.have_fronts(FrontProcesses(fronts))
     try:
@@ -139,7 +139,7 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         """Have front processes besides."""
         self.fronts = fronts
         self.cfg.set("workers", 1 + fronts.count)
-        self.cfg.set("worker_class", "anchor.api.front.workers.OwnerWorker")
+        self.cfg.set("worker_class", "anchor.api.frontend.workers.OwnerWorker")
 
     @property
     def board(self) -> Board:
@@ -163,10 +163,10 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
     def _load(self) -> object:
         from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - Falcon: the worker's
-        from anchor.api.gateway import Calls  # noqa: PLC0415
-        from anchor.api.judged import JudgedStore  # noqa: PLC0415
-        from anchor.api.kv import KeyValues  # noqa: PLC0415
-        from anchor.api.traffic import Traffic  # noqa: PLC0415
+        from anchor.api.auth.authorized_store import JudgedStore  # noqa: PLC0415
+        from anchor.api.etcd_gateway import Calls  # noqa: PLC0415
+        from anchor.api.kv.single_key import KeyValues  # noqa: PLC0415
+        from anchor.api.net.request_counters import Traffic  # noqa: PLC0415
 
         self.store = self._start_node()
         self.judge = self.store.judge if isinstance(self.store, JudgedStore) else None
@@ -182,7 +182,7 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         if self.fronts is None:
             NodeArbiter(self).run()
         else:
-            from anchor.api.front.arbiter import FrontsArbiter  # noqa: PLC0415 - not all have them
+            from anchor.api.frontend.arbiter import FrontsArbiter  # noqa: PLC0415 - not all have them
 
             FrontsArbiter(self, self.fronts).run()
 
@@ -203,7 +203,7 @@ def options(listener_fd: int, directory: str = "") -> dict[str, Any]:
         "bind": f"fd://{listener_fd}",
         "backlog": BACKLOG,
         "workers": 1,
-        "worker_class": "anchor.api.worker.NodeWorker",
+        "worker_class": "anchor.api.server.worker.NodeWorker",
         "worker_tmp_dir": place_for_a_file(directory),
         "control_socket_disable": True,  # or two nodes on a host collide
         "preload_app": False,
@@ -265,14 +265,14 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
     def spawn_worker(self) -> int:
         """Fork; the child never comes back from here."""
         parent = os.getpid()
-        cycles.spare_what_is_inherited()
+        gc_tuning.spare_what_is_inherited()
         try:
             pid: int = super().spawn_worker()
         except SystemExit as ended:
             if os.getpid() == parent:
                 raise
             end_process(ended.code if isinstance(ended.code, int) else 1)
-        cycles.look_at_what_comes()
+        gc_tuning.look_at_what_comes()
         return pid
 
     def reap_workers(self) -> None:

@@ -2,7 +2,7 @@
 
 A connection on which nothing is asked has its greenlet asleep. What comes is looked at on the hub.
 If it is the usual (a read, or a value for a key), and others ask too, the node does it among them
-(:mod:`anchor.node.among_others`), and the greenlet sleeps on. Whatever else is said wakes it. So
+(:mod:`anchor.node.requests.callbacks`), and the greenlet sleeps on. Whatever else is said wakes it. So
 does whoever may not do what he asks, or may not be known: that is for the judge to say.
 
 A write may have conditions, as those of ``anchor.client`` have their place in a session. But not
@@ -15,28 +15,28 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from gevent import get_hub
 
-from anchor.api.answers import Problem
-from anchor.api.conditions import command_on, write_conditions_of
-from anchor.api.keys import KEY_PREFIX, key_of
-from anchor.api.kv import consistency_of
-from anchor.api.plain import IncompleteError, recognise
+from anchor.api.http.fast_parser import IncompleteError, recognise
+from anchor.api.http.key_path import KEY_PREFIX, key_of
+from anchor.api.http.responses import Problem
+from anchor.api.kv.preconditions import command_on, write_conditions_of
+from anchor.api.kv.single_key import consistency_of
 from anchor.fsm import decode_value, encode_put
-from anchor.node.among_others import Asked
+from anchor.node.requests.callbacks import Asked
 from anchor.replica.errors import RightsChanged
-from anchor.security.gate import current
+from anchor.security.access_policy import current
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.answers import Answer
-    from anchor.api.asked import WriteConditions
-    from anchor.api.connections import Connection
-    from anchor.api.judge import Judge
-    from anchor.api.kv import KeyValues, Wanted
+    from anchor.api.auth.authorizer import Judge
+    from anchor.api.http.request_headers import WriteConditions
+    from anchor.api.http.responses import Answer
+    from anchor.api.kv.single_key import KeyValues, Wanted
+    from anchor.api.net.connections import Connection
     from anchor.fsm import Result
     from anchor.node.consistency import Consistency
     from anchor.replica.errors import NodeError
-    from anchor.security.gate import Caller
+    from anchor.security.access_policy import Caller
 
 
 _LARGE_BYTES = 8 << 10
@@ -49,7 +49,7 @@ _Said: TypeAlias = "tuple[bytes, bytes, bytes, Wanted, WriteConditions | None, b
 
 
 class Server(Protocol):
-    """Who serves them: :class:`anchor.node.among_others.AmongOthers` says more."""
+    """Who serves them: :class:`anchor.node.requests.callbacks.AmongOthers` says more."""
 
     @property
     def serves_one(self) -> bool:

@@ -1,10 +1,10 @@
 """Serves a connection: one request after the other, each on the short path or on Gunicorn's.
 
-A plain request (``plain.py``) is answered right here, in one send. Anything else goes to Gunicorn's
+A plain request (``anchor/api/http/fast_parser.py``) is answered right here, in one send. Anything else goes to Gunicorn's
 parser and Falcon, which get the bytes as if nobody had looked at them, and what follows them comes
 back. A connection that begins as HTTP/2 does is one of etcd's clients, and all of it is theirs.
 
-Where several clients ask for single keys at a time, none of this happens: ``single_keys.py``.
+Where several clients ask for single keys at a time, none of this happens: ``callback_path.py``.
 """
 
 from __future__ import annotations
@@ -21,16 +21,8 @@ import gevent
 from gunicorn.http import errors as refused
 from gunicorn.http.parser import RequestParser
 
-from anchor.api.answers import Answer, Problem, StreamedAnswer, chunked_head, on_the_wire
-from anchor.api.bodies import whole
-from anchor.api.connections import NEVER, RECEIVE_BYTES, SMALL_BYTES, Connection, Connections, place
-from anchor.api.endless import TakenOver, head_of
-from anchor.api.environ import CERTIFIED, CONNECTION
-from anchor.api.grpc_line import HTTP2_BEGINS, GrpcLine
-from anchor.api.guarded import GuardedBody, Source, what_was_refused
-from anchor.api.large_bodies import charged, reserve_at_once
-from anchor.api.pacing import Paced
-from anchor.api.plain import (
+from anchor.api.http.body import whole
+from anchor.api.http.fast_parser import (
     CALL_PREFIX,
     CALL_ROUTE,
     MAX_HEAD_BYTES,
@@ -38,9 +30,24 @@ from anchor.api.plain import (
     Plain,
     recognise,
 )
-from anchor.api.traffic import NO_ROUTE
+from anchor.api.http.responses import Answer, Problem, StreamedAnswer, chunked_head, on_the_wire
+from anchor.api.http.wsgi import CERTIFIED, CONNECTION
+from anchor.api.net.body_limits import GuardedBody, Source, what_was_refused
+from anchor.api.net.chunked import Paced
+from anchor.api.net.connections import (
+    NEVER,
+    RECEIVE_BYTES,
+    SMALL_BYTES,
+    Connection,
+    Connections,
+    place,
+)
+from anchor.api.net.grpc_socket import HTTP2_BEGINS, GrpcLine
+from anchor.api.net.request_counters import NO_ROUTE
+from anchor.api.net.response_budget import charged, reserve_at_once
+from anchor.api.net.streaming import TakenOver, head_of
 from anchor.system.requester import current_requester
-from anchor.system.turns import give_way, line_up
+from anchor.system.yielding import give_way, line_up
 
 if TYPE_CHECKING:
     import socket
@@ -48,11 +55,11 @@ if TYPE_CHECKING:
 
     from gunicorn.http.message import Request
 
-    from anchor.api.entrance import Entrance
-    from anchor.api.judge import Judge
-    from anchor.api.server import NodeApplication
-    from anchor.api.single_keys import Server
-    from anchor.etcd.door import Door
+    from anchor.api.auth.authorizer import Judge
+    from anchor.api.net.tls_accept import Entrance
+    from anchor.api.server.application import NodeApplication
+    from anchor.api.server.callback_path import Server
+    from anchor.etcd.grpc import Door
 
 _log = logging.getLogger("anchor.api")
 
@@ -122,7 +129,7 @@ class Conversations:
 
     def serve_together(self, server: Server, *, only_raw: bool = False) -> None:
         """Have what many ask at a time done without a greenlet for each."""
-        from anchor.api.single_keys import SingleKeys  # noqa: PLC0415 - the parent has no use for it
+        from anchor.api.server.callback_path import SingleKeys  # noqa: PLC0415 - the parent has no use for it
 
         self._take = SingleKeys(
             self._key_values, server, self._answer_taken, only_raw=only_raw

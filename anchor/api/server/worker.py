@@ -19,18 +19,18 @@ from gevent import events
 from gevent.monkey import MonkeyPatchWarning
 from gunicorn.workers.ggevent import GeventWorker
 
-from anchor.api.connections import Connections
-from anchor.api.conversation import Conversations
-from anchor.api.endless import TakenOver
+from anchor.api.net.connections import Connections
+from anchor.api.net.streaming import TakenOver
+from anchor.api.server.dispatch import Conversations
 from anchor.replica.errors import Stopping
-from anchor.system import beat, cycles
-from anchor.system.accepting import Acceptor
-from anchor.system.ending import die_with_parent
+from anchor.system import aligned_timers, gc_tuning
+from anchor.system.acceptor import Acceptor
+from anchor.system.process_exit import die_with_parent
 
 if TYPE_CHECKING:
-    from anchor.api.server import NodeApplication
-    from anchor.etcd.single_keys import SingleKeys
-    from anchor.node.among_others import AmongOthers
+    from anchor.api.server.application import NodeApplication
+    from anchor.etcd.services.callback_path import SingleKeys
+    from anchor.node.requests.callbacks import AmongOthers
 
 _log = logging.getLogger("anchor.api")
 
@@ -72,8 +72,8 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def load_wsgi(self) -> None:
         """Start the node, and put what Gunicorn's path needs around the application."""
-        from anchor.api.judge import admit_to_call  # noqa: PLC0415 - as the next one
-        from anchor.etcd.door import Door  # noqa: PLC0415 - the parent imports this module too
+        from anchor.api.auth.authorizer import admit_to_call  # noqa: PLC0415 - as the next one
+        from anchor.etcd.grpc import Door  # noqa: PLC0415 - the parent imports this module too
 
         application = self.app.wsgi()
         connections = self.app.traffic.connections = self._connections()
@@ -91,7 +91,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def _among_others(self) -> AmongOthers | None:
         """Give what serves many clients at a time."""
-        from anchor.api.judged import JudgedStore  # noqa: PLC0415 - as the door
+        from anchor.api.auth.authorized_store import JudgedStore  # noqa: PLC0415 - as the door
 
         store = self.app.store
         node = store.node if isinstance(store, JudgedStore) else store
@@ -100,7 +100,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def _single_keys(self, others: AmongOthers | None) -> SingleKeys | None:
         """Make what takes such requests from etcd's clients."""
-        from anchor.etcd.single_keys import SingleKeys  # noqa: PLC0415 - as the door
+        from anchor.etcd.services.callback_path import SingleKeys  # noqa: PLC0415 - as the door
 
         if others is None or self.app.judge is not None:  # who judges them may have to wait
             return None
@@ -117,7 +117,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def run(self) -> None:
         """Serve until told to stop."""
-        cycles.look_at_what_comes()
+        gc_tuning.look_at_what_comes()
         gevent.spawn(self.conversations.connections.sweep_for_ever)
         gevent.spawn(self.conversations.keep_date)
         gevent.spawn(self.door.sweep_for_ever)
@@ -127,7 +127,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         servers = self.accept()
         while self.alive:
             self.notify()
-            gevent.sleep(beat.until(POLL_SECONDS))
+            gevent.sleep(aligned_timers.until(POLL_SECONDS))
         for server in servers:
             server.close()
         self._stop()

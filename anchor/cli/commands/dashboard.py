@@ -14,11 +14,11 @@ import threading
 import time
 from typing import TYPE_CHECKING, Self
 
-from anchor.cli.checks import StartError
-from anchor.cli.children import Child, describe_exit
-from anchor.cli.cluster import node_command
-from anchor.cli.plan import RunCluster, RunNode
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
+from anchor.cli.local_cluster import node_command
+from anchor.cli.parse import RunCluster, RunNode
+from anchor.cli.preflight import StartError
+from anchor.cli.process.children import Child, describe_exit
 from anchor.client import Client, ClientError
 from anchor.tui import app
 from anchor.tui.live import LiveDashboard
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
     from types import TracebackType
 
-    from anchor.cli.plan import RunDashboard
+    from anchor.cli.parse import RunDashboard
 
 OK, ERROR = 0, 1
 

@@ -9,20 +9,20 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from anchor.cli.complaints import fail, where_else
-from anchor.cli.verbs.results import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, described
+from anchor.cli.errors import fail, where_else
+from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, described
 from anchor.client import BadCredentials, Client, CommitUnknown, NoLeader, Refused, Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
 
-# The function of each, below anchor.cli.verbs: only its own file is loaded.
+# The function of each, below anchor.cli.commands: only its own file is loaded.
 VERBS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
     "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.lock", "elect": "lock.elect",
-    "import": "transfers.import_file", "export": "transfers.export_file",
+    "import": "import_export.import_file", "export": "import_export.export_file",
     "status": "status.status", "ready": "status.ready",
     "members": "members.members", "member add": "members.add", "member remove": "members.remove",
     "member promote": "members.promote",
@@ -38,7 +38,7 @@ def function_of(verb: str) -> Callable[[Client, RunVerb], int]:
     """Load what does a verb."""
     module, _, name = VERBS[verb].partition(".")
     found: Callable[[Client, RunVerb], int]
-    found = getattr(import_module(f"anchor.cli.verbs.{module}"), name)
+    found = getattr(import_module(f"anchor.cli.commands.{module}"), name)
     return found
 
 
@@ -70,7 +70,7 @@ def run(plan: RunVerb) -> int:
 
 def _is_leaderless(client: Client) -> bool:
     """Whether nodes answer, and none of them knows a leader."""
-    from anchor.cli.verbs import status  # noqa: PLC0415 - few verbs need it
+    from anchor.cli.commands import status  # noqa: PLC0415 - few verbs need it
 
     answers = status.statuses(client, min(client.timeout, status.LAST_QUESTION_SECONDS)).values()
     known = [answer for answer in answers if isinstance(answer, dict)]

@@ -15,12 +15,12 @@ from binascii import a2b_base64
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
-from anchor.cli.complaints import fail
-from anchor.cli.foreign import Unreadable, content_of
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import fail
+from anchor.cli.importers import Unreadable, content_of
+from anchor.cli.output import ERROR, OK
 from anchor.cli.progress import Progress
 from anchor.cli.streams import STANDARD, destination, is_standard_output, size_of, source
-from anchor.cli.values import printable
-from anchor.cli.verbs.results import ERROR, OK
 from anchor.client import ClientError, Refused
 from anchor.client.connections import Request
 from anchor.client.download import open_download
@@ -28,8 +28,8 @@ from anchor.client.download import open_download
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.cli.foreign import Content
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.importers import Content
+    from anchor.cli.parse import RunVerb
     from anchor.client import Client
 
 BLOCK_BYTES = 1 << 20

@@ -6,13 +6,13 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli.complaints import fail
-from anchor.cli.values import printable
-from anchor.cli.verbs.results import ERROR, NOT_FOUND, OK, USAGE, write
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import fail
+from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, write
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
     from anchor.client import Client
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.verbs.results import OK, table, write, write_json
+from anchor.cli.output import OK, table, write, write_json
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
     from anchor.client import Client
 
 

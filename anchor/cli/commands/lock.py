@@ -20,21 +20,21 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from anchor.cli.children import Mailbox
-from anchor.cli.complaints import complain, fail
-from anchor.cli.options import LOCK_TOKEN
-from anchor.cli.values import printable
-from anchor.cli.verbs.guard import Guard
-from anchor.cli.verbs.results import ERROR, LOCKED
+from anchor.cli.config.options import LOCK_TOKEN
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import complain, fail
+from anchor.cli.output import ERROR, LOCKED
+from anchor.cli.process.children import Mailbox
+from anchor.cli.process.reaper import Guard
 from anchor.client import ClientError, Locked
-from anchor.client.answers import may_pass
-from anchor.client.holding import TTL_SECONDS
+from anchor.client.core.lock_protocol import TTL_SECONDS
+from anchor.client.core.responses import may_pass
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import FrameType
 
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
     from anchor.client import Client, Lock
 
 LOST, ENDED = "lost", "ended"

@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.complaints import fail
-from anchor.cli.verbs.results import NO_LEADER, OK, table, write, write_json
-from anchor.cli.verbs.status import LAST_QUESTION_SECONDS, statuses
+from anchor.cli.commands.status import LAST_QUESTION_SECONDS, statuses
+from anchor.cli.errors import fail
+from anchor.cli.output import NO_LEADER, OK, table, write, write_json
 from anchor.client import Client, ClientError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
-    from anchor.cli.plan import RunVerb
-    from anchor.cli.verbs.results import Row
+    from anchor.cli.output import Row
+    from anchor.cli.parse import RunVerb
 
 
 def members(client: Client, plan: RunVerb) -> int:

@@ -12,17 +12,17 @@ import textwrap
 import uuid
 from typing import TYPE_CHECKING
 
-from anchor.cli.complaints import fail
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import fail
 from anchor.cli.help import WIDTH
-from anchor.cli.values import printable
-from anchor.cli.verbs.results import ERROR, OK, USAGE, table
+from anchor.cli.output import ERROR, OK, USAGE, table
 from anchor.storage import StorageError
 from anchor.storage.recovery import examine, mistakes_in, recover
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from anchor.cli.plan import RunRecover
+    from anchor.cli.parse import RunRecover
     from anchor.storage.recovery import Remains
 
 

@@ -8,20 +8,20 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli.complaints import fail
-from anchor.cli.verbs.results import ERROR, OK
-from anchor.security import folder
+from anchor.cli.errors import fail
+from anchor.cli.output import ERROR, OK
+from anchor.security import pki_directory
+from anchor.security.default_directory import remember, remembered
 from anchor.security.names import (
     ADMIN_HASH_FILE,
     ADMIN_TOKEN_FILE,
     AUTHORITY_FILE,
     AUTHORITY_KEY_FILE,
 )
-from anchor.security.remembered import remember, remembered
 from anchor.security.users import hash_of_token, token_id
 
 if TYPE_CHECKING:
-    from anchor.cli.plan import RunSecure
+    from anchor.cli.parse import RunSecure
 
 
 def run(plan: RunSecure) -> int:
@@ -29,15 +29,17 @@ def run(plan: RunSecure) -> int:
     directory = plan.directory
     try:
         if plan.action == "new":
-            made = folder.create(directory, plan.nodes)
+            made = pki_directory.create(directory, plan.nodes)
         elif plan.action == "add":
-            made = folder.add(directory, plan.nodes, plan.users)
+            made = pki_directory.add(directory, plan.nodes, plan.users)
         elif plan.action == "renew":
-            made = folder.renew(directory)
+            made = pki_directory.renew(directory)
         else:
-            made = folder.replace_administrator(directory)
-        warning = folder.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
-    except folder.FolderError as error:
+            made = pki_directory.replace_administrator(directory)
+        warning = (
+            pki_directory.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
+        )
+    except pki_directory.FolderError as error:
         return fail(f"secure {plan.action}", str(error), ERROR)
     except OSError as error:
         why = f"{error.filename or directory}: {error.strerror or error}"

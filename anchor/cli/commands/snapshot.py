@@ -2,7 +2,7 @@
 
 The file and its checks are in :mod:`anchor.storage.backup_format` and
 :mod:`anchor.storage.backup_reader`; what a restored directory is, in
-:mod:`anchor.storage.restoring`.
+:mod:`anchor.storage.restore`.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ import sys
 import uuid
 from typing import TYPE_CHECKING
 
-from anchor.cli.complaints import fail, where_else
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import fail, where_else
+from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, described, table
 from anchor.cli.progress import Progress, size_text
 from anchor.cli.streams import destination, is_standard_output, size_of, source
-from anchor.cli.values import printable
-from anchor.cli.verbs.results import ERROR, NO_LEADER, OK, UNREACHABLE, described, table
 from anchor.client import Client, ClientError, NoLeader, Unreachable
 from anchor.client.connections import Request
 from anchor.client.download import open_download
 from anchor.storage import StorageError
 from anchor.storage.backup_reader import BackupReader
-from anchor.storage.restoring import Founder, restore
+from anchor.storage.restore import Founder, restore
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
     from typing import BinaryIO
 
-    from anchor.cli.plan import RunSnapshot, RunVerb
-    from anchor.client.blocking import Download
+    from anchor.cli.parse import RunSnapshot, RunVerb
+    from anchor.client.sync_io import Download
     from anchor.settings import Settings
 
 

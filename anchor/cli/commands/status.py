@@ -6,15 +6,15 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.complaints import fail, where_else
-from anchor.cli.verbs.results import ERROR, NO_LEADER, OK, UNREACHABLE, table, write, write_json
+from anchor.cli.errors import fail, where_else
+from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, table, write, write_json
 from anchor.client import Client, ClientError, Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from anchor.cli.plan import RunVerb
-    from anchor.cli.verbs.results import Row
+    from anchor.cli.output import Row
+    from anchor.cli.parse import RunVerb
 
 LAST_QUESTION_SECONDS = 1.0
 """After a call that had no answer in time: to learn whether a leader is what was missing."""

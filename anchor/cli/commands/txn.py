@@ -5,12 +5,12 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.cli.complaints import fail
+from anchor.cli.errors import fail
+from anchor.cli.output import ERROR, NOT_AS_EXPECTED, OK, USAGE, write_json
 from anchor.cli.streams import STANDARD, source
-from anchor.cli.verbs.results import ERROR, NOT_AS_EXPECTED, OK, USAGE, write_json
 
 if TYPE_CHECKING:
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
     from anchor.client import Client
 
 BYTES_MAX = 8 << 20

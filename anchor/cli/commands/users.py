@@ -6,13 +6,13 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
-from anchor.cli.complaints import fail
-from anchor.cli.verbs.results import OK, USAGE, table, write
+from anchor.cli.errors import fail
+from anchor.cli.output import OK, USAGE, table, write
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
     from anchor.client import Client
 
 

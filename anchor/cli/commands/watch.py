@@ -7,16 +7,16 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.documents import named, numbers_of
-from anchor.cli.complaints import complain, fail
-from anchor.cli.values import printable
-from anchor.cli.verbs.results import ERROR, OK, write
+from anchor.api.http.key_json import named, numbers_of
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import complain, fail
+from anchor.cli.output import ERROR, OK, write
 from anchor.client import Compacted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
     from anchor.client import Change, Client, ClientError, Watch
 
 _VALUE_CHARACTERS_MAX = 200
@@ -25,10 +25,10 @@ _VALUE_CHARACTERS_MAX = 200
 def watch(client: Client, plan: RunVerb) -> int:
     """Follow changes until somebody ends it."""
     if plan.command:
-        from anchor.cli.verbs import reactions  # noqa: PLC0415 - only a command needs it
+        from anchor.cli.commands import watch_exec  # noqa: PLC0415 - only a command needs it
 
         # It runs at the start, after all that was before.
-        return reactions.react(lambda: _follow(client, plan, None), plan)
+        return watch_exec.react(lambda: _follow(client, plan, None), plan)
     is_for_people = sys.stdout.isatty()
     line_of = _text_of if is_for_people else _json_of
     try:

@@ -20,18 +20,18 @@ import sys
 import threading
 from typing import TYPE_CHECKING
 
-from anchor.cli.children import Mailbox, describe_exit
-from anchor.cli.complaints import complain
-from anchor.cli.options import WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
-from anchor.cli.values import printable
-from anchor.cli.verbs.guard import Guard
-from anchor.cli.verbs.results import ERROR
+from anchor.cli.config.options import WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
+from anchor.cli.config.value_types import printable
+from anchor.cli.errors import complain
+from anchor.cli.output import ERROR
+from anchor.cli.process.children import Mailbox, describe_exit
+from anchor.cli.process.reaper import Guard
 from anchor.client import ClientError, Compacted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.plan import RunVerb
+    from anchor.cli.parse import RunVerb
     from anchor.client import Watch
 
 NAMES_BYTES_MAX = 64 << 10

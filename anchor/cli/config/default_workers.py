@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from anchor.system.share import core_count, memory_bytes
+from anchor.system.cgroup_limits import core_count, memory_bytes
 
 if TYPE_CHECKING:
     from anchor.settings import Settings

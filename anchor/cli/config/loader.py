@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
-from anchor.cli.options import (
+from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
     LOCK_TOKEN,
     NODE_OPTIONS,
@@ -23,15 +23,15 @@ from anchor.cli.options import (
     VERB_OPTIONS,
     WATCH_VARIABLES,
 )
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
 from anchor.frozen import frozen
-from anchor.system import crash
+from anchor.system import failpoints
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Mapping, Sequence
     from pathlib import Path
 
-    from anchor.cli.options import Option
+    from anchor.cli.config.options import Option
 
 
 @frozen
@@ -167,13 +167,13 @@ def unknown_variables(environ: Mapping[str, str]) -> list[str]:
     """Warnings about ``ANCHOR_*`` variables that mean nothing, perhaps misspelt."""
     options = (*NODE_OPTIONS, *VERB_OPTIONS, *DASHBOARD_OPTIONS)
     known = [option.variable for option in options]
-    ours = {*known, SUPERVISED_VARIABLE, *WATCH_VARIABLES, LOCK_TOKEN, TOKEN, crash.VARIABLE}
+    ours = {*known, SUPERVISED_VARIABLE, *WATCH_VARIABLES, LOCK_TOKEN, TOKEN, failpoints.VARIABLE}
     warnings = [
         f"{printable(name, 60)}: no such variable, ignored{_did_you_mean(name, known)}"
         for name, text in sorted(environ.items())
         if name.startswith("ANCHOR_") and name not in ours and not _is_link(name, text)
     ]
-    if (complaint := crash.complaint(environ)) is not None:
+    if (complaint := failpoints.complaint(environ)) is not None:
         warnings.append(complaint)
     return warnings
 
@@ -197,7 +197,7 @@ def read_file(
         # A byte order mark, or a comment in another encoding, says nothing about a node.
         table = tomllib.loads(content.decode("utf-8-sig", "surrogateescape"))
     except (ValueError, RecursionError) as error:
-        from anchor.cli.toml_cures import cure_of  # noqa: PLC0415 - only mistakes pay for it
+        from anchor.cli.config.toml_hints import cure_of  # noqa: PLC0415 - only mistakes pay for it
 
         why = str(error).replace("Cannot overwrite a value", "a key is there twice")
         cure = cure_of(content, why)

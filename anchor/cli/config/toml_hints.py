@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from anchor.api.cures import OLD_MAC, is_utf_16
+from anchor.api.kv.format_hints import OLD_MAC, is_utf_16
 
 _UTF_16 = "it is UTF-16, as Windows writes it; save it as UTF-8"
 _JSON = 'it is JSON; a setting is written id = "node1", one a line'

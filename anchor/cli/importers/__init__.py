@@ -4,7 +4,7 @@
 ``consul kv export``           an array of ``{"key", "flags", "value"}``, the value in base64;
                                so is the answer to ``GET /v1/kv/?recurse``, with capitals
 ``etcdctl get -w json``        ``{"header", "kvs"?: [{"key", "value"?}]}``, both in base64
-``etcdctl snapshot save``      etcd's database (``snapshot.py``, in a file of ``bbolt.py``)
+``etcdctl snapshot save``      etcd's database (``etcd_snapshot.py``, in a file of ``bbolt.py``)
 an array; objects of several   what ``import`` takes, as other tools print it
 lines
 a table (CSV)                  of two columns, under the line ``key,value``
@@ -25,10 +25,10 @@ from dataclasses import field
 from itertools import chain
 from typing import TYPE_CHECKING
 
-from anchor.api.cures import is_utf_16
-from anchor.cli.foreign.bbolt import is_bbolt
-from anchor.cli.foreign.documents import Leased, Unreadable, elements
-from anchor.cli.foreign.texts import TABLE, VARIABLE, lines_of_table, lines_of_variables
+from anchor.api.kv.format_hints import is_utf_16
+from anchor.cli.importers.bbolt import is_bbolt
+from anchor.cli.importers.csv_env import TABLE, VARIABLE, lines_of_table, lines_of_variables
+from anchor.cli.importers.json_exports import Leased, Unreadable, elements
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ def content_of(file: BinaryIO, size: int) -> Content:
 
 
 def _content_of_snapshot(file: BinaryIO, size: int) -> Content:
-    from anchor.cli.foreign.snapshot import Snapshot  # noqa: PLC0415 - nothing else needs protobuf
+    from anchor.cli.importers.etcd_snapshot import Snapshot  # noqa: PLC0415 - nothing else needs protobuf
 
     if not file.seekable():
         raise Unreadable(

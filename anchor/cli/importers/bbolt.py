@@ -23,7 +23,7 @@ import struct
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from anchor.cli.foreign.documents import Unreadable
+from anchor.cli.importers.json_exports import Unreadable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -11,7 +11,7 @@ import json
 import re
 from typing import TYPE_CHECKING
 
-from anchor.cli.foreign.documents import Unreadable
+from anchor.cli.importers.json_exports import Unreadable
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:

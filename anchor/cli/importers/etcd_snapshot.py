@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from anchor.cli.foreign.bbolt import Database, damaged
-from anchor.cli.foreign.documents import Unreadable
+from anchor.cli.config.value_types import printable
+from anchor.cli.importers.bbolt import Database, damaged
+from anchor.cli.importers.json_exports import Unreadable
 from anchor.cli.progress import Progress
-from anchor.cli.values import printable
 from anchor.etcd.etcd_pb2 import KeyValue
 from anchor.settings import MAX_KEY_BYTES, MAX_VALUE_BYTES_LIMIT
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import BinaryIO
 
-    from anchor.cli.foreign.documents import Leased
+    from anchor.cli.importers.json_exports import Leased
 
 _REVISION_BYTES = 17
 _BLOCK_BYTES = 1 << 20

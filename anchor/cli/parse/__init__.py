@@ -1,17 +1,17 @@
 """What a command line asks for: the one place where sources are merged and settings made.
 
 :func:`plan_for` returns a value that says what to do and does nothing itself: :class:`RunNode`,
-:class:`RunCluster`, :class:`RunVerb`, :class:`Show` (help, version) or another of ``kinds.py``. So
+:class:`RunCluster`, :class:`RunVerb`, :class:`Show` (help, version) or another of ``actions.py``. So
 it can run before gevent patches the standard library, and ``__main__`` can see whether to patch.
 
-``planning.py`` finds out which of them it is, ``node.py``, ``verbs.py``, ``offline.py``,
+``parser.py`` finds out which of them it is, ``node.py``, ``client_commands.py``, ``offline.py``,
 ``secure.py``, ``service.py`` and ``dashboard.py`` make them, ``sources.py`` knows what was given
 where.
 """
 
 from __future__ import annotations
 
-from anchor.cli.plan.kinds import (
+from anchor.cli.parse.actions import (
     DEFAULT_ENDPOINTS,
     Mistakes,
     OfflinePlan,
@@ -27,7 +27,7 @@ from anchor.cli.plan.kinds import (
     RunVerb,
     Show,
 )
-from anchor.cli.plan.planning import plan_for
+from anchor.cli.parse.parser import plan_for
 
 __all__ = [
     "DEFAULT_ENDPOINTS",

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.cli import values
+from anchor.cli.config import value_types
+from anchor.cli.config.loader import read_environment, read_flags, unknown_variables
+from anchor.cli.config.options import NODE_FILE_OPTION, NODE_OPTIONS, VERB_OPTIONS
+from anchor.cli.config.value_types import printable
 from anchor.cli.help import VERBS, WITH_CONSISTENCY, WITH_JSON, of_verb
-from anchor.cli.options import NODE_FILE_OPTION, NODE_OPTIONS, VERB_OPTIONS
-from anchor.cli.plan.kinds import Mistakes, Plan, RunVerb, Show
-from anchor.cli.plan.sources import SWITCHES, Sources, ask_node_of_file, variables_of
-from anchor.cli.reading import read_environment, read_flags, unknown_variables
-from anchor.cli.values import printable
+from anchor.cli.parse.actions import Mistakes, Plan, RunVerb, Show
+from anchor.cli.parse.sources import SWITCHES, Sources, ask_node_of_file, variables_of
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
@@ -122,7 +122,7 @@ def _wrong_operands(verb: str, operands: Sequence[str], *, as_prefix: bool) -> l
     if verb in {"ls", "import", "export", "txn"} or verb.startswith(("token ", "user ")):
         return []
     wrong = []
-    for text, check in zip(operands, (values.node_id, values.address), strict=False):
+    for text, check in zip(operands, (value_types.node_id, value_types.address), strict=False):
         try:
             check(text)
         except ValueError as error:

@@ -5,9 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from anchor.cli.config.loader import read_environment, read_flags, unknown_variables
+from anchor.cli.config.options import (
+    CLIENT_OPTIONS,
+    DASHBOARD_OPTIONS,
+    NODE_FILE_OPTION,
+    NODE_OPTIONS,
+)
+from anchor.cli.config.value_types import printable
 from anchor.cli.help import of_dashboard
-from anchor.cli.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_FILE_OPTION, NODE_OPTIONS
-from anchor.cli.plan.kinds import (
+from anchor.cli.parse.actions import (
     DEFAULT_ENDPOINTS,
     Mistakes,
     Plan,
@@ -16,9 +23,7 @@ from anchor.cli.plan.kinds import (
     RunNode,
     Show,
 )
-from anchor.cli.plan.sources import SWITCHES, Sources, ask_node_of_file, variables_of
-from anchor.cli.reading import read_environment, read_flags, unknown_variables
-from anchor.cli.values import printable
+from anchor.cli.parse.sources import SWITCHES, Sources, ask_node_of_file, variables_of
 from anchor.settings import is_wildcard, join_address
 
 if TYPE_CHECKING:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli import reach
-from anchor.cli.plan.kinds import RunCluster, RunNode
-from anchor.cli.plan.sources import DEFAULT_PORT
+from anchor.cli.config import address_checks
+from anchor.cli.parse.actions import RunCluster, RunNode
+from anchor.cli.parse.sources import DEFAULT_PORT
 from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, NODE_FILES
 from anchor.settings import (
     HTTP_PORT_OFFSET,
@@ -19,7 +19,7 @@ from anchor.settings import (
 )
 
 if TYPE_CHECKING:
-    from anchor.cli.plan.sources import Sources
+    from anchor.cli.parse.sources import Sources
 
 ELECTION_TO_HEARTBEAT = 3
 """An election timeout must outlast a few heartbeats, or one lost packet unseats a leader."""
@@ -93,7 +93,7 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
     peers = tuple(
         peer
         for peer in sources.get("peers", ())
-        if peer != own and not reach.is_here(peer, host, port)
+        if peer != own and not address_checks.is_here(peer, host, port)
     )
     expected = sources.get("bootstrap-expect", 0)
     if sources.get("peers") and not peers and expected != 1:
@@ -171,7 +171,9 @@ def _doubts_of_reach(sources: Sources, settings: Settings) -> list[str]:
     addresses = {sources.label(advertised, settings.host): settings.address}
     if "http-advertise" in sources.given:
         addresses[sources.label("http-advertise")] = settings.http_address
-    doubts = {label: reach.doubt(address, settings) for label, address in addresses.items()}
+    doubts = {
+        label: address_checks.doubt(address, settings) for label, address in addresses.items()
+    }
     return [f"{label}: {doubt}" for label, doubt in doubts.items() if doubt]
 
 

@@ -9,25 +9,25 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
-from anchor.cli import values
-from anchor.cli.help import of_offline_verb
-from anchor.cli.options import (
+from anchor.cli.config import value_types
+from anchor.cli.config.loader import Flags, read_environment, read_flags, unknown_variables
+from anchor.cli.config.options import (
     NODE_FILE_OPTION,
     NODE_OPTIONS,
     OFFLINE_OPTIONS,
     OFFLINE_SWITCHES,
     VERB_OPTIONS,
 )
-from anchor.cli.plan.kinds import Mistakes, Plan, RunRecover, RunSnapshot, RunVerb, Show
-from anchor.cli.plan.node import plan_node
-from anchor.cli.plan.sources import SWITCHES, Sources, ask_node_of_file, merged, variables_of
-from anchor.cli.reading import Flags, read_environment, read_flags, unknown_variables
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
+from anchor.cli.help import of_offline_verb
+from anchor.cli.parse.actions import Mistakes, Plan, RunRecover, RunSnapshot, RunVerb, Show
+from anchor.cli.parse.node import plan_node
+from anchor.cli.parse.sources import SWITCHES, Sources, ask_node_of_file, merged, variables_of
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from anchor.cli.options import Option
+    from anchor.cli.config.options import Option
 
 _DIRECTORY = tuple(option for option in NODE_OPTIONS if option.name == "dir")
 _ACTIONS = ("save", "info", "restore")
@@ -106,7 +106,7 @@ def _snapshot(
     if len(operands) != 1 and not words.unknown:
         problems.append(f"snapshot {action}: is written snapshot {action} FILE")
     try:
-        file = values.directory(operands[0]) if operands else Path()
+        file = value_types.directory(operands[0]) if operands else Path()
     except ValueError as error:
         problems.append(f"snapshot {action}: {error}")
         file = Path()

@@ -6,8 +6,8 @@ import re
 from typing import TYPE_CHECKING
 
 from anchor.cli import manual
-from anchor.cli.help import OFFLINE_VERBS, VERBS, hint, overview
-from anchor.cli.options import (
+from anchor.cli.config.loader import read_flags, unknown_variables
+from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,
     OFFLINE_OPTIONS,
@@ -15,17 +15,17 @@ from anchor.cli.options import (
     SECURE_OPTIONS,
     VERB_OPTIONS,
 )
-from anchor.cli.plan.kinds import Mistakes, Show
-from anchor.cli.plan.node import NOT_WITH_CLUSTER, plan_cluster, plan_node
-from anchor.cli.plan.sources import SWITCHES, merged
-from anchor.cli.reading import read_flags, unknown_variables
-from anchor.cli.values import printable
+from anchor.cli.config.value_types import printable
+from anchor.cli.help import OFFLINE_VERBS, VERBS, hint, overview
+from anchor.cli.parse.actions import Mistakes, Show
+from anchor.cli.parse.node import NOT_WITH_CLUSTER, plan_cluster, plan_node
+from anchor.cli.parse.sources import SWITCHES, merged
 from anchor.settings import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from anchor.cli.plan.kinds import Plan
+    from anchor.cli.parse.actions import Plan
 
 
 def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
@@ -60,7 +60,7 @@ def _plan(arguments: Sequence[str], environ: Mapping[str, str], program: str) ->
         nothing = not (arguments or sources.given)
         return Mistakes(tuple(problems), hint(program, first_time=nothing), warnings)
     if sources.get("tui"):
-        from anchor.cli.plan import dashboard  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import dashboard  # noqa: PLC0415 - the others need none of it
 
         return dashboard.in_front_of(made, sources, arguments)
     return made
@@ -70,22 +70,22 @@ def _plan_any_verb(
     verb: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
 ) -> Plan:
     if verb == "secure":
-        from anchor.cli.plan import secure  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import secure  # noqa: PLC0415 - the others need none of it
 
         return secure.plan_for(arguments, environ, program)
     if verb in {"install", "uninstall"}:
-        from anchor.cli.plan import service  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import service  # noqa: PLC0415 - the others need none of it
 
         return service.plan_for(verb, arguments, environ, program)
     if verb in OFFLINE_VERBS:
-        from anchor.cli.plan import offline  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import offline  # noqa: PLC0415 - the others need none of it
 
         return offline.plan_for(verb, arguments, environ, program)
     if verb == "dashboard":
-        from anchor.cli.plan import dashboard  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import dashboard  # noqa: PLC0415 - the others need none of it
 
         return dashboard.plan_for(arguments, environ, program)
-    from anchor.cli.plan import verbs  # noqa: PLC0415 - the others need none of it
+    from anchor.cli.parse import client_commands as verbs  # noqa: PLC0415 - the others need none of it
 
     return verbs.plan_for(verb, arguments, environ, program)
 

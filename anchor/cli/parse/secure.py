@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli import values
+from anchor.cli.config import value_types
+from anchor.cli.config.loader import read_flags, unknown_variables
+from anchor.cli.config.options import SECURE_OPTIONS
+from anchor.cli.config.value_types import printable
 from anchor.cli.help import of_offline_verb
-from anchor.cli.options import SECURE_OPTIONS
-from anchor.cli.plan.kinds import Mistakes, Plan, RunSecure, Show
-from anchor.cli.plan.sources import SWITCHES, Sources
-from anchor.cli.reading import read_flags, unknown_variables
-from anchor.cli.values import printable
+from anchor.cli.parse.actions import Mistakes, Plan, RunSecure, Show
+from anchor.cli.parse.sources import SWITCHES, Sources
 from anchor.security.names import ANY_NODE
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def _directory_in(operands: Sequence[str], action: str, problems: list[str]) -> 
         problems.append(f"secure {action}: is written secure {action} DIR")
         return Path()
     try:
-        return values.directory(operands[0])
+        return value_types.directory(operands[0])
     except ValueError as error:
         problems.append(f"secure {action}: {error}")
         return Path()

@@ -10,18 +10,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli import values
+from anchor.cli.config import value_types
+from anchor.cli.config.loader import Given, read_environment, read_flags, unknown_variables
+from anchor.cli.config.options import NODE_OPTIONS, VERB_OPTIONS, Option
 from anchor.cli.help import of_offline_verb
-from anchor.cli.options import NODE_OPTIONS, VERB_OPTIONS, Option
-from anchor.cli.plan.kinds import Mistakes, Plan, RunInstall, RunUninstall, Show
-from anchor.cli.plan.node import plan_node
-from anchor.cli.plan.sources import SWITCHES, Sources, merged
-from anchor.cli.reading import Given, read_environment, read_flags, unknown_variables
+from anchor.cli.parse.actions import Mistakes, Plan, RunInstall, RunUninstall, Show
+from anchor.cli.parse.node import plan_node
+from anchor.cli.parse.sources import SWITCHES, Sources, merged
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from anchor.cli.plan.kinds import Setting
+    from anchor.cli.parse.actions import Setting
 
 SETTINGS_FILE = Path("/etc/anchor/anchor.toml")
 CERTIFICATES = Path("/etc/anchor/secure")
@@ -54,7 +54,8 @@ def plan_for(
     if flags.switches & {"--help", "-h"}:
         return Show(of_offline_verb(verb, program))
     problems += [
-        f"{values.printable(word, 60)}: {verb} takes no such word" for word in flags.positionals[1:]
+        f"{value_types.printable(word, 60)}: {verb} takes no such word"
+        for word in flags.positionals[1:]
     ]
     hint = f"Try: {program} {verb} --help"
     if verb == "uninstall":
@@ -80,7 +81,7 @@ def _said_now(
     arguments: Sequence[str], environ: Mapping[str, str], sources: Sources
 ) -> dict[str, Setting]:
     """Give what flags and variables say, as it stands in a file: in the words it was said in."""
-    in_words = [replace(option, parse=str, doubt=values.no_doubt) for option in _OPTIONS]
+    in_words = [replace(option, parse=str, doubt=value_types.no_doubt) for option in _OPTIONS]
     said = read_environment(environ, in_words, [])
     said |= read_flags(arguments, in_words, SWITCHES, []).options
     return {

@@ -6,8 +6,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_OPTIONS, TOKEN, Option
-from anchor.cli.reading import Flags, Given, read_environment, read_file
+from anchor.cli.config.loader import Flags, Given, read_environment, read_file
+from anchor.cli.config.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_OPTIONS, TOKEN, Option
 from anchor.security.names import AUTHORITY_FILE
 from anchor.settings import HTTP_PORT_OFFSET, is_wildcard, join_address
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
     from collections.abc import Set as AbstractSet
 
-    from anchor.cli.plan.kinds import Variables
+    from anchor.cli.parse.actions import Variables
 
 SWITCHES = ("--help", "-h", "--version")
 DEFAULT_PORT = 7001

@@ -10,8 +10,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from anchor.cli.checks import StartError
-from anchor.cli.service.places import NAME, is_hidden
+from anchor.cli.preflight import StartError
+from anchor.cli.systemd.paths import NAME, is_hidden
 
 _BOOTED = Path("/run/systemd/system")  # sd_booted(3)
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"

@@ -12,20 +12,20 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.cli import checks
-from anchor.cli.checks import StartError
-from anchor.cli.plan.service import CERTIFICATES, DATA, SETTINGS_FILE
-from anchor.cli.service import machine, settings_file
-from anchor.cli.service.places import CACHE, NAME, PROGRAM, STATE, UNIT, is_hidden
-from anchor.cli.service.unit import quoted, unit
+from anchor.cli import preflight
+from anchor.cli.parse.service import CERTIFICATES, DATA, SETTINGS_FILE
+from anchor.cli.preflight import StartError
+from anchor.cli.systemd import host, settings_file
+from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT, is_hidden
+from anchor.cli.systemd.unit import quoted, unit
 from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, NODE_FILES
 from anchor.settings import LOCK_FILE
-from anchor.system.durable import whole_file
+from anchor.system.fsync import whole_file
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
 
-    from anchor.cli.plan import RunInstall
+    from anchor.cli.parse import RunInstall
     from anchor.settings import Settings
 
 _REPLACE = "ANCHOR_REPLACE"
@@ -33,9 +33,9 @@ _REPLACE = "ANCHOR_REPLACE"
 
 def run(plan: RunInstall) -> int:
     """Do it, and say what was done; raises StartError before anything is, if that can be known."""
-    machine.check("install")
-    program, python = _program(), machine.interpreter()
-    state = machine.state()
+    host.check("install")
+    program, python = _program(), host.interpreter()
+    state = host.state()
     _check(plan.settings, is_at_rest=state in {"inactive", "failed"})
     is_done = True
     for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
@@ -50,9 +50,9 @@ def run(plan: RunInstall) -> int:
 def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> Iterator[str]:
     """Do it step by step, and say each that has changed something."""
     if "\nDynamicUser=yes" in _text_of(UNIT):
-        machine.systemctl("stop", NAME)  # else its passing user would be taken for the one to make
+        host.systemctl("stop", NAME)  # else its passing user would be taken for the one to make
         is_active = False
-    if machine.make_user():
+    if host.make_user():
         yield f"made the user {NAME}"
     if plan.secure is not None and _copy_certificates(plan.secure):
         yield f"copied the certificates to {CERTIFICATES}"
@@ -60,8 +60,8 @@ def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> 
         if _lend(directory):
             yield f"gave {directory} to the user {NAME}"
     has_changed = yield from _put_files(plan, program, python)
-    machine.systemctl("daemon-reload")
-    machine.systemctl("enable", "--quiet", NAME)
+    host.systemctl("daemon-reload")
+    host.systemctl("enable", "--quiet", NAME)
     if has_changed or plan.settings.replace or not is_active:
         _start(replaces=plan.settings.replace)
         yield f"{'restarted' if is_active else 'started'} {NAME}.service"
@@ -117,8 +117,8 @@ def _check(settings: Settings, *, is_at_rest: bool) -> None:
             )
     _check_directory(settings.directory)
     if is_at_rest:  # else it may have them itself: also while it fails, and is started anew
-        checks.check_port_free(settings.host, settings.port, "--port")
-        checks.check_port_free(settings.host, settings.http_port, "--http-port")
+        preflight.check_port_free(settings.host, settings.port, "--port")
+        preflight.check_port_free(settings.host, settings.http_port, "--http-port")
 
 
 def _check_directory(directory: Path) -> None:
@@ -206,19 +206,19 @@ def _start(*, replaces: bool) -> None:
     since = f"--since=@{int(time.time())}"
     try:
         if replaces:
-            machine.systemctl("set-environment", f"{_REPLACE}=yes")
-        machine.systemctl("restart", NAME)
+            host.systemctl("set-environment", f"{_REPLACE}=yes")
+        host.systemctl("restart", NAME)
     except StartError:
-        machine.run("journalctl", "--sync")
+        host.run("journalctl", "--sync")
         asked = ("journalctl", "--unit", NAME, since, "--priority", "err", "--lines", "1")
-        why = machine.run(*asked, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
+        why = host.run(*asked, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
         raise StartError(
             f"{NAME}.service does not start, and goes on trying: "
             f"{why or f'see journalctl -u {NAME}'}"
         ) from None
     finally:
         if replaces:
-            machine.systemctl("unset-environment", _REPLACE)
+            host.systemctl("unset-environment", _REPLACE)
 
 
 def _forget_old_builds(program: Path) -> None:

@@ -1,4 +1,4 @@
-"""Where the parts of the service are; ``anchor.cli.plan.service`` has those of its settings."""
+"""Where the parts of the service are; ``anchor.cli.parse.service`` has those of its settings."""
 
 from __future__ import annotations
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.cli.plan.kinds import Setting
+    from anchor.cli.parse.actions import Setting
 
 NEW = """\
 # The settings of this node; `anchor.pyz help flags` has all there are. After a change:

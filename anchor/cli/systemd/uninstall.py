@@ -6,14 +6,14 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from anchor.cli.plan.service import CERTIFICATES, DATA, SETTINGS_FILE
-from anchor.cli.service import machine, settings_file
-from anchor.cli.service.places import CACHE, NAME, PROGRAM, STATE, UNIT
+from anchor.cli.parse.service import CERTIFICATES, DATA, SETTINGS_FILE
+from anchor.cli.systemd import host, settings_file
+from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT
 
 
 def run() -> int:
     """Do it, and say what stays."""
-    machine.check("uninstall")
+    host.check("uninstall")
     if not (UNIT.exists() or SETTINGS_FILE.exists() or PROGRAM.exists()):
         print("nothing to do: no service is installed", flush=True)
         return 0
@@ -21,7 +21,7 @@ def run() -> int:
     with suppress(OSError, ValueError):
         settings = settings_file.settings_in(SETTINGS_FILE.read_text())
     if UNIT.exists():
-        machine.systemctl("disable", "--now", "--quiet", NAME)
+        host.systemctl("disable", "--now", "--quiet", NAME)
     for path in (UNIT, SETTINGS_FILE, PROGRAM):
         path.unlink(missing_ok=True)
     for directory in (CERTIFICATES, CACHE.resolve()):
@@ -29,12 +29,12 @@ def run() -> int:
     with suppress(OSError):
         SETTINGS_FILE.parent.rmdir()  # unless somebody keeps more there
     CACHE.unlink(missing_ok=True)  # a link, if systemd kept it for a passing user
-    machine.systemctl("daemon-reload")
+    host.systemctl("daemon-reload")
     left = [Path(str(settings.get("dir", DATA)))]
     if "backup-to" in settings:
         left.append(Path(str(settings["backup-to"])))
     _give_to_root([STATE, *left])
-    machine.remove_user()
+    host.remove_user()
     print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
     there = [str(path) for path in left if path.exists()]
     if there:

@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING, Self
 from anchor.client.aio.connection import connect
 from anchor.client.aio.lock import Election, Lock
 from anchor.client.aio.watch import Watch
-from anchor.client.asking import TIMEOUT_SECONDS, Asking
 from anchor.client.connections import Connections
-from anchor.client.credentials import find_credentials
+from anchor.client.core.credentials import find_credentials
+from anchor.client.core.lock_protocol import TTL_SECONDS as LOCK_TTL_SECONDS
+from anchor.client.core.operations import TIMEOUT_SECONDS, Asking
 from anchor.client.endpoints import parse_endpoints
 from anchor.client.errors import Unreachable
-from anchor.client.holding import TTL_SECONDS as LOCK_TTL_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
     from types import TracebackType
 
-    from anchor.client.asking import Settle
     from anchor.client.connections import Answer, Request
-    from anchor.client.credentials import StrPath
-    from anchor.client.retrying import Span
+    from anchor.client.core.credentials import StrPath
+    from anchor.client.core.operations import Settle
+    from anchor.client.core.retry import Span
 
 CALLS_AT_ONCE = 100
 """More would not be done sooner: each takes a connection, and each write a session."""
@@ -39,7 +39,7 @@ class Client(Asking[Watch]):
     ends: no session is opened, or left behind. ``sleep`` can be replaced by tests.
 
     ``ca`` names the file of the authority that vouches for nodes, ``token`` or ``token_file`` say
-    who asks, and so do ``cert`` and ``key``. See :mod:`anchor.client.credentials` for what holds
+    who asks, and so do ``cert`` and ``key``. See :mod:`anchor.client.core.credentials` for what holds
     without them.
     """
 

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from anchor.client.aio.framing import Body, take_head, written
 from anchor.client.aio.sockets import open_socket
 from anchor.client.connections import Answer
-from anchor.client.credentials import open_connection
+from anchor.client.core.credentials import open_connection
 from anchor.client.endpoints import host_and_port
 from anchor.client.errors import Unreachable
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from anchor.client.aio.sockets import TimedSocket
     from anchor.client.connections import Request
-    from anchor.client.credentials import Credentials
+    from anchor.client.core.credentials import Credentials
 
 
 class Connection:

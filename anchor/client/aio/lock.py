@@ -6,16 +6,16 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Self
 
 from anchor.client.aio.watch import Leaders
-from anchor.client.elections import leader_of
-from anchor.client.holding import Held
+from anchor.client.core.elections import leader_of
+from anchor.client.core.lock_protocol import Held
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from types import TracebackType
 
-    from anchor.client.asking import Asking
-    from anchor.client.elections import Leader
-    from anchor.client.holding import Holding
+    from anchor.client.core.elections import Leader
+    from anchor.client.core.lock_protocol import Holding
+    from anchor.client.core.operations import Asking
 
 
 class Lock(Held):

@@ -13,13 +13,13 @@ import ssl
 import time
 from typing import TYPE_CHECKING
 
-from anchor.client.addresses import first_to_accept, look_up
+from anchor.client.core.resolver import first_to_accept, look_up
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import Any
 
-    from anchor.client.addresses import Found
+    from anchor.client.core.resolver import Found
 
 _PIECE_BYTES = 1 << 18
 

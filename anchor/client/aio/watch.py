@@ -5,13 +5,13 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Generic, Self, TypeVar
 
-from anchor.client.elections import Leader
+from anchor.client.core.elections import Leader
 from anchor.client.entries import Change
 
 if TYPE_CHECKING:
     from types import TracebackType
 
-    from anchor.client.watching import Followed, Following
+    from anchor.client.core.watch_resume import Followed, Following
 
 T = TypeVar("T")
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from anchor.client.connections import NotSent, connecting
 from anchor.client.errors import BadCredentials
-from anchor.security import remembered
+from anchor.security import default_directory
 from anchor.security.names import ADMIN_TOKEN_FILE, AUTHORITY_FILE
 from anchor.settings import split_address
 
@@ -158,7 +158,7 @@ def find_credentials(
         value = os.environ.get(variable)
         if value and name not in told and not (name in _TOKENS and _TOKENS & told.keys()):
             told[name] = value
-    folder = remembered.found(os.environ)
+    folder = default_directory.found(os.environ)
     if not (told or folder or any(each.startswith("https://") for each in endpoints)):
         return tuple(each.removeprefix("http://") for each in endpoints), None
     credentials = Credentials(told, folder)

@@ -5,17 +5,17 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING
 
-from anchor.client.answers import may_pass
+from anchor.client.core.responses import may_pass
+from anchor.client.core.retry import Span
 from anchor.client.errors import ClientError, Compacted
-from anchor.client.retrying import Span
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.client.connections import Stream
+    from anchor.client.core.lock_protocol import Lines
+    from anchor.client.core.retry import Backoff, Calls
+    from anchor.client.core.watch_resume import Following
     from anchor.client.entries import Entry
-    from anchor.client.holding import Lines
-    from anchor.client.retrying import Backoff, Calls
-    from anchor.client.watching import Following
 
 
 @frozen

@@ -11,14 +11,14 @@ from __future__ import annotations
 import secrets
 from typing import TYPE_CHECKING
 
-from anchor.client.answers import UPGRADING, SessionLost, json_object
 from anchor.client.clock import clock
+from anchor.client.core.responses import UPGRADING, SessionLost, json_object
+from anchor.client.core.retry import STATUS
 from anchor.client.errors import NoLeader, Refused, Unreachable
-from anchor.client.retrying import STATUS
 
 if TYPE_CHECKING:
     from anchor.client.connections import Answer, Request
-    from anchor.client.retrying import Backoff, Calls, Span
+    from anchor.client.core.retry import Backoff, Calls, Span
     from anchor.client.sessions import Session, Sessions
 
 RECOGNIZES_SINCE_PROTOCOL = 3

@@ -23,13 +23,13 @@ import math
 from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import urlencode
 
-from anchor.client.answers import SessionLost, may_pass, revision_of
 from anchor.client.clock import clock
 from anchor.client.connections import Request
+from anchor.client.core.fork_safety import tell_in_child
+from anchor.client.core.responses import SessionLost, may_pass, revision_of
+from anchor.client.core.retry import Span
 from anchor.client.entries import entry_of, page_of, path_of
 from anchor.client.errors import ClientError, Compacted, Locked
-from anchor.client.forking import tell_in_child
-from anchor.client.retrying import Span
 from anchor.client.sessions import open_session
 from anchor.client.transactions import Key, outcome_of
 
@@ -37,8 +37,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping
 
     from anchor.client.connections import Answer
+    from anchor.client.core.retry import Caller
     from anchor.client.entries import Entry, ListedKey
-    from anchor.client.retrying import Caller
     from anchor.client.sessions import Session
     from anchor.client.transactions import Condition, Outcome
 

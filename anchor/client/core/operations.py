@@ -13,10 +13,15 @@ import socket
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from urllib.parse import quote_from_bytes, urlencode
 
-from anchor.client.answers import TryAgain, json_object, mod_index_of, not_anchor
 from anchor.client.clock import clock
 from anchor.client.connections import Broken, NotSent, Request
-from anchor.client.elections import Succession
+from anchor.client.core.elections import Succession
+from anchor.client.core.idempotent_writes import Writes
+from anchor.client.core.lock_protocol import Holding, Lines
+from anchor.client.core.members import members_in, peers_in
+from anchor.client.core.responses import TryAgain, json_object, mod_index_of, not_anchor
+from anchor.client.core.retry import MEMBERS, STATUS, Calls, Span
+from anchor.client.core.watch_resume import Following
 from anchor.client.endpoints import Endpoints
 from anchor.client.entries import Entry, KeyPage, entry_of, page_of, path_of
 from anchor.client.errors import (
@@ -26,19 +31,14 @@ from anchor.client.errors import (
     Refused,
     Unreachable,
 )
-from anchor.client.holding import Holding, Lines
-from anchor.client.members import members_in, peers_in
-from anchor.client.retrying import MEMBERS, STATUS, Calls, Span
 from anchor.client.sessions import TTL_SECONDS, TTL_SECONDS_MAX, Sessions
 from anchor.client.transactions import Outcome, outcome_of
-from anchor.client.watching import Following
-from anchor.client.writes import Writes
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable, Mapping
 
     from anchor.client.connections import Answer, Connections
-    from anchor.client.credentials import Credentials
+    from anchor.client.core.credentials import Credentials
 
 ASK_LEADER_SECONDS = 1.0
 TIMEOUT_SECONDS = 10.0

@@ -19,9 +19,9 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
-from anchor.client.answers import SessionLost, TryAgain, json_object, judge, more_telling
 from anchor.client.clock import clock
 from anchor.client.connections import Broken, NotHTTP, NotSent, Request, Resending
+from anchor.client.core.responses import SessionLost, TryAgain, json_object, judge, more_telling
 from anchor.client.errors import ClientError, CommitUnknown, Refused, Unreachable
 from anchor.frozen import frozen
 

@@ -21,18 +21,18 @@ from collections import deque
 from typing import TYPE_CHECKING, Protocol, TypeVar
 from urllib.parse import urlencode
 
-from anchor.client.answers import NONSENSE, may_pass, not_anchor, revision_of
 from anchor.client.clock import clock
 from anchor.client.connections import Request
+from anchor.client.core.responses import NONSENSE, may_pass, not_anchor, revision_of
+from anchor.client.core.retry import Span
 from anchor.client.entries import Change, change_of
 from anchor.client.errors import ClientError, Unreachable
-from anchor.client.retrying import Span
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from anchor.client.connections import Answer, Stream
-    from anchor.client.retrying import Calls
+    from anchor.client.core.retry import Calls
 
 SILENCE_SECONDS_MAX = 12.0
 """A node says something every 5 seconds."""

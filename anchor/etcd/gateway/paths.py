@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.etcd.calls import CALLS
 from anchor.etcd.errors import Code, EtcdError
+from anchor.etcd.methods import CALLS
 
 if TYPE_CHECKING:
-    from anchor.etcd.calls import Call
+    from anchor.etcd.methods import Call
 
 _NAMES = {
     "kv/range": "KV/Range",

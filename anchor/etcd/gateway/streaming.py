@@ -7,15 +7,15 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.etcd.gateway.encoding import answer_of, members_around
-from anchor.etcd.key_values import lease_in
-from anchor.etcd.large_responses import PartialMessage, Records
-from anchor.fsm.records import header_bytes, unpack_header
+from anchor.etcd.responses.key_values import lease_in
+from anchor.etcd.responses.large import PartialMessage, Records
+from anchor.fsm.encoding.records import header_bytes, unpack_header
 from anchor.node.reads.stream import ResponseStream
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from anchor.etcd.large_responses import LargeResponse
+    from anchor.etcd.responses.large import LargeResponse
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.stream import Section
 

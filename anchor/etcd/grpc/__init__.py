@@ -15,7 +15,7 @@ Make one :class:`Door` of a ``Service``, and give it each connection that begins
 preface. What comes is read in a callback of the hub: nobody has to be woken for it. A call that is
 whole is done at once by a greenlet that had nothing else to do, and answered with one write. So a
 question that need not wait costs two switches. Where several ask about single keys at a time, they
-are done together, and need no greenlet at all (:mod:`anchor.etcd.single_keys`). Calls that stream
+are done together, and need no greenlet at all (:mod:`anchor.etcd.services.callback_path`). Calls that stream
 have one of their own, which is killed when their client is gone.
 
 ==================  ============================================================================
@@ -52,7 +52,7 @@ nothing here depends on them; nor does h2spec find others, if its requests are c
 
 from __future__ import annotations
 
-from anchor.etcd.door.door import Door
-from anchor.etcd.door.line import Line
+from anchor.etcd.grpc.server import Door
+from anchor.etcd.grpc.socket_protocol import Line
 
 __all__ = ["Door", "Line"]

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 
 from gevent.event import AsyncResult
 
-from anchor.etcd.door.write_gate import WriteGate
+from anchor.etcd.grpc.write_gate import WriteGate
 from anchor.system.time_slice import TimeSlice
 
 if TYPE_CHECKING:
-    from anchor.etcd.door.call import Call
+    from anchor.etcd.grpc.call import Call
 
 NODE_RESPONSE_BYTES = 32 << 20
 

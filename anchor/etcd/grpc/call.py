@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.etcd.door.frames import STREAM_WINDOW
+from anchor.etcd.grpc.frames import STREAM_WINDOW
 from anchor.transport.rpc.framing import Messages
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from gevent.event import Event
     from google.protobuf.message import Message
 
-    from anchor.etcd.door.streaming import Requests
+    from anchor.etcd.grpc.streaming import Requests
 
 NEVER = math.inf
 NOTHING = memoryview(b"")

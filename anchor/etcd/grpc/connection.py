@@ -23,14 +23,14 @@ from typing import TYPE_CHECKING, ClassVar
 from gevent import get_hub
 from gevent.event import Event
 
-from anchor.etcd.door import frames
-from anchor.etcd.door.call import MAX_REQUEST_BYTES, NEVER, Call
-from anchor.etcd.door.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS
-from anchor.etcd.door.headers import HeaderReader
-from anchor.etcd.door.intake import HALF_WINDOW, TOO_LARGE, Intake
-from anchor.etcd.door.responses import ResponseMemory
 from anchor.etcd.errors import Code
-from anchor.system.turns import SHORTEST_SECONDS, TURN_SECONDS
+from anchor.etcd.grpc import frames
+from anchor.etcd.grpc.call import MAX_REQUEST_BYTES, NEVER, Call
+from anchor.etcd.grpc.flow_control import HALF_WINDOW, TOO_LARGE, Intake
+from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS
+from anchor.etcd.grpc.headers import HeaderReader
+from anchor.etcd.grpc.responses import ResponseMemory
+from anchor.system.yielding import SHORTEST_SECONDS, TURN_SECONDS
 from anchor.transport.rpc import http2
 from anchor.transport.rpc.http2 import ProtocolError
 from anchor.transport.rpc.status import CallFailed
@@ -38,8 +38,8 @@ from anchor.transport.rpc.status import CallFailed
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.etcd.door.door import Door
-    from anchor.etcd.door.line import Line
+    from anchor.etcd.grpc.server import Door
+    from anchor.etcd.grpc.socket_protocol import Line
 
 _log = logging.getLogger("anchor.etcd")
 

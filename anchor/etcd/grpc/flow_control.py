@@ -24,18 +24,18 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.etcd.door import frames
-from anchor.etcd.door.budget import Budget
-from anchor.etcd.door.call import MAX_REQUEST_BYTES, NEVER
-from anchor.etcd.door.frames import CONNECTION_WINDOW, DEFAULT_WINDOW, PREFIX_BYTES, STREAM_WINDOW
-from anchor.etcd.door.telling import CONTENDED_LAG_SECONDS, SLOWEST_BYTES_PER_SECOND, Telling
-from anchor.etcd.door.write_gate import GATED_CALLS, MIN_GATED_BYTES, TIMED_OUT, TOO_MANY
 from anchor.etcd.errors import Code
+from anchor.etcd.grpc import frames
+from anchor.etcd.grpc.budget import Budget
+from anchor.etcd.grpc.call import MAX_REQUEST_BYTES, NEVER
+from anchor.etcd.grpc.frames import CONNECTION_WINDOW, DEFAULT_WINDOW, PREFIX_BYTES, STREAM_WINDOW
+from anchor.etcd.grpc.write_gate import GATED_CALLS, MIN_GATED_BYTES, TIMED_OUT, TOO_MANY
+from anchor.etcd.grpc.writer import CONTENDED_LAG_SECONDS, SLOWEST_BYTES_PER_SECOND, Telling
 
 if TYPE_CHECKING:
-    from anchor.etcd.door.budget import NodeResources
-    from anchor.etcd.door.call import Call
-    from anchor.etcd.door.line import Line
+    from anchor.etcd.grpc.budget import NodeResources
+    from anchor.etcd.grpc.call import Call
+    from anchor.etcd.grpc.socket_protocol import Line
 
 HALF_WINDOW = CONNECTION_WINDOW // 2
 TOO_LARGE = "etcdserver: request is too large"

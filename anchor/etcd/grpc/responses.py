@@ -15,14 +15,14 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.door.budget import Budget
-from anchor.etcd.door.frames import FRAME_BYTES
+from anchor.etcd.grpc.budget import Budget
+from anchor.etcd.grpc.frames import FRAME_BYTES
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
 
-    from anchor.etcd.door.budget import NodeResources
-    from anchor.etcd.door.call import Call
+    from anchor.etcd.grpc.budget import NodeResources
+    from anchor.etcd.grpc.call import Call
 
 CONNECTION_RESPONSE_BYTES = 4 << 20
 CHUNK_BYTES = 64 << 10  # the most that a chunked response has unsent

@@ -10,18 +10,18 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent import Greenlet, GreenletExit, get_hub, getcurrent
 
-from anchor.etcd.calls import AUTH_CALLS, CALLS, handler_of
-from anchor.etcd.chunked import ChunkedMessage
-from anchor.etcd.door import frames
-from anchor.etcd.door.budget import NodeResources
-from anchor.etcd.door.call import NEVER, Call, Handler
-from anchor.etcd.door.connection import Connection
-from anchor.etcd.door.responses import CHUNK_BYTES, is_read_only
-from anchor.etcd.door.streaming import Requests, parsed
 from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.leadership import check_leader, needing_leader
-from anchor.etcd.ranges import serialized
-from anchor.system import beat
+from anchor.etcd.grpc import frames
+from anchor.etcd.grpc.budget import NodeResources
+from anchor.etcd.grpc.call import NEVER, Call, Handler
+from anchor.etcd.grpc.connection import Connection
+from anchor.etcd.grpc.responses import CHUNK_BYTES, is_read_only
+from anchor.etcd.grpc.streaming import Requests, parsed
+from anchor.etcd.methods import AUTH_CALLS, CALLS, handler_of
+from anchor.etcd.require_leader import check_leader, needing_leader
+from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.etcd.services.range import serialized
+from anchor.system import aligned_timers
 from anchor.system.requester import current_requester
 from anchor.transport.rpc.http2 import NO_ERROR
 
@@ -32,10 +32,10 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
     from greenlet import greenlet
 
-    from anchor.etcd.calls import Service
-    from anchor.etcd.door.headers import Head
-    from anchor.etcd.door.line import Line, WatchLimit
-    from anchor.etcd.single_keys import SingleKeys
+    from anchor.etcd.grpc.headers import Head
+    from anchor.etcd.grpc.socket_protocol import Line, WatchLimit
+    from anchor.etcd.methods import Service
+    from anchor.etcd.services.callback_path import SingleKeys
     from anchor.etcd.store import Store
 
     Admit: TypeAlias = Callable[[bytes | None, Line, str], None]
@@ -296,7 +296,7 @@ class Door:
     def sweep_for_ever(self) -> None:
         """End calls whose time is up, on the greenlet that this is called on."""
         while True:
-            gevent.sleep(beat.until(SWEEP_SECONDS))
+            gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
             self.sweep(SWEEP_SECONDS)
 
     def sweep(self, seconds: float) -> None:

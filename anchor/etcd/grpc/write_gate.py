@@ -16,7 +16,7 @@ from gevent import get_hub
 from anchor.etcd.errors import Code
 
 if TYPE_CHECKING:
-    from anchor.etcd.door.call import Call
+    from anchor.etcd.grpc.call import Call
 
 GATED_CALLS = frozenset({"put", "txn"})
 MIN_GATED_BYTES = 8 << 10

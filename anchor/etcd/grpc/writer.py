@@ -15,20 +15,20 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent.event import Event
 
-from anchor.etcd.chunked import ChunkedMessage
-from anchor.etcd.door import frames
-from anchor.etcd.door.call import NOTHING
-from anchor.etcd.door.frames import DEFAULT_WINDOW, FRAME_BYTES, PREFIX_BYTES
 from anchor.etcd.errors import Code
-from anchor.system.turns import give_way
+from anchor.etcd.grpc import frames
+from anchor.etcd.grpc.call import NOTHING
+from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, PREFIX_BYTES
+from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.system.yielding import give_way
 from anchor.transport.rpc import http2
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from anchor.etcd.door.budget import NodeResources
-    from anchor.etcd.door.call import Call
-    from anchor.etcd.door.line import Line
+    from anchor.etcd.grpc.budget import NodeResources
+    from anchor.etcd.grpc.call import Call
+    from anchor.etcd.grpc.socket_protocol import Line
 
 SLOWEST_BYTES_PER_SECOND = 16 << 10
 # How far a client may fall behind that rate before its call is ended:

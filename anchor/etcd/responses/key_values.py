@@ -6,8 +6,8 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.leases import lease_of
-from anchor.fsm.records import ending_of, ends, header_bytes, unpack_header
+from anchor.etcd.services.lease import lease_of
+from anchor.fsm.encoding.records import ending_of, ends, header_bytes, unpack_header
 
 if TYPE_CHECKING:
     from anchor.fsm import KeyValue

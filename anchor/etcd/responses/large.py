@@ -10,9 +10,9 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
-from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.key_values import encode_field, field_size, key_value_of, varint
+from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.etcd.responses.key_values import encode_field, field_size, key_value_of, varint
 from anchor.fsm import decode_value
 from anchor.node.reads.context import INLINE_BYTES, MAX_CACHED_BYTES
 from anchor.node.reads.stream import CHUNK_BYTES, ResponseStream
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from anchor.etcd.key_values import Record
+    from anchor.etcd.responses.key_values import Record
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.stream import Section
 

@@ -6,14 +6,14 @@ from itertools import islice
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.large_responses import collect
+from anchor.etcd.responses.large import collect
 from anchor.node.reads.context import INLINE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.etcd.key_values import Record
-    from anchor.etcd.large_responses import Position, Records
+    from anchor.etcd.responses.key_values import Record
+    from anchor.etcd.responses.large import Position, Records
     from anchor.etcd.store import Store
     from anchor.node.reads.context import ReadContext
 

@@ -10,12 +10,12 @@ from bisect import insort
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.fsm.records import unpack_header, value_of
+from anchor.fsm.encoding.records import unpack_header, value_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.etcd.key_values import Record
+    from anchor.etcd.responses.key_values import Record
 
 WINDOW_BYTES = 8 << 20
 _ENTRY_BYTES = 200  # of the Python objects

@@ -13,13 +13,13 @@ from gevent import get_hub
 from gevent.lock import BoundedSemaphore
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.refusals import refusal_of
 from anchor.fsm import ALL_BEHIND, prefix_end
 from anchor.replica.errors import NodeError
-from anchor.security.gate import current
+from anchor.security.access_policy import current
 from anchor.security.passwords import fits, kept_of, login_token
-from anchor.security.rights import (
+from anchor.security.permissions import (
     ALL_KEYS,
     Rights,
     is_single_key,
@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import TypeVar
 
-    from anchor.etcd.member import Member
+    from anchor.etcd.context import Member
     from anchor.fsm import Span
     from anchor.security.users import Accounts
 
@@ -55,7 +55,7 @@ _WRITES = {_Permission.WRITE, _Permission.READWRITE}
 
 
 class Registrar(Protocol):
-    """Who changes the records: :class:`anchor.api.registrar.Registrar`."""
+    """Who changes the records: :class:`anchor.api.auth.user_admin.Registrar`."""
 
     @property
     def encrypts(self) -> bool:

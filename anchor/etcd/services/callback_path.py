@@ -1,7 +1,7 @@
 """Reads and writes of single keys, without a greenlet for each.
 
 Most of what etcd's clients ask is one key as it is now, or a new value for one. Where several ask
-at a time, the node does that for all of them (:mod:`anchor.node.among_others`). Whatever says more
+at a time, the node does that for all of them (:mod:`anchor.node.requests.callbacks`). Whatever says more
 is left to a greenlet.
 """
 
@@ -13,19 +13,19 @@ from gevent import get_hub
 from google.protobuf.message import DecodeError
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.context import Member
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.key_values import key_value_of
-from anchor.etcd.member import Member
-from anchor.etcd.refusals import refusal_of
+from anchor.etcd.responses.key_values import key_value_of
 from anchor.fsm import decode_value, encode_put
-from anchor.node.among_others import Asked
+from anchor.node.requests.callbacks import Asked
 
 if TYPE_CHECKING:
     from anchor.etcd.errors import EtcdError
     from anchor.etcd.store import Store
     from anchor.fsm import Result
     from anchor.node import NodeError
-    from anchor.node.among_others import AmongOthers
+    from anchor.node.requests.callbacks import AmongOthers
 
 _KEY_TAG = pb.RangeRequest.KEY_FIELD_NUMBER << 3 | 2
 _HEAD_BYTES = 2  # of a short key: its tag, and its size

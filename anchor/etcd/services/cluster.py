@@ -5,16 +5,16 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, cast
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.context import number_of
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.member import number_of
-from anchor.etcd.refusals import refusal_of
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.etcd.member import Member
+    from anchor.etcd.context import Member
 
 ETCD_VERSION = "3.5.0"
 """Whose API this is. From 3.5.13 on Kubernetes would ask for the progress of watches ten times a

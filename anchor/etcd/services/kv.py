@@ -10,16 +10,14 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.events import asked_by
-from anchor.etcd.key_values import key_value_of
-from anchor.etcd.large_responses import response_of, with_records
-from anchor.etcd.leases import ends_by
-from anchor.etcd.previous import Replaced, replaced_at
-from anchor.etcd.ranges import answer_range, check_range
-from anchor.etcd.refusals import refusal_of
-from anchor.etcd.results import Results
-from anchor.etcd.transactions import (
+from anchor.etcd.responses.key_values import key_value_of
+from anchor.etcd.responses.large import response_of, with_records
+from anchor.etcd.responses.prev_kv import Replaced, replaced_at
+from anchor.etcd.services.lease import ends_by
+from anchor.etcd.services.range import answer_range, check_range
+from anchor.etcd.services.txn_request import (
     check_put,
     delete_of,
     previous_asked,
@@ -27,6 +25,8 @@ from anchor.etcd.transactions import (
     store_of,
     transaction_of,
 )
+from anchor.etcd.services.txn_response import Results
+from anchor.etcd.watch.events import asked_by
 from anchor.fsm import (
     Compact,
     DeleteRange,
@@ -45,17 +45,17 @@ from anchor.fsm import (
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
-from anchor.system.turns import line_up
+from anchor.system.yielding import line_up
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from google.protobuf.message import Message
 
-    from anchor.etcd.key_values import Record
-    from anchor.etcd.large_responses import LargeResponse, PartialMessage
-    from anchor.etcd.member import Member
-    from anchor.etcd.previous import Part
+    from anchor.etcd.context import Member
+    from anchor.etcd.responses.key_values import Record
+    from anchor.etcd.responses.large import LargeResponse, PartialMessage
+    from anchor.etcd.responses.prev_kv import Part
     from anchor.fsm import SessionResult, Span
 
 MOST_BYTES = 3 << 19

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, TypeAlias
 from gevent.queue import Queue
 
 from anchor.etcd import etcd_pb2 as pb
+from anchor.etcd.error_mapping import refusal_of
 from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.refusals import refusal_of
 from anchor.fsm import (
     KEY_TTL_MS_MAX,
     CloseSession,
@@ -36,14 +36,14 @@ from anchor.fsm import (
 )
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError
-from anchor.system.on_behalf import spawn_on_behalf
+from anchor.system.context_spawn import spawn_on_behalf
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     import gevent
 
-    from anchor.etcd.member import Member
+    from anchor.etcd.context import Member
 
 TTL_SECONDS_MAX = KEY_TTL_MS_MAX // 1000
 

@@ -6,17 +6,17 @@ from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.large_responses import collect, serialized, with_records
-from anchor.etcd.sorting import rank_of, sorted_keys
+from anchor.etcd.responses.large import collect, serialized, with_records
+from anchor.etcd.responses.sorting import rank_of, sorted_keys
 from anchor.fsm import span_of
-from anchor.fsm.records import header_bytes, unpack_header
+from anchor.fsm.encoding.records import header_bytes, unpack_header
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.etcd.key_values import Record
-    from anchor.etcd.large_responses import PartialMessage, Position
-    from anchor.etcd.sorting import Rank
+    from anchor.etcd.responses.key_values import Record
+    from anchor.etcd.responses.large import PartialMessage, Position
+    from anchor.etcd.responses.sorting import Rank
     from anchor.fsm import Span
     from anchor.node.reads.context import ReadContext
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.leases import ends_by
-from anchor.etcd.ranges import check_range
+from anchor.etcd.services.lease import ends_by
+from anchor.etcd.services.range import check_range
 from anchor.fsm import (
     MOST_OPERATIONS,
     Comparison,

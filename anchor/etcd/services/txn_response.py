@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.large_responses import PartialMessage, response_of, with_records
-from anchor.etcd.previous import Replaced
-from anchor.etcd.ranges import answer_range
+from anchor.etcd.responses.large import PartialMessage, response_of, with_records
+from anchor.etcd.responses.prev_kv import Replaced
+from anchor.etcd.services.range import answer_range
 from anchor.fsm import decode_counts, overlaid, span_of
 from anchor.fsm.machine import MOST_AT_ONCE
 from anchor.node.reads.context import ReadContext
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from anchor.etcd.key_values import Record
-    from anchor.etcd.large_responses import LargeResponse, Records
-    from anchor.etcd.member import Member
+    from anchor.etcd.context import Member
+    from anchor.etcd.responses.key_values import Record
+    from anchor.etcd.responses.large import LargeResponse, Records
     from anchor.fsm import Result, Span
 
 

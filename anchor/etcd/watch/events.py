@@ -9,11 +9,11 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.fragments import PayloadBuilder
 from anchor.etcd.gateway import answer_of
-from anchor.etcd.leases import lease_of
+from anchor.etcd.services.lease import lease_of
+from anchor.etcd.watch.fragments import PayloadBuilder
 from anchor.fsm import KEY_PREFIX, decode_value, prefix_end
-from anchor.node.watches import Scope, in_steps
+from anchor.node.watch.fan_out import Scope, in_steps
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -28,12 +28,12 @@ _DELETE = pb.Event.DELETE
 
 
 class EventFormat(NamedTuple):
-    """Encodes the events of a watch as a payload of :mod:`anchor.etcd.fragments`.
+    """Encodes the events of a watch as a payload of :mod:`anchor.etcd.watch.fragments`.
 
     The payload is empty if there are no events for it. ``fragment``: the client reassembles a large
     revision from fragments.
 
-    A :class:`anchor.node.watches.Format`. ``first`` and ``end`` are stored keys, and limit nothing
+    A :class:`anchor.node.watch.fan_out.Format`. ``first`` and ``end`` are stored keys, and limit nothing
     if they are empty.
     """
 

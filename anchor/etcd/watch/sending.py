@@ -1,7 +1,7 @@
 """Sends the shared payload of a watch event to one client.
 
 A client that stops reading must not keep a large payload in memory. Such a payload is therefore
-only held by the node's cache (:class:`anchor.node.catching_up.Parts`), from which each chunk is
+only held by the node's cache (:class:`anchor.node.watch.unsynced.Parts`), from which each chunk is
 copied just before it is sent. If the cache has dropped it, the history yields the same bytes again.
 """
 
@@ -10,20 +10,20 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.chunked import ChunkedMessage
 from anchor.etcd.errors import Code, failed
-from anchor.etcd.fragments import batch_at
 from anchor.etcd.gateway import result_of
+from anchor.etcd.responses.chunked import ChunkedMessage
+from anchor.etcd.watch.fragments import batch_at
 from anchor.replica.errors import Compacted
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import TypeAlias
 
-    from anchor.etcd.fragments import Batch
-    from anchor.etcd.member import Member
-    from anchor.etcd.watcher import Watcher
-    from anchor.node.catching_up import Parts
+    from anchor.etcd.context import Member
+    from anchor.etcd.watch.fragments import Batch
+    from anchor.etcd.watch.watcher import Watcher
+    from anchor.node.watch.unsynced import Parts
 
     Send: TypeAlias = Callable[[pb.WatchResponse | bytes | ChunkedMessage], None]
     """Sends a response. Responses with events are already encoded, as protobuf or as JSON."""

@@ -22,24 +22,24 @@ from gevent import get_hub, getcurrent
 from gevent.event import Event
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.event_sending import EventSender, QueuedEvents
-from anchor.etcd.events import asked_by
-from anchor.etcd.leadership import NEVER
-from anchor.etcd.refusals import refusal_of
-from anchor.etcd.watcher import Watcher
-from anchor.node.catching_up import Part, Parts
+from anchor.etcd.error_mapping import refusal_of
+from anchor.etcd.require_leader import NEVER
+from anchor.etcd.watch.events import asked_by
+from anchor.etcd.watch.sending import EventSender, QueuedEvents
+from anchor.etcd.watch.watcher import Watcher
 from anchor.node.consistency import Consistency
+from anchor.node.watch.unsynced import Part, Parts
 from anchor.replica.errors import Compacted, Forbidden, NodeError, NoLeader, Unauthenticated
-from anchor.system.on_behalf import spawn_on_behalf
-from anchor.system.turns import give_way
+from anchor.system.context_spawn import spawn_on_behalf
+from anchor.system.yielding import give_way
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.etcd.event_sending import Send
-    from anchor.etcd.events import EventFormat
-    from anchor.etcd.member import Member
-    from anchor.node.watches import Scope
+    from anchor.etcd.context import Member
+    from anchor.etcd.watch.events import EventFormat
+    from anchor.etcd.watch.sending import Send
+    from anchor.node.watch.fan_out import Scope
 
 PROGRESS_SECONDS = 300.0
 """How long it is quiet before a watch with ``progress_notify`` is told that it missed nothing. With

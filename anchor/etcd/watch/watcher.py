@@ -5,12 +5,12 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.etcd.fragments import batch_at
+from anchor.etcd.watch.fragments import batch_at
 
 if TYPE_CHECKING:
-    from anchor.etcd.events import EventFormat
     from anchor.etcd.store import Watches
-    from anchor.node.watches import Scope
+    from anchor.etcd.watch.events import EventFormat
+    from anchor.node.watch.fan_out import Scope
     from anchor.replica.errors import NodeError
 
 
@@ -31,7 +31,7 @@ class Stream(Protocol):
 
 
 class Watcher:
-    """It is told of changes in its range: a :class:`anchor.node.watches.Follower`.
+    """It is told of changes in its range: a :class:`anchor.node.watch.fan_out.Follower`.
 
     ``known`` is a revision up to which its client is told all, or begins to care.
     """

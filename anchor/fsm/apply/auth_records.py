@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm.commands import Status
-from anchor.fsm.records import (
+from anchor.fsm.encoding.records import (
     ACCESS_PREFIX,
     ACCESS_VERSION_KEY,
     decode_access,
@@ -20,11 +20,11 @@ from anchor.fsm.records import (
 )
 
 if TYPE_CHECKING:
+    from anchor.fsm.apply.context import EntryContext
+    from anchor.fsm.apply.kv import ValuesDraft
     from anchor.fsm.commands import ResultFields, SetAccess
-    from anchor.fsm.context import EntryContext
-    from anchor.fsm.past import Readable
+    from anchor.fsm.mvcc.reader import Readable
     from anchor.fsm.store import StateStore
-    from anchor.fsm.values import ValuesDraft
 
 
 def access_version_of(store: StateStore) -> int:

@@ -10,9 +10,13 @@ from enum import IntEnum
 from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
-from anchor.fsm import records
-from anchor.fsm.access import set_access
-from anchor.fsm.codec import decode_batch
+from anchor.fsm.apply.auth_records import set_access
+from anchor.fsm.apply.context import EntryContext
+from anchor.fsm.apply.expiry import KeysThatEnd
+from anchor.fsm.apply.history import HistoryDraft
+from anchor.fsm.apply.idempotency import KeysDraft, RememberedKeys
+from anchor.fsm.apply.kv import ValuesDraft
+from anchor.fsm.apply.txn import Transactions
 from anchor.fsm.commands import (
     ANY_TOKEN,
     ByKey,
@@ -33,22 +37,18 @@ from anchor.fsm.commands import (
     named_write,
     result_of,
 )
-from anchor.fsm.context import EntryContext
-from anchor.fsm.ending import KeysThatEnd
+from anchor.fsm.encoding import records
+from anchor.fsm.encoding.commands import decode_batch
+from anchor.fsm.encoding.records import Applied, Origin
 from anchor.fsm.errors import FsmError, MalformedPayloadError, OutOfOrderError
-from anchor.fsm.history import HistoryDraft
-from anchor.fsm.records import Applied, Origin
-from anchor.fsm.remembered_keys import KeysDraft, RememberedKeys
-from anchor.fsm.transacting import Transactions
 from anchor.fsm.transaction import Transaction
-from anchor.fsm.values import ValuesDraft
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.fsm.ending import Line
-    from anchor.fsm.sessions import Sessions
-    from anchor.fsm.unwritten import Unwritten
+    from anchor.fsm.apply.expiry import Line
+    from anchor.fsm.apply.sessions import Sessions
+    from anchor.fsm.write_buffer import Unwritten
 
 _Once = TypeVar("_Once", Write, Transaction)
 

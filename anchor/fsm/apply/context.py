@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from anchor.fsm.grace import Grace
+    from anchor.fsm.apply.lease_grace import Grace
 
 
 @dataclass(slots=True)

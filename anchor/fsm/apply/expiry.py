@@ -24,7 +24,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.commands import Impossible, Status, session_id
-from anchor.fsm.records import (
+from anchor.fsm.encoding.records import (
     HEADER_WITH_REVISIONS_BYTES,
     HELD_PREFIX,
     KEY_PREFIX,
@@ -34,16 +34,16 @@ from anchor.fsm.records import (
     ends,
     session_of,
 )
-from anchor.fsm.session_records import Held
+from anchor.fsm.encoding.session_records import Held
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
+    from anchor.fsm.apply.context import EntryContext
+    from anchor.fsm.apply.kv import ValuesDraft
+    from anchor.fsm.apply.sessions import Sessions
     from anchor.fsm.commands import CloseSession, Ends, ResultFields, SessionResult, Write
-    from anchor.fsm.context import EntryContext
-    from anchor.fsm.sessions import Sessions
     from anchor.fsm.store import StateStore
-    from anchor.fsm.values import ValuesDraft
 
 MOST_HELD = Held(10_000, 16 << 20)
 """By one session: they end together."""

@@ -9,17 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.changes import (
-    changes_key,
-    decode_changes,
-    deletion_key,
-    encode_changes,
-    encode_no_changes,
-    last_revision_of,
-    read_about,
-)
 from anchor.fsm.commands import Compact, Status
-from anchor.fsm.records import (
+from anchor.fsm.encoding.records import (
     APPLIED_KEY,
     CHANGES_PREFIX,
     DELETION_PREFIX,
@@ -28,17 +19,26 @@ from anchor.fsm.records import (
     decode_applied,
     encode_applied,
 )
-from anchor.fsm.unseen import unseen_revision
+from anchor.fsm.mvcc.records import (
+    changes_key,
+    decode_changes,
+    deletion_key,
+    encode_changes,
+    encode_no_changes,
+    last_revision_of,
+    read_about,
+)
+from anchor.fsm.mvcc.revision_bump import unseen_revision
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.fsm.changes import About, Change
+    from anchor.fsm.apply.context import EntryContext
+    from anchor.fsm.apply.kv import ValuesDraft
     from anchor.fsm.commands import Leap, ResultFields
-    from anchor.fsm.context import EntryContext
-    from anchor.fsm.past import Readable
-    from anchor.fsm.records import Applied
-    from anchor.fsm.values import ValuesDraft
+    from anchor.fsm.encoding.records import Applied
+    from anchor.fsm.mvcc.reader import Readable
+    from anchor.fsm.mvcc.records import About, Change
 
 # What one command removes at most.
 TRIMMED_AT_ONCE, TRIMMED_BYTES_AT_ONCE = 1000, 4 << 20

@@ -10,19 +10,19 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm.answers import LAYOUTS, layout_for, refusal, replay
 from anchor.fsm.commands import Status
+from anchor.fsm.encoding.cached_results import LAYOUTS, layout_for, refusal, replay
+from anchor.fsm.encoding.records import ANSWER_PREFIX, EXPIRY_PREFIX, FORMAT
 from anchor.fsm.errors import MalformedStateError
-from anchor.fsm.records import ANSWER_PREFIX, EXPIRY_PREFIX, FORMAT
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.fsm.answers import Answer
+    from anchor.fsm.apply.context import EntryContext
+    from anchor.fsm.apply.kv import ValuesDraft
+    from anchor.fsm.apply.sessions import Asked
     from anchor.fsm.commands import ByKey, ResultFields
-    from anchor.fsm.context import EntryContext
-    from anchor.fsm.sessions import Asked
-    from anchor.fsm.values import ValuesDraft
+    from anchor.fsm.encoding.cached_results import Answer
 
 KEPT_MS = 600_000
 KEYS_MAX = 1_000_000

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.fsm.apply.expiry import Places, ending_by
 from anchor.fsm.commands import EXISTED, Status
-from anchor.fsm.ending import Places, ending_by
-from anchor.fsm.overlay import overlaid
-from anchor.fsm.records import (
+from anchor.fsm.encoding.records import (
     FORMAT,
     FORMAT_WITH_REVISIONS,
     FORMAT_WITH_TTL,
@@ -24,17 +23,18 @@ from anchor.fsm.records import (
     unpack_header_with_ttl,
     with_ending,
 )
+from anchor.fsm.overlay import overlaid
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from anchor.fsm.changes import Change
+    from anchor.fsm.apply.context import EntryContext
+    from anchor.fsm.apply.expiry import Line
+    from anchor.fsm.apply.sessions import Sessions
     from anchor.fsm.commands import Condition, Ends, ResultFields, WriteFields
-    from anchor.fsm.context import EntryContext
-    from anchor.fsm.ending import Line
-    from anchor.fsm.records import Ending
-    from anchor.fsm.sessions import Sessions
-    from anchor.fsm.unwritten import Unwritten
+    from anchor.fsm.encoding.records import Ending
+    from anchor.fsm.mvcc.records import Change
+    from anchor.fsm.write_buffer import Unwritten
 
 _FAILED = Status.CONDITION_FAILED << 1
 

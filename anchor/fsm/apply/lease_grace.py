@@ -7,7 +7,7 @@ however many elections happen, expiry is at most one grace period later than wit
 
 Before protocol 5, every election restarted every TTL in full. That rule applies until a leader
 marks a batch with ``limits_grace``. What it has granted until then remains valid: an expiry time
-never moves backwards, which the expiry queues in ``sessions.py`` and ``ending.py`` rely on.
+never moves backwards, which the expiry queues in ``sessions.py`` and ``expiry.py`` rely on.
 """
 
 from __future__ import annotations

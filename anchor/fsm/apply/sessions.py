@@ -4,8 +4,8 @@ Its sequence numbers follow each other without a gap, so the answers that a sess
 of the last few numbers, in order.
 
 A session ends when its ttl has passed, by the state machine's clock, since it was used last. An
-election may delay that by a grace period (:mod:`anchor.fsm.grace`). If there are too many, the one
-unused for longest ends, of those that hold no keys (:mod:`anchor.fsm.ending`). Each has the entry
+election may delay that by a grace period (:mod:`anchor.fsm.apply.lease_grace`). If there are too many, the one
+unused for longest ends, of those that hold no keys (:mod:`anchor.fsm.apply.expiry`). Each has the entry
 that used it last (``used_at``), so that is the same one on all members; of those that share an
 entry, it is the one with the lowest id.
 
@@ -29,7 +29,7 @@ from __future__ import annotations
 from heapq import heapify, heappop, heappush
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.fsm.answers import ANSWER_FIELDS, refusal, replay
+from anchor.fsm.apply.lease_grace import NO_GRACE, Grace
 from anchor.fsm.commands import (
     ANY_TOKEN,
     NUMBER_BYTES,
@@ -43,9 +43,9 @@ from anchor.fsm.commands import (
     Status,
     session_id,
 )
-from anchor.fsm.grace import NO_GRACE, Grace
-from anchor.fsm.records import SESSION_PREFIX
-from anchor.fsm.session_records import (
+from anchor.fsm.encoding.cached_results import ANSWER_FIELDS, refusal, replay
+from anchor.fsm.encoding.records import SESSION_PREFIX
+from anchor.fsm.encoding.session_records import (
     ANSWERS_KEPT,
     NOTHING,
     Held,
@@ -60,8 +60,8 @@ from anchor.fsm.session_records import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
+    from anchor.fsm.apply.context import EntryContext
     from anchor.fsm.commands import InSession, ResultFields
-    from anchor.fsm.context import EntryContext
 
 NEVER_MS = 2**63
 _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")

@@ -9,9 +9,9 @@ from __future__ import annotations
 import operator
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from anchor.fsm.apply.expiry import KeysThatEnd
 from anchor.fsm.commands import EXISTED, Ends, Impossible, Status
-from anchor.fsm.ending import KeysThatEnd
-from anchor.fsm.records import KEY_PREFIX, Ending, ending_of, ends, unpack_header, value_of
+from anchor.fsm.encoding.records import KEY_PREFIX, Ending, ending_of, ends, unpack_header, value_of
 from anchor.fsm.transaction import (
     MOST_KEYS,
     Comparison,
@@ -28,11 +28,11 @@ from anchor.fsm.transaction import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from anchor.fsm.apply.context import EntryContext
+    from anchor.fsm.apply.history import HistoryDraft
+    from anchor.fsm.apply.kv import ValuesDraft
+    from anchor.fsm.apply.sessions import Sessions
     from anchor.fsm.commands import ResultFields
-    from anchor.fsm.context import EntryContext
-    from anchor.fsm.history import HistoryDraft
-    from anchor.fsm.sessions import Sessions
-    from anchor.fsm.values import ValuesDraft
 
 MOST_BYTES = 16 << 20
 """So much of values one transaction may pass over, and so much may what it deletes take."""

@@ -1,6 +1,6 @@
 """Commands and batches as bytes, with the protobuf code, which nobody else knows.
 
-What every write passes is written and read by hand (:mod:`anchor.fsm.wire`), everything else by
+What every write passes is written and read by hand (:mod:`anchor.fsm.encoding.fast_path`), everything else by
 protobuf.
 """
 
@@ -30,6 +30,20 @@ from anchor.fsm.commands import (
     Write,
     WriteFields,
 )
+from anchor.fsm.encoding.fast_path import (
+    COMMAND_TAG,
+    DELETE_TAG,
+    PUT_TAG,
+    decode_in_session,
+    encode_by_key,
+    encode_delete,
+    encode_ends,
+    encode_in_session,
+    encode_put,
+    read_writes,
+    varint,
+)
+from anchor.fsm.encoding.transactions import decode_transaction, ends_of, message_of
 from anchor.fsm.errors import MalformedPayloadError
 from anchor.fsm.fsm_pb2 import AccessRecord as _AccessRecord
 from anchor.fsm.fsm_pb2 import Batch as _Batch
@@ -47,20 +61,6 @@ from anchor.fsm.transaction import (
     check_transaction,
     stores_values,
 )
-from anchor.fsm.transaction_codec import decode_transaction, ends_of, message_of
-from anchor.fsm.wire import (
-    COMMAND_TAG,
-    DELETE_TAG,
-    PUT_TAG,
-    decode_in_session,
-    encode_by_key,
-    encode_delete,
-    encode_ends,
-    encode_in_session,
-    encode_put,
-    read_writes,
-    varint,
-)
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -71,7 +71,7 @@ _NUMBER_TAG = b"\x18"  # field 3, varint
 _CLOCK_TAG = b"\x20"  # field 4, varint
 _REVISIONS_TAG = b"\x28"  # field 5, varint
 _KEEPS_NO_PAST = b"\x30\x01"  # field 6, true
-LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.grace
+LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.apply.lease_grace
 DIGEST_OF_KEY_BYTES = 16
 # Of the state machine's clock: what is reckoned from it has to fit into 64 bits too.
 CLOCK_MS_MAX = 2**62
@@ -80,7 +80,7 @@ CLOCK_MS_MAX = 2**62
 class Batch(NamedTuple):
     """A decoded batch. ``clock_ms`` is 0 if its leader put no time into it.
 
-    ``revisions_by_clock``: changes have revisions, if it is not 0 (:mod:`anchor.fsm.unseen`).
+    ``revisions_by_clock``: changes have revisions, if it is not 0 (:mod:`anchor.fsm.mvcc.revision_bump`).
 
     Its commands are first the ``writes``, then the ``others``, which may be writes too.
     """

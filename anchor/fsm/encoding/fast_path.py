@@ -1,7 +1,7 @@
 """Writes as bytes, by hand: what every write passes, and every member reads.
 
 It is protobuf's wire format (``proto/anchor/v1/fsm.proto``), but protobuf itself takes two to three
-times as long. What is very long or rare is left to it, in :mod:`anchor.fsm.codec`; the tests hold
+times as long. What is very long or rare is left to it, in :mod:`anchor.fsm.encoding.commands`; the tests hold
 both against each other.
 """
 

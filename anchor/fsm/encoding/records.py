@@ -5,9 +5,9 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias
 
+from anchor.fsm.apply.lease_grace import Grace
 from anchor.fsm.commands import NUMBER_BYTES, SESSION_ID_BYTES
 from anchor.fsm.errors import MalformedStateError
-from anchor.fsm.grace import Grace
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -5,12 +5,12 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from anchor.fsm.answers import ANSWER_FIELDS, LAYOUTS
 from anchor.fsm.commands import ResultFields
+from anchor.fsm.encoding.cached_results import ANSWER_FIELDS, LAYOUTS
 from anchor.fsm.errors import MalformedStateError
 
 if TYPE_CHECKING:
-    from anchor.fsm.answers import Answer
+    from anchor.fsm.encoding.cached_results import Answer
 
 ANSWERS_KEPT = 32
 

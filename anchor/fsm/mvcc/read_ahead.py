@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from anchor.fsm.changes import changes_key, decode_changes, last_revision_of, next_of
-from anchor.fsm.records import CHANGES_PREFIX
+from anchor.fsm.encoding.records import CHANGES_PREFIX
+from anchor.fsm.mvcc.records import changes_key, decode_changes, last_revision_of, next_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.fsm.changes import KeyChanges, PastChange
+    from anchor.fsm.mvcc.records import KeyChanges, PastChange
 
 AHEAD_BYTES = 8 << 20
 """So much may lie ahead, or a single entry that is larger."""

@@ -1,7 +1,7 @@
 """Reads what keys were at an earlier revision, and what changes made of them.
 
 What a change made stands beside the next change of that key, or it is what the key is now. Whoever
-reads changes in order mostly has the next one at hand (``ahead.py``). Else it is looked for
+reads changes in order mostly has the next one at hand (``read_ahead.py``). Else it is looked for
 from both sides in turn: back along the changes of this key, each of which leads to the one before,
 and forward through everybody's. A key that changes all the time is soon found forward, one that
 seldom does has few changes to go back along; so it takes some hundred steps where there are a
@@ -16,8 +16,11 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm.ahead import Ahead
-from anchor.fsm.changes import (
+from anchor.fsm.encoding.records import CHANGES_PREFIX, unpack_header
+from anchor.fsm.errors import MalformedStateError
+from anchor.fsm.listing import Ordered
+from anchor.fsm.mvcc.read_ahead import Ahead
+from anchor.fsm.mvcc.records import (
     PastChange,
     changes_key,
     decode_changes,
@@ -27,14 +30,11 @@ from anchor.fsm.changes import (
     last_revision_of,
     next_of,
 )
-from anchor.fsm.errors import MalformedStateError
-from anchor.fsm.listing import Ordered
-from anchor.fsm.records import CHANGES_PREFIX, unpack_header
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.fsm.changes import Change, KeyChanges
+    from anchor.fsm.mvcc.records import Change, KeyChanges
 
 KNOWN_BYTES = 8 << 20
 """So much of the past stays in memory, or a single entry of it that is larger."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from anchor.fsm.changes import Change
+    from anchor.fsm.mvcc.records import Change
 
 MOST_CHANGES, MOST_BYTES = 8192, 8 << 20
 UNTOLD_BYTES = 64 << 20

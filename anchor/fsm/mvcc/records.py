@@ -12,8 +12,8 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
+from anchor.fsm.encoding.records import CHANGES_PREFIX, DELETION_PREFIX, FORMAT
 from anchor.fsm.errors import MalformedStateError
-from anchor.fsm.records import CHANGES_PREFIX, DELETION_PREFIX, FORMAT
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

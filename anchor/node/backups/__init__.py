@@ -1,7 +1,7 @@
 """Backups that a node makes by itself, in a folder that all nodes share or each has its own of.
 
 Nobody has to agree on anything: each node looks into its folder, and at who is up. The first voter
-by name makes them (``turns.py``), so that folders of their own have one series, not shreds of one;
+by name makes them (``assignment.py``), so that folders of their own have one series, not shreds of one;
 whether it leads does not matter, for a backup costs next to nothing. What is due is known from the
 files, so restarts make no difference. If two nodes ever make one at a time there is one more.
 
@@ -11,12 +11,12 @@ waits for neither.
 
 =================  =================================================================================
 ``options.py``     what the settings say
-``archivist.py``   the greenlet: looks, decides, has it done
-``turns.py``       whose turn it is
-``folder.py``      what is in the folder, and whose
-``maker.py``       has one made, and hears how it goes
-``making.py``      the program that makes it; nothing else of ``anchor.node`` is loaded there
-``program.py``     how a program runs beside a node
-``troubles.py``    what goes wrong, said once
+``scheduler.py``   the greenlet: looks, decides, has it done
+``assignment.py``       whose turn it is
+``directory.py``      what is in the folder, and whose
+``launcher.py``       has one made, and hears how it goes
+``worker.py``      the program that makes it; nothing else of ``anchor.node`` is loaded there
+``subprocess_io.py``     how a program runs beside a node
+``failures.py``    what goes wrong, said once
 =================  =================================================================================
 """

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from anchor.node.backups.folder import BackupFile, Contents
+    from anchor.node.backups.directory import BackupFile, Contents
     from anchor.node.node import Node
     from anchor.transport import Transport
 

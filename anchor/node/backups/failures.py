@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
 
 _WORDS = {
     "folder": "cannot keep backups in {folder}: {why}",

@@ -1,4 +1,4 @@
-"""Has a backup made by ``making.py``, in a process of its own, and hears how that goes."""
+"""Has a backup made by ``worker.py``, in a process of its own, and hears how that goes."""
 
 from __future__ import annotations
 
@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
-from anchor.node.backups.program import Program
+from anchor.node.backups.subprocess_io import Program
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.backups.making import Task
+    from anchor.node.backups.worker import Task
 
 SILENCE_SECONDS = 300.0
 """Who gets nothing done for so long waits for a folder that does not answer."""
@@ -43,7 +43,7 @@ class Maker:
         if self._last is not None and not self._last.has_ended(_END_SECONDS):
             raise MakingError(step, "the last one still waits for the folder")
         try:
-            program = Program(Path(__file__).with_name("making.py"), task.encode())
+            program = Program(Path(__file__).with_name("worker.py"), task.encode())
         except OSError as error:
             raise MakingError(step, f"cannot start a process: {error.strerror or error}") from None
         self._last = program

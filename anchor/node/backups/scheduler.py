@@ -10,21 +10,21 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
-from anchor.node.backups.folder import Contents, look_into, mark_of, name_of
-from anchor.node.backups.maker import Maker, MakingError
-from anchor.node.backups.making import Task
-from anchor.node.backups.troubles import Troubles
-from anchor.node.backups.turns import Turns
+from anchor.node.backups.assignment import Turns
+from anchor.node.backups.directory import Contents, look_into, mark_of, name_of
+from anchor.node.backups.failures import Troubles
+from anchor.node.backups.launcher import Maker, MakingError
+from anchor.node.backups.worker import Task
 from anchor.storage import DiskFullError
 from anchor.storage.snapshots import STATE
-from anchor.system import beat
+from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.backups.folder import BackupFile
+    from anchor.node.backups.directory import BackupFile
+    from anchor.node.dependencies import Parts
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
 
 CHECK_SECONDS = 1.0  # how often it is asked whether anything is due
 LOOK_SECONDS = 60.0  # how often the folder is looked into
@@ -57,7 +57,7 @@ class Archivist:
     def run(self) -> None:
         """Look after the folder for ever; without one there is nothing to do."""
         while self.options.folder is not None:
-            gevent.sleep(beat.until(CHECK_SECONDS))
+            gevent.sleep(aligned_timers.until(CHECK_SECONDS))
             if self._node.cluster_id:
                 self._check()
 

@@ -1,4 +1,4 @@
-"""Makes one backup, and runs a command after it: a program, started by ``maker.py``.
+"""Makes one backup, and runs a command after it: a program, started by ``launcher.py``.
 
 It is given a :class:`Task` in JSON, one line, and tells how it goes in such lines, some each second
 while it gets on. It ends with its input: whoever started it has ended then, however that happened.
@@ -24,8 +24,8 @@ from anchor.storage.backup import Backup
 from anchor.storage.errors import StorageError
 from anchor.storage.stable import Identity
 from anchor.storage.state import RocksState
-from anchor.system import cycles
-from anchor.system.durable import sync, whole_file
+from anchor.system import gc_tuning
+from anchor.system.fsync import sync, whole_file
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -308,7 +308,7 @@ class _Tail:
 
 def main() -> None:
     """Do the task that is asked for."""
-    cycles.look_less_often()
+    gc_tuning.look_less_often()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     fields = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_end_with_input, daemon=True).start()

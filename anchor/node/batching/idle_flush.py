@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
 
-from anchor.node.waiting import Alarm
+from anchor.node.sync import Alarm
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.replica.pace import Pace
+    from anchor.replica.batch_policy import Pace
 
 PATIENCE_SECONDS = 0.003  # with a hub that is never idle
 

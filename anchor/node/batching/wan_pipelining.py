@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.raft import Configuration, Raft
-    from anchor.replica.pace import Pace
+    from anchor.replica.batch_policy import Pace
     from anchor.replica.replica import Replica
     from anchor.transport import Transport
 

@@ -66,7 +66,7 @@ from anchor.transport import TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
     from anchor.transport import Identification
 
 _log = logging.getLogger("anchor.membership")

@@ -1,7 +1,7 @@
 """Reports what a bootstrap waits for, and gives a restored cluster all its voters at once.
 
 A new cluster starts with all N voters of ``--bootstrap-expect N`` in its first configuration
-(:mod:`anchor.node.membership.founding`). A restored cluster cannot: ``snapshot restore`` creates it
+(:mod:`anchor.node.bootstrap.expect`). A restored cluster cannot: ``snapshot restore`` creates it
 with one voter, and the other nodes join later. A write that this voter acknowledged alone would be
 lost with its disk. A restored node that is started with ``--bootstrap-expect N`` therefore
 
@@ -18,12 +18,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.members import role_of
 from anchor.node.membership.promotion import promotable, promote, promote_together
+from anchor.node.membership.views import role_of
 
 if TYPE_CHECKING:
-    from anchor.node.membership.joining import Joiner
-    from anchor.node.parts import Parts
+    from anchor.node.bootstrap.join import Joiner
+    from anchor.node.dependencies import Parts
 
 
 class Bootstrap:

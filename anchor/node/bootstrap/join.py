@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.frozen import frozen
-from anchor.node.membership.founding import Founding
+from anchor.node.bootstrap.expect import Founding
 from anchor.transport import JoinRequest, TransportError
 
 if TYPE_CHECKING:
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
 
 _log = logging.getLogger("anchor.membership")
 

@@ -34,13 +34,13 @@ import gevent
 
 from anchor.frozen import frozen
 from anchor.raft import Configuration
-from anchor.system import beat
+from anchor.system import aligned_timers
 from anchor.transport import TransportError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.raft import Member, Raft
     from anchor.transport import Identification, Transport
 
@@ -94,7 +94,7 @@ class Departure:
         pause_seconds = self._patience_seconds
         ask_at = time.monotonic() + pause_seconds
         while True:
-            gevent.sleep(beat.until(LOOK_SECONDS))
+            gevent.sleep(aligned_timers.until(LOOK_SECONDS))
             if self._raft.is_removed:
                 if not said:
                     self._events.say("membership", REMOVED, logging.WARNING)

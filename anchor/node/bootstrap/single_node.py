@@ -34,14 +34,14 @@ from typing import TYPE_CHECKING, NamedTuple
 import gevent
 
 from anchor.fsm import KeyRange, list_keys
-from anchor.node.membership.founding import found
-from anchor.node.membership.joining import enter
+from anchor.node.bootstrap.expect import found
+from anchor.node.bootstrap.join import enter
 from anchor.raft import Configuration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
     from anchor.transport import Claim, Identification
 
 _log = logging.getLogger("anchor.membership")

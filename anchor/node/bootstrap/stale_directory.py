@@ -2,9 +2,9 @@
 
 A machine's snapshot, or a backup of the files of ``--dir``, is a disk that has forgotten what it
 promised since: acknowledged writes, votes. It could help to elect a leader that lacks the former,
-and nobody would see it. But the others remember (:mod:`anchor.raft.memory`), each what it was
+and nobody would see it. But the others remember (:mod:`anchor.raft.peer_acks`), each what it was
 promised since its own start; and whoever leads tells the others whose disks have what
-(:mod:`anchor.node.monitoring.digests`), since it may be gone when that is needed. So
+(:mod:`anchor.node.membership.corruption_check`), since it may be gone when that is needed. So
 
 1. whoever starts asks all others before it takes part, and waits for their answers for about an
    election timeout at most;
@@ -38,8 +38,8 @@ from anchor.transport import Identification, TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.node.monitoring.events import Events
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
+    from anchor.node.events import Events
     from anchor.raft import Configuration, Raft
     from anchor.settings import Settings
     from anchor.storage import DataDirectory

@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.fsm import StateMachine
+    from anchor.node.diskspace.monitor import Space
     from anchor.node.snapshots.snapshots import Snapshots
-    from anchor.node.space import Space
     from anchor.storage import DataDirectory
 
 PAUSE_SECONDS = 2.0  # the least between two times

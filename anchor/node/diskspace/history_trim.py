@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.fsm import StateMachine
-    from anchor.node.space import Space
+    from anchor.node.diskspace.monitor import Space
     from anchor.replica.writes import WriteQueue
 
 LOOK_SECONDS = 1.0

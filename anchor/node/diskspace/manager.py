@@ -9,18 +9,18 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.node.reclamation import Reclamation
-from anchor.node.space import Space
-from anchor.node.thrift import Thrift
-from anchor.node.tidying import Tidying
+from anchor.node.diskspace.compactor import Tidying
+from anchor.node.diskspace.history_trim import Thrift
+from anchor.node.diskspace.monitor import Space
+from anchor.node.diskspace.reclaim import Reclamation
 from anchor.raft import Role
 from anchor.storage import DiskFullError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.membership.leadership import Leadership
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
+    from anchor.node.membership.leader_transfer import Leadership
     from anchor.node.snapshots.snapshots import Snapshots
     from anchor.replica.writes import WriteQueue
 

@@ -1,7 +1,7 @@
 """What a node does about its disk filling up, and about its quota.
 
 Looked at ten times a second. The disk is *full* while less than the reserve is free
-(:mod:`anchor.storage.room`): the node takes no values from its clients, and hands over if it leads
+(:mod:`anchor.storage.disk_space`): the node takes no values from its clients, and hands over if it leads
 and another has more room. Deletions go through while there is real room: they are what makes more.
 Then it takes no commands at all, and goes on voting. It is *exhausted* when even terms and votes
 might not fit any more: the node takes no part. All of it ends by itself, when somebody makes room.
@@ -14,7 +14,7 @@ become free by then is taken by others, and the disk is full.
 The quota is about what the data takes, as RocksDB estimates it: tables and buffers, less what was
 overwritten or deleted, and less what is kept of the past. Over it, a write is refused and a
 deletion goes through. Each node asks its own disk, at its own front door: it is about admission,
-not part of the state machine. How the space of deletions comes back: :mod:`anchor.node.tidying`.
+not part of the state machine. How the space of deletions comes back: :mod:`anchor.node.diskspace.compactor`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.storage import DataDirectory
 
 MEASURE_SECONDS = 0.5  # how often RocksDB is asked

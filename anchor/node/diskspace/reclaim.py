@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.fsm import StateMachine
+    from anchor.node.diskspace.compactor import Tidying
     from anchor.node.snapshots.snapshots import Snapshots
-    from anchor.node.tidying import Tidying
     from anchor.storage import DataDirectory
 
 CHECK_SECONDS = 2.0

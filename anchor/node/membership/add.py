@@ -10,7 +10,7 @@ A wiped node
 Whoever comes under a member's id with another incarnation has not the disk that member made its
 promises on: it could vote twice in a term, or deny what it acknowledged. It is refused, unless it
 asks to take the old one's place (``--replace``; what ``--replace-lost`` waits for is in
-``lost_disk.py``). Then one change of the configuration makes the old voter a learner with the new
+``auto_replace.py``). Then one change of the configuration makes the old voter a learner with the new
 incarnation: the voters differ by one, so all majorities before and after share a member (thesis
 §4.1), and the newcomer votes only once it has all there is. The transport lets no message of the
 old incarnation through from then on. The old one must not answer any more, and the others must be a
@@ -29,8 +29,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.change import answer_of
-from anchor.node.membership.versions import check_joiner
+from anchor.node.membership.coordinator import answer_of
+from anchor.node.membership.protocol_version import check_joiner
 from anchor.raft import Member
 from anchor.replica.errors import INCARNATION_CONFLICT, UNREACHABLE, WRONG_NODE, MembershipError
 from anchor.transport import Identification, JoinRequest, JoinResponse, TransportError
@@ -38,9 +38,9 @@ from anchor.transport import Identification, JoinRequest, JoinResponse, Transpor
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.membership.change import Changes
-    from anchor.node.membership.lost_disk import LostDisk
-    from anchor.node.membership.removal import Removal
+    from anchor.node.membership.auto_replace import LostDisk
+    from anchor.node.membership.coordinator import Changes
+    from anchor.node.membership.remove import Removal
     from anchor.raft import Configuration
 
 DIAL_SECONDS = 2.0

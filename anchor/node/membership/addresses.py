@@ -34,9 +34,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.node.membership.change import answer_of
-from anchor.node.membership.founding import addresses_of
-from anchor.node.membership.old_copy import runs_twice
+from anchor.node.bootstrap.expect import addresses_of
+from anchor.node.bootstrap.stale_directory import runs_twice
+from anchor.node.membership.coordinator import answer_of
 from anchor.raft import Role
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
@@ -50,14 +50,14 @@ from anchor.replica.errors import (
     NoLeader,
     RequestTimeout,
 )
-from anchor.transport import JoinRequest, OrderRequest, TransportError, orders
+from anchor.transport import JoinRequest, OrderRequest, TransportError, admin_requests
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.membership.admission import Admission
-    from anchor.node.membership.change import Changes
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
+    from anchor.node.membership.add import Admission
+    from anchor.node.membership.coordinator import Changes
     from anchor.raft import Configuration, Member
     from anchor.transport import Identification
 
@@ -155,7 +155,9 @@ class Addresses:
 
     def _tell(self, *, is_worried: bool) -> None:
         itself, raft = self._itself, self._raft
-        move = orders.Move(itself.id, itself.incarnation, itself.address, itself.http_address)
+        move = admin_requests.Move(
+            itself.id, itself.incarnation, itself.address, itself.http_address
+        )
         if raft.role is Role.LEADER and not self._needs_others:
             with suppress(NodeError):  # the next time, then
                 self.told(move, time.monotonic() + CALL_SECONDS, forwarded=True)
@@ -191,7 +193,7 @@ class Addresses:
         }
         return sorted((known | peers) - {self._itself.address, ""})
 
-    def _tell_one(self, address: str, move: orders.Move) -> Outcome | None:
+    def _tell_one(self, address: str, move: admin_requests.Move) -> Outcome | None:
         try:
             response = self._transport.order(address, OrderRequest(move), CALL_SECONDS)
         except TransportError:
@@ -223,7 +225,7 @@ class Addresses:
 
     # ----------------------------------------------------------------- being told
 
-    def told(self, move: orders.Move, deadline: float, *, forwarded: bool) -> None:
+    def told(self, move: admin_requests.Move, deadline: float, *, forwarded: bool) -> None:
         """Take in another member's new address; returns once the configuration has it."""
         raft = self._raft
         known = raft.configuration.members.get(move.member_id)
@@ -244,7 +246,7 @@ class Addresses:
             forwarded=forwarded,
         )
 
-    def _find(self, known: Member, move: orders.Move) -> None:
+    def _find(self, known: Member, move: admin_requests.Move) -> None:
         """Speak to the member where it says it is, if it is there, and nowhere else."""
         if self.whereabouts.of(known).address == move.address:
             return
@@ -254,12 +256,12 @@ class Addresses:
         self.whereabouts.note(known, move.address)
         self._on_found()
 
-    def _ask_leader(self, leader: Member, move: orders.Move, seconds: float) -> None:
+    def _ask_leader(self, leader: Member, move: admin_requests.Move, seconds: float) -> None:
         address = self.whereabouts.of(leader).address
         request = OrderRequest(move, forwarded=True)
         answer_of(leader, lambda: self._transport.order(address, request, seconds))
 
-    def _write_down(self, move: orders.Move, deadline: float) -> None:
+    def _write_down(self, move: admin_requests.Move, deadline: float) -> None:
         """As leader: put the new address of a member into the configuration."""
         self._changes.check_free()
 

@@ -9,7 +9,7 @@ a node every day, so the leader has to find out. It lets the newcomer in once
 3. none of them has heard the old disk for some time, and it does not answer where it was. Else two
    nodes of one name were started, and the second one has no business here.
 
-The change itself is that of ``--replace`` (:mod:`anchor.node.membership.admission`).
+The change itself is that of ``--replace`` (:mod:`anchor.node.membership.add`).
 
 Why nothing is lost
 ===================
@@ -41,14 +41,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.answering import who_answers
+from anchor.node.membership.probe import who_answers
 from anchor.raft import NotLeader, Role
 from anchor.replica.errors import INCARNATION_CONFLICT, UNREACHABLE, MembershipError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.node.membership.change import Changes
+    from anchor.node.membership.coordinator import Changes
     from anchor.raft import Configuration, Raft
     from anchor.transport import Identification
 

@@ -34,8 +34,8 @@ from anchor.transport import TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from anchor.node.dependencies import Parts
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
     from anchor.raft import Configuration, Member
     from anchor.transport import JoinResponse, OrderResponse, RemoveResponse
 

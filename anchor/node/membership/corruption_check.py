@@ -8,7 +8,7 @@ majority agrees, nobody can tell who is right, and all of them stop.
 
 With its question the leader says whose disks have that entry, its own among them: what is applied
 is durable and committed. So the others remember it when the leader is gone
-(:mod:`anchor.node.membership.old_copy`).
+(:mod:`anchor.node.bootstrap.stale_directory`).
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ Only in quiet times, which is stricter than what an operator may do:
    is nothing to wait for.
 
 The one that was silent for longest goes first. Learners are no different. Who comes back later
-finds out that it was removed as anybody does (:mod:`anchor.node.membership.departure`).
+finds out that it was removed as anybody does (:mod:`anchor.node.bootstrap.removal_check`).
 """
 
 from __future__ import annotations
@@ -39,17 +39,17 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.node.membership.answering import who_answers
+from anchor.node.membership.probe import who_answers
 from anchor.node.membership.promotion import is_caught_up
 from anchor.raft import Configuration, Role
 from anchor.replica.errors import NodeError
-from anchor.system import beat
+from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from anchor.node.membership.removal import Removal
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
+    from anchor.node.membership.remove import Removal
     from anchor.raft import Member
     from anchor.storage import DataDirectory
     from anchor.transport import Identification
@@ -123,7 +123,7 @@ class DeadMembers:
     def run(self) -> None:
         """Look for as long as the node runs, if it shall."""
         while self._after_seconds:
-            gevent.sleep(beat.until(self._look_seconds))
+            gevent.sleep(aligned_timers.until(self._look_seconds))
             if self._raft.role is Role.LEADER:
                 self.look()
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.node.membership.promotion import is_caught_up
-from anchor.node.membership.versions import check_joiner
+from anchor.node.membership.protocol_version import check_joiner
 from anchor.raft import Configuration, Member, NotLeader, Role
 from anchor.replica.errors import CHANGE_IN_PROGRESS, MembershipError
 from anchor.transport import Identification, JoinRequest
@@ -31,10 +31,10 @@ from anchor.transport import Identification, JoinRequest
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from anchor.node.membership.admission import Admission
-    from anchor.node.membership.change import Changes
-    from anchor.node.membership.leadership import Leadership
-    from anchor.node.membership.removal import Removal
+    from anchor.node.membership.add import Admission
+    from anchor.node.membership.coordinator import Changes
+    from anchor.node.membership.leader_transfer import Leadership
+    from anchor.node.membership.remove import Removal
     from anchor.transport import TargetMember
 
 

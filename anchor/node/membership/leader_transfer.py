@@ -20,7 +20,7 @@ from anchor.replica.errors import (
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from anchor.node.membership.change import Changes
+    from anchor.node.membership.coordinator import Changes
 
 LOOK_SECONDS = 0.01
 

@@ -13,26 +13,26 @@ from typing import TYPE_CHECKING
 
 import gevent
 
+from anchor.node.bootstrap.initial_voters import Bootstrap
+from anchor.node.bootstrap.join import Joiner
+from anchor.node.bootstrap.removal_check import Departure
+from anchor.node.bootstrap.single_node import Alone
+from anchor.node.bootstrap.stale_directory import say_who_denies
+from anchor.node.membership.add import Admission
 from anchor.node.membership.addresses import Addresses
-from anchor.node.membership.admission import Admission
-from anchor.node.membership.alone import Alone
-from anchor.node.membership.bootstrap import Bootstrap
-from anchor.node.membership.change import Changes, answer_of
+from anchor.node.membership.auto_replace import LostDisk
+from anchor.node.membership.coordinator import Changes, answer_of
+from anchor.node.membership.corruption_check import Digests
 from anchor.node.membership.dead_members import DeadMembers
-from anchor.node.membership.departure import Departure
-from anchor.node.membership.joining import Joiner
-from anchor.node.membership.leadership import LOOK_SECONDS, Leadership
-from anchor.node.membership.lost_disk import LostDisk
-from anchor.node.membership.members import leader_of, members_of
-from anchor.node.membership.old_copy import say_who_denies
-from anchor.node.membership.removal import Removal
-from anchor.node.membership.replacement import Replacement
-from anchor.node.membership.versions import Protocols
-from anchor.node.monitoring.digests import Digests
+from anchor.node.membership.joint_change import Replacement
+from anchor.node.membership.leader_transfer import LOOK_SECONDS, Leadership
+from anchor.node.membership.protocol_version import Protocols
+from anchor.node.membership.remove import Removal
+from anchor.node.membership.views import leader_of, members_of
 from anchor.raft import Configuration, Member, Role
 from anchor.replica.errors import NOT_A_MEMBER, MembershipError, NodeError, NoLeader, Removed
 from anchor.settings import OLDEST_PROTOCOL, VERSION
-from anchor.system import beat
+from anchor.system import aligned_timers
 from anchor.transport import (
     Identification,
     JoinRequest,
@@ -41,14 +41,14 @@ from anchor.transport import (
     OrderResponse,
     RemoveRequest,
     RemoveResponse,
-    orders,
+    admin_requests,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from anchor.node.dependencies import Parts
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
     from anchor.transport import TargetMember
 
 STEWARD_SECONDS = 0.2
@@ -226,7 +226,7 @@ class Membership:
     def promote(self, member_id: str, timeout_seconds: float) -> None:
         """Give a learner a vote; returns once it has it. Raises a NodeError."""
         deadline = time.monotonic() + timeout_seconds
-        self._order(orders.Promote(member_id), deadline)
+        self._order(admin_requests.Promote(member_id), deadline)
         while member_id not in self._raft.committed_configuration.voters:
             self._changes.pause(deadline, f"{member_id} has not caught up yet")
 
@@ -234,13 +234,13 @@ class Membership:
         self, targets: Sequence[TargetMember], *, force: bool, timeout_seconds: float
     ) -> None:
         """Make these the members; returns once they are. Raises a NodeError."""
-        order = orders.Replace(tuple(targets), force=force)
+        order = admin_requests.Replace(tuple(targets), force=force)
         self._order(order, time.monotonic() + timeout_seconds)
 
     def transfer_leadership(self, member_id: str, timeout_seconds: float) -> None:
         """Let this voter lead, or any other if it is empty; returns once it does."""
         before = self._raft.leader_id
-        self._order(orders.Transfer(member_id), time.monotonic() + timeout_seconds)
+        self._order(admin_requests.Transfer(member_id), time.monotonic() + timeout_seconds)
         # The old leader has answered; this node may still have to hear of the new one.
         until = time.monotonic() + self._election_timeout_seconds
         while time.monotonic() < until:
@@ -249,7 +249,9 @@ class Membership:
                 return
             gevent.sleep(LOOK_SECONDS)
 
-    def _order(self, order: orders.Order, deadline: float, *, forwarded: bool = False) -> None:
+    def _order(
+        self, order: admin_requests.Order, deadline: float, *, forwarded: bool = False
+    ) -> None:
         request = OrderRequest(order, forwarded=True)
         self._changes.through_leader(
             lambda: self._obey(order, deadline),
@@ -260,14 +262,14 @@ class Membership:
             forwarded=forwarded,
         )
 
-    def _obey(self, order: orders.Order, deadline: float) -> None:
+    def _obey(self, order: admin_requests.Order, deadline: float) -> None:
         """Carry out, as leader, what was asked of this node or passed on to it."""
         match order:
-            case orders.Promote(member_id):
+            case admin_requests.Promote(member_id):
                 self._mark_for_promotion(member_id, deadline)
-            case orders.Transfer(member_id):
+            case admin_requests.Transfer(member_id):
                 self.leadership.transfer_as_leader(member_id, deadline)
-            case orders.Replace(targets, force):
+            case admin_requests.Replace(targets, force):
                 self._replacement.replace_as_leader(targets, deadline, force=force)
 
     def _mark_for_promotion(self, member_id: str, deadline: float) -> None:
@@ -329,7 +331,9 @@ class Membership:
             and known.incarnation == request.incarnation
             and known.address != request.address
         ):
-            move = orders.Move(known.id, known.incarnation, request.address, request.http_address)
+            move = admin_requests.Move(
+                known.id, known.incarnation, request.address, request.http_address
+            )
             self.addresses.told(move, deadline, forwarded=request.forwarded)
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
@@ -345,7 +349,7 @@ class Membership:
         """Answer a node that passes an operator's order on, or one that has moved."""
         deadline = time.monotonic() + PASSED_ON_SHARE * timeout_seconds
         try:
-            if isinstance(request.order, orders.Move):
+            if isinstance(request.order, admin_requests.Move):
                 self.addresses.told(request.order, deadline, forwarded=request.forwarded)
             else:
                 self._order(request.order, deadline, forwarded=True)
@@ -362,7 +366,7 @@ class Membership:
         """
         compared_at = time.monotonic()
         while True:
-            gevent.sleep(beat.until(STEWARD_SECONDS))
+            gevent.sleep(aligned_timers.until(STEWARD_SECONDS))
             self.alone.look()
             replica = self._node.replica
             replica.writes.waits_for = replica.reads.waits_for = self.bootstrap.reason

@@ -29,7 +29,7 @@ from anchor.transport import TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.raft import Configuration, Member, Raft
     from anchor.transport import Identification, Transport
 

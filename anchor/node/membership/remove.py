@@ -6,8 +6,8 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.answering import who_answers
-from anchor.node.membership.change import answer_of
+from anchor.node.membership.coordinator import answer_of
+from anchor.node.membership.probe import who_answers
 from anchor.raft import Role
 from anchor.replica.errors import LAST_VOTER, QUORUM_WOULD_BE_LOST, MembershipError
 from anchor.transport import RemoveRequest
@@ -15,8 +15,8 @@ from anchor.transport import RemoveRequest
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from anchor.node.membership.change import Changes
-    from anchor.node.membership.leadership import Leadership
+    from anchor.node.membership.coordinator import Changes
+    from anchor.node.membership.leader_transfer import Leadership
     from anchor.raft import Configuration, Member
 
 

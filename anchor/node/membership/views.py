@@ -9,7 +9,7 @@ from anchor.raft import Role
 from anchor.replica.errors import NoLeader
 
 if TYPE_CHECKING:
-    from anchor.node.membership.change import Changes
+    from anchor.node.membership.coordinator import Changes
     from anchor.raft import Raft
 
 

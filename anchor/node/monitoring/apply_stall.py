@@ -6,7 +6,7 @@ back-pressure or the transfer of a snapshot. A node that lags but makes progress
 Neither is a node with a hung disk while nothing new is committed: its clients miss nothing.
 
 While the node is stalled, it fails the requests that wait for it and rejects new writes and
-linearizable reads. Stale reads still work. :mod:`anchor.node.out_of_touch` ends the watches.
+linearizable reads. Stale reads still work. :mod:`anchor.node.watch.leader_loss` ends the watches.
 """
 
 from __future__ import annotations

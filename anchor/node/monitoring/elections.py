@@ -11,7 +11,7 @@ from anchor.raft import Role
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.replica.replica import Replica
 
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.node.membership.bootstrap import not_in_cluster
-from anchor.node.membership.members import role_of
+from anchor.node.bootstrap.initial_voters import not_in_cluster
+from anchor.node.membership.views import role_of
 from anchor.replica.errors import WrongCluster
 
 if TYPE_CHECKING:

@@ -10,16 +10,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
-from anchor.node.monitoring.durations import Durations
+from anchor.node.monitoring.histograms import Durations
 from anchor.raft import Role
 from anchor.settings import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+    from anchor.node.dependencies import Parts
     from anchor.node.monitoring.timing import TimedMachine
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
     from anchor.raft import Raft
     from anchor.storage import RocksLog
     from anchor.transport import Transport

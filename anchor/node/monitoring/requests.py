@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from anchor.node.monitoring.durations import Durations, Recent
+from anchor.node.monitoring.histograms import Durations, Recent
 
 if TYPE_CHECKING:
     from anchor.replica.errors import NodeError

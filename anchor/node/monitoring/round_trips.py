@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.node.monitoring.durations import Durations
+from anchor.node.monitoring.histograms import Durations
 from anchor.raft import AppendEntries, AppendEntriesResponse
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ import gevent
 
 if TYPE_CHECKING:
     from anchor.node.node import Node
-    from anchor.system.notify import ServiceManager
+    from anchor.system.sd_notify import ServiceManager
 
 PATIENCE_SECONDS = 10.0  # with a cluster in which too few may be there yet
 LOOK_SECONDS = 0.1

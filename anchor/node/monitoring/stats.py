@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from anchor.node.monitoring.apply_lag import Pursuit
 from anchor.node.monitoring.elections import Elections
-from anchor.node.monitoring.pursuit import Pursuit
 from anchor.node.monitoring.requests import Requests
 from anchor.node.monitoring.round_trips import RoundTrips
 from anchor.node.monitoring.stalls import StallMonitor
@@ -16,7 +16,7 @@ from anchor.node.monitoring.timing import Lateness, Syncs
 from anchor.raft import Role
 
 if TYPE_CHECKING:
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.replica.replica import Replica
     from anchor.transport import Transport
 

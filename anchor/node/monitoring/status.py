@@ -6,7 +6,7 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.members import role_of
+from anchor.node.membership.views import role_of
 from anchor.raft import Role
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.raft import Raft
     from anchor.transport import Transport
 

@@ -11,13 +11,13 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
-from anchor.node.monitoring.durations import Durations
+from anchor.node.monitoring.histograms import Durations
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import AppliedEntry, BatchOutcome, StateStore
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
 
 SLOW_PAUSE_SECONDS = 10.0  # between two complaints about the same
 

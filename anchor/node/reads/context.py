@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.replica.errors import RequestTimeout
 from anchor.system.budget import Budget
 from anchor.system.requester import current_requester
-from anchor.system.turns import Turns
+from anchor.system.yielding import Turns
 
 if TYPE_CHECKING:
     from types import TracebackType

@@ -1,7 +1,7 @@
 """Lists the keys of a node as of one moment, a few at a time.
 
 The binding keeps the GIL while it reads, so a native thread would hold the others up all the same.
-So this runs on the hub, in turns (:mod:`anchor.system.turns`); what was written meanwhile is not
+So this runs on the hub, in turns (:mod:`anchor.system.yielding`); what was written meanwhile is not
 seen.
 """
 
@@ -22,7 +22,7 @@ from anchor.fsm import (
 )
 from anchor.storage import StorageError
 from anchor.storage.backup import StateView
-from anchor.system.turns import TURN_SECONDS, Turns, give_way
+from anchor.system.yielding import TURN_SECONDS, Turns, give_way
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

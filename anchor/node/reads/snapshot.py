@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import KEY_PREFIX, Past, PastKeys, overlaid
-from anchor.fsm.records import unpack_header
+from anchor.fsm.encoding.records import unpack_header
 from anchor.replica.errors import Compacted
-from anchor.system.turns import Turns
+from anchor.system.yielding import Turns
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

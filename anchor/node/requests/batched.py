@@ -13,10 +13,10 @@ import time
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 from anchor.fsm import BatchOutcome, FsmError
-from anchor.node.among_others import AmongOthers
 from anchor.node.consistency import Consistency
-from anchor.node.lately_read import LatelyRead
-from anchor.node.storage_load import DirectoryLoad
+from anchor.node.diskspace.storage_load import DirectoryLoad
+from anchor.node.requests.callbacks import AmongOthers
+from anchor.node.requests.read_cache import LatelyRead
 from anchor.replica.errors import NodeError, Overloaded, Stopping
 from anchor.storage import StorageError
 
@@ -24,10 +24,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import ResultFields
+    from anchor.node.dependencies import Parts
     from anchor.node.monitoring.requests import Requests
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
-    from anchor.node.serving import Serving
+    from anchor.node.requests.blocking import Serving
 
 
 Outcome: TypeAlias = "list[ResultFields] | NodeError"

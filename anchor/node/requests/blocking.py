@@ -16,7 +16,8 @@ from gevent.lock import BoundedSemaphore
 
 from anchor.fsm import BatchOutcome, FsmError
 from anchor.node.consistency import Consistency
-from anchor.node.listing import (
+from anchor.node.reads.context import INLINE_BYTES, MAX_WAIT_SECONDS, check_cancelled
+from anchor.node.reads.listing import (
     EntryStream,
     KeyPage,
     LockPage,
@@ -25,10 +26,9 @@ from anchor.node.listing import (
     read_locks,
     read_page,
 )
-from anchor.node.reads.context import INLINE_BYTES, MAX_WAIT_SECONDS, check_cancelled
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
 from anchor.node.snapshots.backups import Backups, BackupStream
-from anchor.node.waiting import Waiter
+from anchor.node.sync import Waiter
 from anchor.raft import Role
 from anchor.replica.errors import (
     Compacted,
@@ -49,9 +49,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
     from anchor.fsm import KeyRange, KeyValue, Result, SessionResult, Span
+    from anchor.node.dependencies import Parts
     from anchor.node.monitoring.requests import Requests
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
     from anchor.node.reads.context import ReadContext
 
 MAX_READ_BYTES_PER_STEP = 4 << 20

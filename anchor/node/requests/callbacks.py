@@ -19,7 +19,7 @@ from gevent import get_hub
 from anchor.fsm import FsmError
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError, Overloaded
-from anchor.system.turns import SHORTEST_SECONDS
+from anchor.system.yielding import SHORTEST_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from anchor.fsm import Result
     from anchor.node.monitoring.requests import Requests
     from anchor.node.node import Node
-    from anchor.node.together import Together
+    from anchor.node.requests.batched import Together
 
 _log = logging.getLogger("anchor.node")
 

@@ -11,10 +11,10 @@ from collections import OrderedDict
 from typing import TYPE_CHECKING
 
 from anchor.fsm import FsmError, check_batch, may_wait
-from anchor.node.renewals import RenewalReport, Renewals
+from anchor.node.requests.renewals import RenewalReport, Renewals
 from anchor.raft import NoRoom, NotLeader, Refused
+from anchor.replica.auth_revision import JudgedEarly, judged_by
 from anchor.replica.errors import DiskFull, RightsChanged
-from anchor.replica.judging import JudgedEarly, judged_by
 from anchor.transport import ForwardRequest, ForwardResponse, TransportError
 
 if TYPE_CHECKING:

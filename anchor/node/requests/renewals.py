@@ -24,7 +24,7 @@ from anchor.fsm import (
     encode_batch,
     session_id,
 )
-from anchor.node.waiting import Waiter
+from anchor.node.sync import Waiter
 from anchor.raft import Role
 from anchor.replica.errors import CommitUnknown, RightsChanged
 

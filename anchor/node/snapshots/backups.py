@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 import gevent
 from gevent.event import Event
 
-from anchor.node.listing import EntryStream
+from anchor.node.reads.listing import EntryStream
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.storage.backup import Backup
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.node.listing import Moment
+    from anchor.node.reads.listing import Moment
     from anchor.storage import DataDirectory
 
 MAX_BACKUPS = 4

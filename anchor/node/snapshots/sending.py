@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.node.snapshots.snapshots import Snapshots
     from anchor.raft import InstallSnapshot, Raft
     from anchor.storage import Snapshot

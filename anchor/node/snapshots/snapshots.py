@@ -18,16 +18,16 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import gevent
 from gevent.lock import BoundedSemaphore
 
-from anchor.node.monitoring.durations import Durations
+from anchor.node.monitoring.histograms import Durations
 from anchor.node.snapshots.compaction import Thresholds, place_among, share_bytes
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, DiskFullError, StorageError
-from anchor.system import beat
+from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.monitoring.events import Events
+    from anchor.node.events import Events
     from anchor.raft import Raft, SnapshotMetadata
     from anchor.storage import DataDirectory, Snapshot
 
@@ -224,7 +224,7 @@ class Snapshots:
     def run(self) -> None:
         """Take a snapshot whenever one is due, and drop what it stands for."""
         while not self._stopped:
-            gevent.sleep(beat.until(CHECK_SECONDS))
+            gevent.sleep(aligned_timers.until(CHECK_SECONDS))
             try:
                 self.make_way()
                 if self._is_due():

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from gevent import get_hub
 
 from anchor.replica.errors import Compacted, Stopping
-from anchor.system.turns import SHORTEST_SECONDS
+from anchor.system.yielding import SHORTEST_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

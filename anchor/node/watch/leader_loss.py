@@ -10,7 +10,7 @@ from anchor.replica.errors import NoLeader, Removed, Stalled
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.watches import Watches
+    from anchor.node.watch.fan_out import Watches
     from anchor.raft import Raft
 
 LEADERLESS_TIMEOUTS = 3  # for so many election timeouts they stay

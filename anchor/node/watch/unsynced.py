@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 from gevent.lock import BoundedSemaphore
 
 from anchor.system.time_slice import TimeSlice
-from anchor.system.turns import Turns, give_way
+from anchor.system.yielding import Turns, give_way
 
 if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.fsm import Change
-    from anchor.node.watches import Format, Scope
+    from anchor.node.watch.fan_out import Format, Scope
 
 KEPT_BYTES = 16 << 20
 _OVERHEAD_BYTES = 500
@@ -40,7 +40,7 @@ class Part(NamedTuple):
 
 
 class Past(Protocol):
-    """What :class:`anchor.node.watches.Watches` knows of it."""
+    """What :class:`anchor.node.watch.fan_out.Watches` knows of it."""
 
     def changes_after(self, revision: int, scope: Scope) -> tuple[list[Change], int]: ...
 

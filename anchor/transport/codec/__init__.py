@@ -8,6 +8,13 @@ be read, whose terms fall or pass that of their message.
 
 from __future__ import annotations
 
+from anchor.transport.codec.admin_requests import (
+    decode_order,
+    decode_order_response,
+    encode_order,
+    encode_order_as_join,
+    encode_order_response,
+)
 from anchor.transport.codec.header import (
     PROTOCOL_VERSION,
     Envelope,
@@ -28,14 +35,7 @@ from anchor.transport.codec.messages import (
     encode_vote,
     encode_vote_response,
 )
-from anchor.transport.codec.orders import (
-    decode_order,
-    decode_order_response,
-    encode_order,
-    encode_order_as_join,
-    encode_order_response,
-)
-from anchor.transport.codec.questions import (
+from anchor.transport.codec.requests import (
     decode_compare_digest,
     decode_digest,
     decode_forward,

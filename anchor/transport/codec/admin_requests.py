@@ -13,8 +13,7 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from anchor.transport import raft_pb2
-from anchor.transport.codec.header import Header, Malformed
-from anchor.transport.orders import (
+from anchor.transport.admin_requests import (
     Move,
     OrderRequest,
     OrderResponse,
@@ -23,9 +22,10 @@ from anchor.transport.orders import (
     TargetMember,
     Transfer,
 )
+from anchor.transport.codec.header import Header, Malformed
 
 if TYPE_CHECKING:
-    from anchor.transport.orders import Order
+    from anchor.transport.admin_requests import Order
 
 _FIELDS = {"id": str, "address": str, "http_address": str, "voter": bool}
 _Wire = raft_pb2.OrderRequest

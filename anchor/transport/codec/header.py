@@ -8,7 +8,7 @@ from anchor.settings import OLDEST_PROTOCOL
 from anchor.transport import raft_pb2
 
 # What a newer protocol adds to a message is left out until the whole cluster speaks it
-# (anchor.node.membership.versions), or may be passed over: so all is readable in the oldest one.
+# (anchor.node.membership.protocol_version), or may be passed over: so all is readable in the oldest one.
 PROTOCOL_VERSION = OLDEST_PROTOCOL
 LIMIT = 1 << 63  # no term and no index ever gets here
 

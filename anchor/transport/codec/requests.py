@@ -6,9 +6,11 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from anchor.raft.memory import Remembered
+from anchor.raft.peer_acks import Remembered
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import forward_pb2, raft_pb2
+from anchor.transport.admin_requests import OrderRequest
+from anchor.transport.codec.admin_requests import order_of_json
 from anchor.transport.codec.header import (
     PROTOCOL_VERSION,
     Envelope,
@@ -16,9 +18,7 @@ from anchor.transport.codec.header import (
     Malformed,
     check_indexes,
 )
-from anchor.transport.codec.orders import order_of_json
-from anchor.transport.orders import OrderRequest
-from anchor.transport.questions import (
+from anchor.transport.requests import (
     CompareDigest,
     ForwardRequest,
     ForwardResponse,

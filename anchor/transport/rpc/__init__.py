@@ -28,7 +28,7 @@ puts it into the socket itself.
 ===================  ===========================================================================
 
 Left out, since no member asks for it: compression, metadata. Encryption is the caller's to bring:
-:mod:`anchor.transport.encryption`.
+:mod:`anchor.transport.mtls`.
 """
 
 from __future__ import annotations

@@ -17,7 +17,7 @@ from anchor.transport.rpc.wire import Wire, why
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.transport.encryption import Encryption
+    from anchor.transport.mtls import Encryption
     from anchor.transport.rpc.framing import Headers
     from anchor.transport.rpc.http2 import Http2
 

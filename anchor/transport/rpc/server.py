@@ -12,7 +12,7 @@ from gevent.socket import socket as Socket  # noqa: N812 - a class
 
 from anchor.frozen import frozen
 from anchor.security.handshakes import SECONDS
-from anchor.system.accepting import Acceptor
+from anchor.system.acceptor import Acceptor
 from anchor.system.listening import listen
 from anchor.transport.rpc.call import Call, nothing
 from anchor.transport.rpc.framing import RESPONSE, timeout_seconds, trailers
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Callable, Mapping
 
-    from anchor.transport.encryption import Encryption
+    from anchor.transport.mtls import Encryption
     from anchor.transport.rpc.framing import Headers
     from anchor.transport.rpc.http2 import Http2
 

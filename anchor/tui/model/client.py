@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote_from_bytes, urlencode
 
 from anchor.client import Client
-from anchor.client.answers import NONSENSE, json_object, not_anchor
 from anchor.client.connections import Request
+from anchor.client.core.responses import NONSENSE, json_object, not_anchor
 from anchor.client.entries import entry_of
-from anchor.tui.ending import Ending, ending_in
-from anchor.tui.history import Stage, stage_of
-from anchor.tui.locks import LockPage, locks_in
+from anchor.tui.model.key_history import Stage, stage_of
+from anchor.tui.model.locks import LockPage, locks_in
+from anchor.tui.model.ttl import Ending, ending_in
 
 if TYPE_CHECKING:
     from anchor.client import Entry

@@ -16,7 +16,7 @@ from anchor.frozen import frozen
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.tui.status import Peer, Status
+    from anchor.tui.model.status import Peer, Status
 
 REFUSED = "connection refused"
 """How the client's errors end where a machine is there, and no node on it."""

@@ -8,15 +8,15 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from anchor.settings import split_address
-from anchor.tui.cluster import Cluster, Sighting, cluster_of
-from anchor.tui.fetching import Answered, Failed, Finding, Happened
-from anchor.tui.report import Report
-from anchor.tui.traffic import Traffic
+from anchor.tui.model.cluster import Cluster, Sighting, cluster_of
+from anchor.tui.model.poller import Answered, Failed, Finding, Happened
+from anchor.tui.model.rates import Traffic
+from anchor.tui.model.view_model import Report
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.tui.status import Event
+    from anchor.tui.model.status import Event
 
 EVENTS_KEPT = 2000
 

@@ -15,7 +15,7 @@ from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from anchor.client import Entry
-    from anchor.tui.client import DashboardClient
+    from anchor.tui.model.client import DashboardClient
 
 PAGE_STAGES, PAGE_BYTES = 10, 1 << 20
 """So much is read at once: values may be large, and there may be thousands of them."""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
 from anchor.client import Client, ClientError, Refused
 from anchor.frozen import frozen
-from anchor.tui.status import Event, Status, read_events, read_status
+from anchor.tui.model.status import Event, Status, read_events, read_status
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

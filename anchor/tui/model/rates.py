@@ -11,7 +11,7 @@ from anchor.frozen import frozen
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from anchor.tui.status import Requests
+    from anchor.tui.model.status import Requests
 
 KEPT_SECONDS = 600
 """How far back it is remembered."""

@@ -11,7 +11,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from anchor.frozen import frozen
-from anchor.tui.client import DashboardClient
+from anchor.tui.model.client import DashboardClient
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from anchor.tui.text import span
+from anchor.tui.widgets.text import span
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

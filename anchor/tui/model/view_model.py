@@ -6,13 +6,13 @@ from dataclasses import field
 from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
-from anchor.tui.cluster import Cluster
-from anchor.tui.traffic import Traffic
+from anchor.tui.model.cluster import Cluster
+from anchor.tui.model.rates import Traffic
 
 if TYPE_CHECKING:
     import datetime as dt
 
-    from anchor.tui.status import Event
+    from anchor.tui.model.status import Event
 
 
 @frozen

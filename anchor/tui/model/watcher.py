@@ -17,7 +17,7 @@ from contextlib import closing
 from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlencode
 
-from anchor.client.answers import NONSENSE
+from anchor.client.core.responses import NONSENSE
 from anchor.client.entries import bytes_of
 from anchor.frozen import frozen
 from anchor.settings import split_address

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.tui.picture import Ink
+from anchor.tui.widgets.canvas import Ink
 
 if TYPE_CHECKING:
-    from anchor.tui.errands import Errands
-    from anchor.tui.picture import Picture
-    from anchor.tui.question import Question
-    from anchor.tui.report import Report
+    from anchor.tui.model.tasks import Errands
+    from anchor.tui.model.view_model import Report
+    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.confirm import Question
 
 Hint = tuple[str, str]
 """A key and what it does."""

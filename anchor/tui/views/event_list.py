@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.picture import Ink
-from anchor.tui.text import clip, width_of
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.text import clip, width_of
 
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Sequence
 
-    from anchor.tui.picture import Picture
-    from anchor.tui.status import Event
+    from anchor.tui.model.status import Event
+    from anchor.tui.widgets.canvas import Picture
 
 NARROW = 70
 SAME_SECONDS = 10.0

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.cursor import Cursor
-from anchor.tui.events_screen import draw_events
-from anchor.tui.line import Line
-from anchor.tui.picture import Ink
-from anchor.tui.text import count
+from anchor.tui.views.event_list import draw_events
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.cursor import Cursor
+from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.text import count
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.tui.desk import Desk, Hint
-    from anchor.tui.picture import Picture
-    from anchor.tui.status import Event
+    from anchor.tui.model.status import Event
+    from anchor.tui.views.context import Desk, Hint
+    from anchor.tui.widgets.canvas import Picture
 
 HEADING_ROWS = 2
 

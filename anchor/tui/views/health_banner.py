@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.charts import NUMERALS
-from anchor.tui.cluster import Cluster, Verdict
-from anchor.tui.picture import Ink
-from anchor.tui.text import clip, span
+from anchor.tui.model.cluster import Cluster, Verdict
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.charts import NUMERALS
+from anchor.tui.widgets.text import clip, span
 
 if TYPE_CHECKING:
-    from anchor.tui.picture import Picture
-    from anchor.tui.report import Report
+    from anchor.tui.model.view_model import Report
+    from anchor.tui.widgets.canvas import Picture
 
 ROWS = 3
 NUMERAL_CELLS = 6  # with what is around it

@@ -5,15 +5,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import COMMANDS
-from anchor.tui.panels import halves
-from anchor.tui.picture import Ink
-from anchor.tui.text import clip
+from anchor.tui.views.overview_panels import halves
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.tui.desk import Desk, Hint
-    from anchor.tui.picture import Picture
+    from anchor.tui.views.context import Desk, Hint
+    from anchor.tui.widgets.canvas import Picture
 
 KEYS = (
     ("Everywhere", ""),

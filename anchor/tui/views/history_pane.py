@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.history import End, Stage, Stretch, read_back, read_from_now, stage_of
-from anchor.tui.picture import Ink
-from anchor.tui.table import Column, draw_table
-from anchor.tui.text import clip, count, span
+from anchor.tui.model.key_history import End, Stage, Stretch, read_back, read_from_now, stage_of
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.table import Column, draw_table
+from anchor.tui.widgets.text import clip, count, span
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.client import Client, Entry
-    from anchor.tui.ages import Ages
-    from anchor.tui.client import DashboardClient
-    from anchor.tui.desk import Desk
-    from anchor.tui.picture import Picture
-    from anchor.tui.table import Text
+    from anchor.tui.model.client import DashboardClient
+    from anchor.tui.model.revision_times import Ages
+    from anchor.tui.views.context import Desk
+    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.table import Text
 
 AGAIN = -1
 """No look has this number, so that the last one is followed again."""

@@ -11,14 +11,14 @@ import math
 from bisect import bisect_left
 from typing import TYPE_CHECKING
 
-from anchor.tui.cursor import Cursor
-from anchor.tui.ending import again_after
+from anchor.tui.model.ttl import again_after
+from anchor.tui.widgets.cursor import Cursor
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.client import Client, KeyPage, ListedKey
-    from anchor.tui.desk import Desk
+    from anchor.tui.views.context import Desk
 
 PAGE_KEYS, PAGE_KEYS_MAX = 200, 1000
 AHEAD_KEYS = 50

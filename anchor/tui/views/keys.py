@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.ages import Ages
-from anchor.tui.line import Line
-from anchor.tui.listing import DELIMITER, Listing, parent_of
-from anchor.tui.panels import ROOMY, halves
-from anchor.tui.picture import Ink
-from anchor.tui.question import Question
-from anchor.tui.text import clip, size, span
-from anchor.tui.value_pane import ValuePane
+from anchor.tui.model.revision_times import Ages
+from anchor.tui.views.key_list import DELIMITER, Listing, parent_of
+from anchor.tui.views.overview_panels import ROOMY, halves
+from anchor.tui.views.value_pane import ValuePane
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.confirm import Question
+from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.text import clip, size, span
 
 if TYPE_CHECKING:
     from anchor.client import Client, ListedKey
-    from anchor.tui.desk import Desk, Hint
-    from anchor.tui.following import Changed
-    from anchor.tui.picture import Picture
+    from anchor.tui.model.watcher import Changed
+    from anchor.tui.views.context import Desk, Hint
+    from anchor.tui.widgets.canvas import Picture
 
 HEADING_ROWS = 2
 SIZE_CELLS = 10

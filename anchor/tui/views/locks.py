@@ -5,19 +5,19 @@ from __future__ import annotations
 from time import monotonic
 from typing import TYPE_CHECKING
 
-from anchor.tui.cursor import Cursor
-from anchor.tui.line import Line
-from anchor.tui.picture import Ink
-from anchor.tui.table import Column, draw_table
-from anchor.tui.text import UNKNOWN, clip, count, span
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.cursor import Cursor
+from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.table import Column, draw_table
+from anchor.tui.widgets.text import UNKNOWN, clip, count, span
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.client import DashboardClient
-    from anchor.tui.desk import Desk, Hint
-    from anchor.tui.locks import LockPage, Place
-    from anchor.tui.picture import Picture
+    from anchor.tui.model.client import DashboardClient
+    from anchor.tui.model.locks import LockPage, Place
+    from anchor.tui.views.context import Desk, Hint
+    from anchor.tui.widgets.canvas import Picture
 
 REREAD_SECONDS = 1.0
 REREAD_SHARE = 1 / 20

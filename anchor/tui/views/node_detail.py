@@ -4,21 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.cluster_screen import GLYPHS, last_contact, role_text, round_trip, state_text
-from anchor.tui.panels import ROOMY, draw_flows, halves
-from anchor.tui.picture import Ink
-from anchor.tui.table import Column, draw_table
-from anchor.tui.text import UNKNOWN, clip, count, size, span, width_of
+from anchor.tui.views.overview import GLYPHS, last_contact, role_text, round_trip, state_text
+from anchor.tui.views.overview_panels import ROOMY, draw_flows, halves
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.table import Column, draw_table
+from anchor.tui.widgets.text import UNKNOWN, clip, count, size, span, width_of
 
 if TYPE_CHECKING:
     import datetime as dt
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.cluster import Member
-    from anchor.tui.picture import Picture
-    from anchor.tui.report import Report
-    from anchor.tui.status import Peer, Status
-    from anchor.tui.table import Text
+    from anchor.tui.model.cluster import Member
+    from anchor.tui.model.status import Peer, Status
+    from anchor.tui.model.view_model import Report
+    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.table import Text
 
 Fact = tuple[str, str]
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.cluster_screen import draw_cluster, first_member_row
-from anchor.tui.node_screen import draw_node
+from anchor.tui.views.node_detail import draw_node
+from anchor.tui.views.overview import draw_cluster, first_member_row
 
 if TYPE_CHECKING:
-    from anchor.tui.desk import Desk, Hint
-    from anchor.tui.picture import Picture
+    from anchor.tui.views.context import Desk, Hint
+    from anchor.tui.widgets.canvas import Picture
 
 
 class ClusterView:

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.charts import BELOW_ANOTHER, sparkline
-from anchor.tui.cluster import State
-from anchor.tui.panels import panels_for
-from anchor.tui.picture import Ink
-from anchor.tui.table import Column, draw_table
-from anchor.tui.text import UNKNOWN, count, milliseconds, size, span
-from anchor.tui.verdict import ROWS, draw_verdict
+from anchor.tui.model.cluster import State
+from anchor.tui.views.health_banner import ROWS, draw_verdict
+from anchor.tui.views.overview_panels import panels_for
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.charts import BELOW_ANOTHER, sparkline
+from anchor.tui.widgets.table import Column, draw_table
+from anchor.tui.widgets.text import UNKNOWN, count, milliseconds, size, span
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.cluster import Member
-    from anchor.tui.picture import Picture
-    from anchor.tui.report import Report
-    from anchor.tui.status import Peer
-    from anchor.tui.table import Text
+    from anchor.tui.model.cluster import Member
+    from anchor.tui.model.status import Peer
+    from anchor.tui.model.view_model import Report
+    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.table import Text
 
 AIRY_ROWS = 14
 """From this height on there are blank rows between what belongs to different things."""

@@ -6,19 +6,19 @@ from statistics import median
 from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
-from anchor.tui.charts import BELOW_ANOTHER, bar, chart, sparkline
-from anchor.tui.events_screen import draw_events, first_told
-from anchor.tui.picture import Ink
-from anchor.tui.text import UNKNOWN, clip, count, milliseconds
-from anchor.tui.traffic import columns_of, slowness_of, total_of
+from anchor.tui.model.rates import columns_of, slowness_of, total_of
+from anchor.tui.views.event_list import draw_events, first_told
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.charts import BELOW_ANOTHER, bar, chart, sparkline
+from anchor.tui.widgets.text import UNKNOWN, clip, count, milliseconds
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-    from anchor.tui.cluster import Member
-    from anchor.tui.picture import Picture
-    from anchor.tui.report import Report
-    from anchor.tui.traffic import Flow, Traffic
+    from anchor.tui.model.cluster import Member
+    from anchor.tui.model.rates import Flow, Traffic
+    from anchor.tui.model.view_model import Report
+    from anchor.tui.widgets.canvas import Picture
 
 BAR_ENTRIES = 1000
 """Replication bars show at least so much of the end of the log."""

@@ -6,14 +6,14 @@ import shlex
 from typing import TYPE_CHECKING
 
 from anchor.tui.commands import COMMANDS
-from anchor.tui.line import Line
+from anchor.tui.widgets.line_input import Line
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.client import Client, KeyPage
-    from anchor.tui.desk import Desk
-    from anchor.tui.picture import Picture
+    from anchor.tui.views.context import Desk
+    from anchor.tui.widgets.canvas import Picture
 
 HISTORY_LINES = 200
 COMPLETED_KEYS = 100

@@ -9,21 +9,21 @@ import math
 from typing import TYPE_CHECKING
 
 from anchor.client import PreconditionFailed
-from anchor.tui.editor import Editor
-from anchor.tui.ending import again_after
-from anchor.tui.past import Past
-from anchor.tui.picture import Ink
-from anchor.tui.text import clip, count, size, span
-from anchor.tui.values import FORMS, form_of, lines_of
+from anchor.tui.model.ttl import again_after
+from anchor.tui.views.history_pane import Past
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.editor import Editor
+from anchor.tui.widgets.text import clip, count, size, span
+from anchor.tui.widgets.value_format import FORMS, form_of, lines_of
 
 if TYPE_CHECKING:
     from anchor.client import Client, Entry
-    from anchor.tui.ages import Ages
-    from anchor.tui.client import DashboardClient, Look
-    from anchor.tui.desk import Desk
-    from anchor.tui.ending import Ending
-    from anchor.tui.picture import Picture
-    from anchor.tui.table import Text
+    from anchor.tui.model.client import DashboardClient, Look
+    from anchor.tui.model.revision_times import Ages
+    from anchor.tui.model.ttl import Ending
+    from anchor.tui.views.context import Desk
+    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.table import Text
 
 REREAD_SECONDS = 0.5
 """A value that changes all the time is not read more often than this."""

@@ -2,7 +2,7 @@
 
 Each cell has a character, an ink, and whether it is marked (the row under the cursor, the open
 tab). An ink says what something means; which colour that is, if any, is for
-:mod:`anchor.tui.themes` to say.
+:mod:`anchor.tui.widgets.themes` to say.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 from typing import TypeAlias
 
-from anchor.tui.text import cells_of, shown
+from anchor.tui.widgets.text import cells_of, shown
 
 
 class Ink(enum.Enum):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.line import Line
-from anchor.tui.picture import Ink
-from anchor.tui.text import clip
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.line_input import Line
+from anchor.tui.widgets.text import clip
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.tui.picture import Picture
-    from anchor.tui.table import Text
+    from anchor.tui.widgets.canvas import Picture
+    from anchor.tui.widgets.table import Text
 
 
 class Question:

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.tui.picture import Ink
-from anchor.tui.text import width_of
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.text import width_of
 
 if TYPE_CHECKING:
-    from anchor.tui.picture import Picture
+    from anchor.tui.widgets.canvas import Picture
 
 
 class Line:

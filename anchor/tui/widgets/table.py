@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
-from anchor.tui.picture import Ink
-from anchor.tui.text import clip, width_of
+from anchor.tui.widgets.canvas import Ink
+from anchor.tui.widgets.text import clip, width_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.tui.picture import Picture
+    from anchor.tui.widgets.canvas import Picture
 
 Text = tuple[str, Ink]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.tui.text import cells_of, shown
+from anchor.tui.widgets.text import cells_of, shown
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

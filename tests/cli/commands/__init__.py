@@ -1,1 +1,1 @@
-"""Tests of anchor.cli.verbs."""
+"""Tests of anchor.cli.commands."""

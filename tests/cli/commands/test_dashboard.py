@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.plan import Mistakes, Plan, RunCluster, RunDashboard, RunNode, Show, plan_for
-from anchor.cli.verbs.dashboard import speaks_unicode
-from anchor.tui.themes import THEMES
+from anchor.cli.commands.dashboard import speaks_unicode
+from anchor.cli.parse import Mistakes, Plan, RunCluster, RunDashboard, RunNode, Show, plan_for
+from anchor.tui.widgets.themes import THEMES
 from tests.ports import free_ports
 from tests.tui.terminal import Terminal
 

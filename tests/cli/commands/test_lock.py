@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.plan import Mistakes, RunVerb, plan_for
+from anchor.cli.parse import Mistakes, RunVerb, plan_for
 from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import Cluster, eventually, is_running, running_cluster

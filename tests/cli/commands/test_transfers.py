@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.foreign import Unreadable
-from anchor.cli.plan import RunVerb
-from anchor.cli.verbs import transfers
+from anchor.cli.commands import import_export
+from anchor.cli.importers import Unreadable
+from anchor.cli.parse import RunVerb
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeNode, Reply, Seen, json_reply, problem
@@ -27,7 +27,7 @@ DONE = json_reply({"lines_done": 3, "deleted": 0})
 @pytest.fixture(autouse=True)
 def _small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Three lines and a bit at a time."""
-    monkeypatch.setattr(transfers, "BLOCK_BYTES", 80)
+    monkeypatch.setattr(import_export, "BLOCK_BYTES", 80)
 
 
 def bad_line(number: int) -> Reply:
@@ -40,7 +40,7 @@ def bad_line(number: int) -> Reply:
 def import_file(node: FakeNode, file: Path) -> None:
     """Do it in this process."""
     with Client(node.endpoint, timeout=2, sessions=False) as client:
-        transfers.import_lines(client, RunVerb("import", (str(file),)))
+        import_export.import_lines(client, RunVerb("import", (str(file),)))
 
 
 def test_a_file_is_sent_in_blocks_of_whole_lines(
@@ -106,7 +106,7 @@ def test_a_line_that_does_not_end_is_given_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Whatever that file is, it may be larger than the memory."""
-    monkeypatch.setattr(transfers, "LINE_BYTES_MAX", 1000)
+    monkeypatch.setattr(import_export, "LINE_BYTES_MAX", 1000)
     file = tmp_path / "lines"
     file.write_bytes(LINES[:75] + bytes(5000))
     with FakeNode(DONE) as node, pytest.raises(Unreadable, match="does not end"):
@@ -174,7 +174,7 @@ def test_an_export_appears_once_it_is_whole(tmp_path: Path) -> None:
         Client(node.endpoint, timeout=1) as client,
         pytest.raises(Unreachable, match="closed the connection in the middle"),
     ):
-        transfers.export_lines(client, RunVerb("export", (str(file),)))
+        import_export.export_lines(client, RunVerb("export", (str(file),)))
     assert file.read_bytes() == LINES
     assert list(tmp_path.iterdir()) == [file]
 

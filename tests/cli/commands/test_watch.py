@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.cli.children import Mailbox
-from anchor.cli.plan import Mistakes, RunVerb, plan_for
-from anchor.cli.verbs.reactions import CHANGED, Changes, Reactions
+from anchor.cli.commands.watch_exec import CHANGED, Changes, Reactions
+from anchor.cli.parse import Mistakes, RunVerb, plan_for
+from anchor.cli.process.children import Mailbox
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.cli.verbs.guard import Guard
+    from anchor.cli.process.reaper import Guard
     from anchor.client import Watch
 
 

@@ -1,1 +1,1 @@
-"""Tests of anchor.cli.plan."""
+"""Tests of anchor.cli.parse."""

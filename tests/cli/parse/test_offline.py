@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.plan import Mistakes, Plan, RunRecover, RunSnapshot, Show, plan_for
-from anchor.cli.values import members
+from anchor.cli.config.value_types import members
+from anchor.cli.parse import Mistakes, Plan, RunRecover, RunSnapshot, Show, plan_for
 
 
 def plan(*arguments: str, **environ: str) -> Plan:

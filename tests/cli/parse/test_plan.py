@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.cli.cluster import arguments_for
-from anchor.cli.options import NODE_OPTIONS
-from anchor.cli.plan import Mistakes, Plan, RunCluster, RunNode, RunVerb, Show, plan_for
+from anchor.cli.config.options import NODE_OPTIONS
+from anchor.cli.local_cluster import arguments_for
+from anchor.cli.parse import Mistakes, Plan, RunCluster, RunNode, RunVerb, Show, plan_for
 from anchor.settings import VERSION, Settings
 
 

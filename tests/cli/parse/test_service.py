@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.plan import Mistakes, RunInstall, RunUninstall, Show, plan_for
-from anchor.cli.plan.service import DATA
-from anchor.cli.plan.service import plan_for as plan_service
+from anchor.cli.parse import Mistakes, RunInstall, RunUninstall, Show, plan_for
+from anchor.cli.parse.service import DATA
+from anchor.cli.parse.service import plan_for as plan_service
 
 if TYPE_CHECKING:
     from pathlib import Path

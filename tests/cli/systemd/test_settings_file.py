@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.service.settings_file import changed, differences, settings_in
+from anchor.cli.systemd.settings_file import changed, differences, settings_in
 
 if TYPE_CHECKING:
-    from anchor.cli.plan.kinds import Setting
+    from anchor.cli.parse.actions import Setting
 
 FILE = """\
 # of the hall below

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from anchor.cli.service.unit import quoted, unit
+from anchor.cli.systemd.unit import quoted, unit
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "anchor.service"
 

@@ -9,9 +9,10 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 import pytest
 
-from anchor.node.backups import archivist, folder, maker, program
-from anchor.node.backups.archivist import Archivist
+from anchor.node.backups import directory as folder
+from anchor.node.backups import launcher, scheduler, subprocess_io
 from anchor.node.backups.options import BackupOptions
+from anchor.node.backups.scheduler import Archivist
 from tests.node.snapshots.test_snapshots import Member
 from tests.storage.building import opened
 
@@ -19,9 +20,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.node.backups.folder import Contents
+    from anchor.node.backups.directory import Contents
+    from anchor.node.dependencies import Parts
     from anchor.node.node import Node
-    from anchor.node.parts import Parts
 
 
 class FakeNode:
@@ -78,10 +79,10 @@ class Kept:
 @pytest.fixture
 def keeping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Kept]]:
     """Give what makes one, with a folder that is there and these options."""
-    monkeypatch.setattr(archivist, "CHECK_SECONDS", 0.01)
-    monkeypatch.setattr(archivist, "LOOK_SECONDS", 0.01)
-    monkeypatch.setattr(archivist, "RETRY_SECONDS", 0.01)
-    monkeypatch.setattr(program, "PRIORITY", 0)  # other tests would go first
+    monkeypatch.setattr(scheduler, "CHECK_SECONDS", 0.01)
+    monkeypatch.setattr(scheduler, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(scheduler, "RETRY_SECONDS", 0.01)
+    monkeypatch.setattr(subprocess_io, "PRIORITY", 0)  # other tests would go first
     with opened(tmp_path / "d") as directory:
         member = Member(directory)
         member.grow(30)
@@ -142,15 +143,15 @@ def test_a_folder_that_does_not_answer_holds_nobody_up(
         answers.wait()
         return folder.look_into(*arguments)
 
-    monkeypatch.setattr(archivist, "ANSWER_SECONDS", 0.01)
-    monkeypatch.setattr(archivist, "look_into", look_into)
+    monkeypatch.setattr(scheduler, "ANSWER_SECONDS", 0.01)
+    monkeypatch.setattr(scheduler, "look_into", look_into)
     troubles = kept.archivist.troubles
     kept.run_until(lambda: troubles.failed_at["folder"] > 0)
     first = troubles.failed_at["folder"]
     kept.run_until(lambda: troubles.failed_at["folder"] > first)
     assert kept.said == [f"cannot keep backups in {kept.folder}: it does not answer"]
     assert len(asked) == 1
-    monkeypatch.setattr(archivist, "ANSWER_SECONDS", 30.0)
+    monkeypatch.setattr(scheduler, "ANSWER_SECONDS", 30.0)
     answers.set()
     kept.run_until(lambda: kept.archivist.newest is not None)
 
@@ -177,8 +178,8 @@ def test_a_program_that_gets_nowhere_is_ended_and_holds_nobody_up(
     """As on a network folder that hangs; here it never says a word."""
     silent = tmp_path / "making.py"
     silent.write_text("import signal; signal.signal(15, signal.SIG_IGN); signal.pause()")
-    monkeypatch.setattr(maker, "__file__", str(silent))
-    monkeypatch.setattr(maker, "SILENCE_SECONDS", 0.5)
+    monkeypatch.setattr(launcher, "__file__", str(silent))
+    monkeypatch.setattr(launcher, "SILENCE_SECONDS", 0.5)
     kept = keeping()
     kept.run_until(lambda: "backup" in kept.archivist.troubles.present)
     assert kept.said == ["a backup went wrong: gets no further: the folder does not answer"]
@@ -193,7 +194,7 @@ def test_what_a_program_complains_of_is_passed_on(
 ) -> None:
     """One that cannot even begin says so in words of Python's."""
     (tmp_path / "making.py").write_text("import nothing_of_that_name")
-    monkeypatch.setattr(maker, "__file__", str(tmp_path / "making.py"))
+    monkeypatch.setattr(launcher, "__file__", str(tmp_path / "making.py"))
     kept = keeping()
     kept.run_until(lambda: "backup" in kept.archivist.troubles.present)
     assert kept.said[0].startswith("a backup went wrong: its process ended by itself: Module")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.backups.folder import Contents, look_into, mark_of, name_of
+from anchor.node.backups.directory import Contents, look_into, mark_of, name_of
 
 if TYPE_CHECKING:
     from pathlib import Path

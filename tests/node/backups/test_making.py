@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.node.backups import making
-from anchor.node.backups.making import Progress, Task, do
+from anchor.node.backups import worker
+from anchor.node.backups.worker import Progress, Task, do
 from anchor.storage.backup_reader import BackupReader
 from tests.storage.building import opened
 from tests.storage.test_snapshots import grow
@@ -79,7 +79,7 @@ def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
     task: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It is read again as it lies there; then nothing older goes."""
-    write = making.write
+    write = worker.write
 
     def damage(task: Task, file: BinaryIO, progress: Progress) -> tuple[BackupHeader, bytes]:
         made = write(task, file, progress)
@@ -88,7 +88,7 @@ def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
         file.flush()
         return made
 
-    monkeypatch.setattr(making, "write", damage)
+    monkeypatch.setattr(worker, "write", damage)
     failed = told(task)[-1]
     assert failed["failed"] == "backup"
     assert "damaged" in failed["why"]
@@ -100,7 +100,7 @@ def test_one_that_is_being_checked_does_not_look_abandoned(tmp_path: Path) -> No
     path = tmp_path / "part"
     path.write_bytes(b"all of it")
     os.utime(path, (0, 0))
-    making.check(path, sha256(b"all of it").digest(), Progress(lambda: None))
+    worker.check(path, sha256(b"all of it").digest(), Progress(lambda: None))
     assert path.stat().st_mtime >= tmp_path.stat().st_mtime
 
 

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.backups import program as program_module
-from anchor.node.backups.program import Program
+from anchor.node.backups import subprocess_io as program_module
+from anchor.node.backups.subprocess_io import Program
 
 if TYPE_CHECKING:
     from pathlib import Path

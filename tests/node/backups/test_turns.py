@@ -7,8 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
-from anchor.node.backups.folder import BackupFile, Contents
-from anchor.node.backups.turns import PATIENCE_SECONDS, Turns
+from anchor.node.backups.assignment import PATIENCE_SECONDS, Turns
+from anchor.node.backups.directory import BackupFile, Contents
 from tests.storage.building import configuration
 
 if TYPE_CHECKING:

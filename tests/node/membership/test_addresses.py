@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 import gevent
 import pytest
 
+from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.events import Events
 from anchor.node.membership import addresses
 from anchor.node.membership.addresses import Whereabouts
-from anchor.node.membership.joining import JoinOptions
 from anchor.node.membership.membership import Membership
-from anchor.node.monitoring.events import Events
 from anchor.raft import Member
 from anchor.replica.errors import MembershipError
 from anchor.settings import NEWEST_PROTOCOL
@@ -24,7 +24,7 @@ from anchor.transport import (
     OrderRequest,
     OrderResponse,
     Unreachable,
-    orders,
+    admin_requests,
 )
 from tests.replica.replicas import IDS, World
 
@@ -284,7 +284,7 @@ def test_who_is_no_member_does_not_get_in_by_moving(
 ) -> None:
     """It was removed, or lost its disk, while it was away."""
     leader = here.place("n1", "n1:1")
-    move = orders.Move(member_id, incarnation, "n2:9", "")
+    move = admin_requests.Move(member_id, incarnation, "n2:9", "")
     with pytest.raises(MembershipError, match="no member here, or not on that disk"):
         leader.addresses.told(move, time.monotonic() + 1, forwarded=False)
 

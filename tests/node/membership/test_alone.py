@@ -11,9 +11,9 @@ import gevent
 import pytest
 
 from anchor.fsm import encode_batch, encode_put
-from anchor.node.membership import alone
-from anchor.node.membership.alone import FRESH_SECONDS, Alone, Step, next_step
-from anchor.node.monitoring.events import Events
+from anchor.node.bootstrap import single_node
+from anchor.node.bootstrap.single_node import FRESH_SECONDS, Alone, Step, next_step
+from anchor.node.events import Events
 from anchor.node.monitoring.timing import TimedMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
 from anchor.settings import NEWEST_PROTOCOL
@@ -102,7 +102,7 @@ def test_who_is_missed_nowhere_founds_a_cluster_after_a_while(world: World) -> N
     world.found()
     assert could_found
     assert not world.alone.may_found
-    assert world.now >= alone.LISTEN_SECONDS
+    assert world.now >= single_node.LISTEN_SECONDS
     assert world.directory.identity.cluster_id
     assert world.raft.committed_configuration.voters == {"n1"}
     assert world.reason == ""

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.node.membership.bootstrap import Bootstrap
-from anchor.node.membership.joining import JoinOptions
+from anchor.node.bootstrap.initial_voters import Bootstrap
+from anchor.node.bootstrap.join import JoinOptions
 from anchor.raft import Member, NotReady, Raft
 from anchor.storage import DataDirectory
 from tests.raft.harness import Cluster

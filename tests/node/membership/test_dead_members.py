@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, cast
 import gevent
 import pytest
 
+from anchor.node.events import Events
 from anchor.node.membership.dead_members import (
     BETWEEN_SECONDS,
     DeadMembers,
@@ -16,7 +17,6 @@ from anchor.node.membership.dead_members import (
     nobody_ever_left,
     period,
 )
-from anchor.node.monitoring.events import Events
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.storage import MemoryLog
 from anchor.transport import Identification, Unreachable
@@ -24,7 +24,7 @@ from tests.node.membership.test_membership import membership_of, while_the_world
 from tests.replica.replicas import IDS, World
 
 if TYPE_CHECKING:
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
     from anchor.storage import DataDirectory
 
 DEAD_SECONDS = 600.0

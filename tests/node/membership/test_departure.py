@@ -8,8 +8,8 @@ from dataclasses import replace
 import gevent
 import pytest
 
-from anchor.node.membership.departure import Departure, Report, proves_departure, report_of
-from anchor.node.monitoring.events import Events
+from anchor.node.bootstrap.removal_check import Departure, Report, proves_departure, report_of
+from anchor.node.events import Events
 from anchor.raft import Configuration, Member
 from anchor.transport import Identification, JoinRequest, Unreachable, codec
 

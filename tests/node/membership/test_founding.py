@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership.founding import (
+from anchor.node.bootstrap.expect import (
     LASTING_SECONDS,
     Founding,
     Outlook,
@@ -20,8 +20,8 @@ from anchor.node.membership.founding import (
     look,
     used,
 )
-from anchor.node.membership.joining import JoinOptions
-from anchor.node.monitoring.events import Events
+from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.events import Events
 from anchor.node.startup import _finish_founding
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL

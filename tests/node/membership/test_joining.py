@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, cast
 
 import gevent
 
-from anchor.node.membership import joining
-from anchor.node.membership.joining import Joiner, JoinOptions
-from anchor.node.monitoring.events import Events
+from anchor.node.bootstrap import join as joining
+from anchor.node.bootstrap.join import Joiner, JoinOptions
+from anchor.node.events import Events
 from anchor.raft import Member
 from anchor.transport import JoinRequest, JoinResponse, Unreachable
 
 if TYPE_CHECKING:
     import pytest
 
-    from anchor.node.parts import Parts
+    from anchor.node.dependencies import Parts
 
 WAITS = "the disk of n3 is lost, and n1 cannot be reached"
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership.lost_disk import needed_of_others
+from anchor.node.membership.auto_replace import needed_of_others
 from anchor.raft import Member
 from anchor.transport import Identification, JoinRequest, JoinResponse, Unreachable
 from tests.node.membership.test_membership import membership_of, while_the_world_turns

@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership.joining import JoinOptions
-from anchor.node.membership.members import role_of
+from anchor.node.bootstrap.join import JoinOptions
+from anchor.node.events import Events
 from anchor.node.membership.membership import Membership
-from anchor.node.monitoring.events import Events
+from anchor.node.membership.views import role_of
 from anchor.raft import Configuration, Member, Options, Raft, Role
 from anchor.replica.errors import MembershipError, NoLeader, RequestTimeout
 from anchor.settings import NEWEST_PROTOCOL

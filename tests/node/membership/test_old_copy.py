@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership import old_copy
-from anchor.node.membership.old_copy import (
+from anchor.node.bootstrap import stale_directory
+from anchor.node.bootstrap.stale_directory import (
     OldCopy,
     ask,
     check,
@@ -18,7 +18,7 @@ from anchor.node.membership.old_copy import (
     say_who_denies,
     what_is_forgotten,
 )
-from anchor.node.monitoring.events import Events
+from anchor.node.events import Events
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Remembered
 from anchor.settings import Settings
 from anchor.storage import DataDirectory, StorageError
@@ -143,7 +143,7 @@ def test_a_running_node_is_told_by_who_was_away(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It goes on asking. Its directory is nobody's before it stops."""
-    monkeypatch.setattr(old_copy, "FIRST_PAUSE_SECONDS", 0.001)
+    monkeypatch.setattr(stale_directory, "FIRST_PAUSE_SECONDS", 0.001)
     others, told = Others(n2=Remembered(TERM, LAST_INDEX)), []
     with directory_of_a_member(tmp_path / "d") as directory:
         incarnation = directory.identity.incarnation

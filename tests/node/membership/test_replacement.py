@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership.leadership import LOOK_SECONDS
+from anchor.node.membership.joint_change import is_as_wished
+from anchor.node.membership.leader_transfer import LOOK_SECONDS
 from anchor.node.membership.promotion import promote
-from anchor.node.membership.replacement import is_as_wished
 from anchor.raft import Member, Role, Room
 from anchor.replica.errors import MembershipError, NoLeader, RequestTimeout
 from anchor.transport import (
@@ -21,7 +21,7 @@ from anchor.transport import (
     RemoveRequest,
     RemoveResponse,
     TargetMember,
-    orders,
+    admin_requests,
 )
 from tests.node.membership.test_membership import (
     NEW,
@@ -48,7 +48,9 @@ def led(member_id: str = "n1") -> tuple[World, Replica, Membership]:
     return world, leader, membership_of(world, member_id)
 
 
-def obey(world: World, membership: Membership, order: orders.Order, deadline: float = 0) -> None:
+def obey(
+    world: World, membership: Membership, order: admin_requests.Order, deadline: float = 0
+) -> None:
     """Give an order to the leader."""
     while_the_world_turns(world, lambda: membership._obey(order, deadline or soon()))
 
@@ -59,7 +61,7 @@ def test_members_are_replaced_as_one() -> None:
     seen: list[Configuration] = []
     whole = leader.raft.configuration
     targets = (WHOLE[0], replace(WHOLE[1], voter=False, http_address="h:1"))
-    order = orders.Replace(targets, force=False)
+    order = admin_requests.Replace(targets, force=False)
 
     def note() -> None:
         while True:
@@ -89,7 +91,7 @@ def test_members_are_replaced_as_one() -> None:
 def test_who_is_new_is_a_learner_until_it_has_caught_up() -> None:
     """n4 never answers here, so the voters stay what they were, however long one waits."""
     world, leader, membership = led()
-    order = orders.Replace((*WHOLE[:2], N4))
+    order = admin_requests.Replace((*WHOLE[:2], N4))
     with pytest.raises(RequestTimeout, match="n4"):
         obey(world, membership, order, time.monotonic() + 0.2)
     configuration = leader.raft.committed_configuration
@@ -102,7 +104,7 @@ def test_who_is_new_is_a_learner_until_it_has_caught_up() -> None:
 def test_another_change_has_to_wait_and_members_do_not() -> None:
     """Only who is being let in has to hear that it is: it takes part only then."""
     world, _, membership = led()
-    order = orders.Replace((*WHOLE[:2], N4))
+    order = admin_requests.Replace((*WHOLE[:2], N4))
     replacing = gevent.spawn(membership._obey, order, time.monotonic() + 0.5)
     joining = JoinRequest("n4", "host:4", "", 44, forwarded=True)
     while_the_world_turns(world, lambda: gevent.sleep(0.1))
@@ -110,7 +112,7 @@ def test_another_change_has_to_wait_and_members_do_not() -> None:
         lambda: membership.on_remove(RemoveRequest("n2", forwarded=True), 1.0),
         lambda: membership.on_join(replace(joining, member_id="n5", address="x:4"), 1.0),
         lambda: membership.on_order(_passed_on(order), 1.0),
-        lambda: membership.on_order(_passed_on(orders.Promote("n4")), 1.0),
+        lambda: membership.on_order(_passed_on(admin_requests.Promote("n4")), 1.0),
     ):
         answer = while_the_world_turns(world, refused)
         assert answer.error_code == "change_in_progress"  # type: ignore[attr-defined]
@@ -120,7 +122,7 @@ def test_another_change_has_to_wait_and_members_do_not() -> None:
         while_the_world_turns(world, replacing.get)
 
 
-def _passed_on(order: orders.Order) -> OrderRequest:
+def _passed_on(order: admin_requests.Order) -> OrderRequest:
     return OrderRequest(order, forwarded=True)
 
 
@@ -140,7 +142,7 @@ def test_a_target_that_makes_no_sense_changes_nothing(
     world, leader, membership = led()
     index = leader.raft.last_log_index
     with pytest.raises(MembershipError) as refused:
-        obey(world, membership, orders.Replace(targets))
+        obey(world, membership, admin_requests.Replace(targets))
     assert refused.value.code == code
     assert leader.raft.last_log_index == index
 
@@ -151,17 +153,17 @@ def test_a_change_that_would_lose_the_quorum_has_to_be_forced() -> None:
     world.cut = {"n3"}
     targets = (WHOLE[0], WHOLE[2])
     with pytest.raises(MembershipError) as refused:
-        obey(world, membership, orders.Replace(targets))
+        obey(world, membership, admin_requests.Replace(targets))
     assert (refused.value.code, refused.value.status) == ("quorum_would_be_lost", 409)
     with pytest.raises(RequestTimeout):
-        obey(world, membership, orders.Replace(targets, force=True), time.monotonic() + 0.1)
+        obey(world, membership, admin_requests.Replace(targets, force=True), time.monotonic() + 0.1)
     assert leader.raft.configuration.voters == {"n1", "n3"}
 
 
 def test_a_leader_without_a_place_hands_over_to_one_that_stays() -> None:
     """And whoever leads then is asked for the rest."""
     world, _, membership = led("n1")
-    order = orders.Replace((WHOLE[1], WHOLE[2]))
+    order = admin_requests.Replace((WHOLE[1], WHOLE[2]))
     with pytest.raises(Exception, match="not the leader"):
         obey(world, membership, order)
     leader = world.leader()
@@ -179,7 +181,7 @@ def test_while_a_change_is_not_committed_no_other_begins() -> None:
         replace(whole, voters=whole.voters - {"n3"}, learners=frozenset({"n3"}))
     )
     with pytest.raises(MembershipError) as refused:
-        membership._obey(orders.Replace(tuple(WHOLE[:2])), soon())
+        membership._obey(admin_requests.Replace(tuple(WHOLE[:2])), soon())
     assert (refused.value.code, refused.value.retryable) == ("change_in_progress", True)
 
 
@@ -201,7 +203,7 @@ def test_a_new_leader_finds_out_first_whether_the_last_change_is_over() -> None:
     old.raft.transfer_leadership("n2")
     world.run()
     assert new.configuration_index > new.commit_index
-    order = _passed_on(orders.Replace(tuple(WHOLE)))
+    order = _passed_on(admin_requests.Replace(tuple(WHOLE)))
     asking = gevent.spawn(membership_of(world, "n2").on_order, order, 5.0)
     gevent.sleep(0.05)
     world.slow_disks = set()
@@ -223,12 +225,12 @@ def test_a_learner_stays_one_until_it_is_promoted() -> None:
     marks = [leader.raft.committed_configuration.members["n4"].promote]
     with pytest.raises(MembershipError, match="promote"):
         membership._admission.await_part(join_request(), soon())
-    obey(world, membership, orders.Promote("n4"))
+    obey(world, membership, admin_requests.Promote("n4"))
     marks.append(leader.raft.committed_configuration.members["n4"].promote)
     assert marks == [False, True]
-    obey(world, membership, orders.Promote("n2"))  # votes already
+    obey(world, membership, admin_requests.Promote("n2"))  # votes already
     with pytest.raises(MembershipError) as refused:
-        obey(world, membership, orders.Promote("n9"))
+        obey(world, membership, admin_requests.Promote("n9"))
     assert (refused.value.code, refused.value.status) == ("not_a_member", 404)
 
 
@@ -246,10 +248,10 @@ def test_a_voter_is_not_made_a_learner_by_joining_again() -> None:
 def test_leadership_goes_where_it_is_wanted() -> None:
     """Done once the other leads; a second time there is nothing to do."""
     world, _, membership = led("n1")
-    obey(world, membership, orders.Transfer("n3"))
+    obey(world, membership, admin_requests.Transfer("n3"))
     assert world.leader().raft.id == "n3"
-    obey(world, membership_of(world, "n3"), orders.Transfer("n3"))
-    obey(world, membership_of(world, "n3"), orders.Transfer())
+    obey(world, membership_of(world, "n3"), admin_requests.Transfer("n3"))
+    obey(world, membership_of(world, "n3"), admin_requests.Transfer())
     assert world.leader().raft.id != "n3"
 
 
@@ -268,7 +270,7 @@ def test_who_cannot_lead_is_not_handed_over_to(
     world, leader, membership = led("n1")
     world.cut = cut
     with pytest.raises(MembershipError) as refused:
-        obey(world, membership, orders.Transfer(target))
+        obey(world, membership, admin_requests.Transfer(target))
     assert (refused.value.code, refused.value.status) == (code, status)
     assert leader.raft.transferring_to is None
 
@@ -279,9 +281,9 @@ def test_a_handover_that_fails_is_said_to_have_failed() -> None:
     leader.raft.transfer_leadership("n2")
     world.wire.clear()  # it never gets there
     with pytest.raises(MembershipError) as refused:
-        membership._obey(orders.Transfer("n3"), soon())
+        membership._obey(admin_requests.Transfer("n3"), soon())
     assert (refused.value.code, refused.value.retryable) == ("transfer_in_progress", True)
-    waiting = gevent.spawn(membership._obey, orders.Transfer("n2"), soon())
+    waiting = gevent.spawn(membership._obey, admin_requests.Transfer("n2"), soon())
     gevent.sleep(0.02)
     for _ in range(60):
         leader.tick(1)
@@ -302,9 +304,9 @@ def test_nobody_without_room_is_handed_over_to() -> None:
     world, leader, membership = led("n1")
     without_room(world, "n3")
     with pytest.raises(MembershipError, match="the disk of n3 is full") as refused:
-        obey(world, membership, orders.Transfer("n3"))
+        obey(world, membership, admin_requests.Transfer("n3"))
     assert refused.value.code == "transfer_failed"
-    obey(world, membership, orders.Transfer())
+    obey(world, membership, admin_requests.Transfer())
     assert world.leader().raft.id == "n2"
     assert leader.raft.role is not Role.LEADER
 
@@ -382,7 +384,7 @@ def test_a_target_that_goes_meanwhile_is_said_to_have_gone() -> None:
         patch.setattr(membership._changes, "change", remove_first)
         wished = (*targets[:2], replace(targets[2], voter=False))
         with pytest.raises(MembershipError) as refused:
-            obey(world, membership, orders.Replace(wished, force=True))
+            obey(world, membership, admin_requests.Replace(wished, force=True))
     assert refused.value.code == "change_in_progress"
 
 
@@ -458,7 +460,7 @@ def test_an_order_goes_one_hop() -> None:
     """Who does not lead sends it back."""
     world, _, _ = led("n1")
     with pytest.raises(NoLeader, match="n2 does not lead; n1 may"):
-        membership_of(world, "n2")._order(orders.Transfer(), soon(), forwarded=True)
+        membership_of(world, "n2")._order(admin_requests.Transfer(), soon(), forwarded=True)
 
 
 def test_a_target_is_the_configuration_or_it_is_not() -> None:

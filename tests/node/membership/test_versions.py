@@ -7,8 +7,13 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.node.membership.versions import ASK_SECONDS, Protocols, check_joiner, why_too_old
-from anchor.node.monitoring.events import Events
+from anchor.node.events import Events
+from anchor.node.membership.protocol_version import (
+    ASK_SECONDS,
+    Protocols,
+    check_joiner,
+    why_too_old,
+)
 from anchor.raft import Configuration, Member
 from anchor.raft import Room as DiskRoom
 from anchor.replica.errors import MembershipError

@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.monitoring.digests import Digests, majority_digest
+from anchor.node.membership.corruption_check import Digests, majority_digest
 from anchor.raft import Remembered
-from anchor.raft.memory import Memory
+from anchor.raft.peer_acks import Memory
 from anchor.transport import CompareDigest, TransportError
 
 if TYPE_CHECKING:

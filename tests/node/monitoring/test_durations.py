@@ -6,7 +6,7 @@ import math
 
 import pytest
 
-from anchor.node.monitoring.durations import RECENT_SECONDS, Durations, Recent
+from anchor.node.monitoring.histograms import RECENT_SECONDS, Durations, Recent
 
 
 def test_cumulative_counts_double_their_bounds_and_end_with_all() -> None:

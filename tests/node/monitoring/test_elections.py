@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
+from anchor.node.events import Events
 from anchor.node.monitoring.elections import Elections
-from anchor.node.monitoring.events import Events
 from anchor.raft import Role
 
 if TYPE_CHECKING:

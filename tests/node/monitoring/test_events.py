@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.monitoring.events import KEPT_OF_A_KIND, Events
+from anchor.node.events import KEPT_OF_A_KIND, Events
 
 if TYPE_CHECKING:
     from collections.abc import Callable

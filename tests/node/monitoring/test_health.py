@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from anchor.node.monitoring.pursuit import KEEPS_UP_SECONDS, Pursuit
+from anchor.node.monitoring.apply_lag import KEEPS_UP_SECONDS, Pursuit
 from anchor.raft import Configuration, Member, Role
 from anchor.settings import VERSION
 from tests.node.fake_node import FakeNode

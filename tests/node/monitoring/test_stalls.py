@@ -10,7 +10,7 @@ import pytest
 
 from anchor.node.monitoring import stalls
 from anchor.node.monitoring.stalls import RecentMaximum, StallMonitor
-from anchor.system.turns import give_way
+from anchor.system.yielding import give_way
 from tests.node.fake_node import FakeNode
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.node.monitoring.events import Events
-from anchor.node.monitoring.timeouts import Timeouts
+from anchor.node.events import Events
+from anchor.node.monitoring.timeout_advice import Timeouts
 from anchor.raft import Configuration, Member
 
 if TYPE_CHECKING:

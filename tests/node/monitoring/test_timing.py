@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from anchor.node.monitoring.events import Events
+from anchor.node.events import Events
 from anchor.node.monitoring.timing import (
     SLOW_PAUSE_SECONDS,
     Commits,

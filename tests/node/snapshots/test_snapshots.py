@@ -10,7 +10,7 @@ import gevent
 import pytest
 
 from anchor.fsm import StateMachine
-from anchor.node.monitoring.events import Events
+from anchor.node.events import Events
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.snapshots import Snapshots

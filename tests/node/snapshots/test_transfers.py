@@ -14,7 +14,7 @@ import pytest
 from gevent.event import Event
 
 from anchor.fsm import StateMachine
-from anchor.node.monitoring.events import Events
+from anchor.node.events import Events
 from anchor.node.snapshots import sending, snapshots
 from anchor.node.snapshots.compaction import Thresholds
 from anchor.node.snapshots.receiving import SnapshotReceptions
