@@ -1,10 +1,10 @@
-"""The chart and the plain manifests: rendered, held against Kubernetes' schemas, and run.
+"""Renders the Helm chart, validates it against the Kubernetes schemas, and runs it.
 
-``python3 -m tests.kubernetes`` needs no Kubernetes, and nothing installed.
+``python3 -m tests.kubernetes`` needs neither Kubernetes nor Helm.
 
-``rendering.py``   what Helm makes of ``examples/helm``
-``plain.py``       the files of ``examples/kubernetes``, which are that
-``releasing.py``   Helm at work, and ``api_server.py``, to which it speaks
-``checking.py``    what Kubernetes would say of it
-``running.py``     its pods as processes; ``scenarios.py`` has what is tried with them
+- ``rendering.py`` renders ``examples/helm``, and ``plain.py`` generates ``examples/kubernetes``.
+- ``releasing.py`` runs Helm installs and upgrades against the fake server in ``api_server.py``.
+- ``validation.py`` checks manifests against the schemas and against each other.
+- ``running.py`` runs the pods as processes in a simulated cluster (``cluster.py``). The scenarios
+  are in ``scenarios.py`` and ``volume_faults.py``.
 """

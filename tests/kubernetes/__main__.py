@@ -1,6 +1,6 @@
-"""Render the chart, hold it against Kubernetes' schemas, and run it; root alone may do the last.
+"""Render the chart, validate it against the Kubernetes schemas, and run it (as root only).
 
-It needs no Kubernetes and nothing installed: it makes its environment as ``python3 -m tests`` does.
+Kubernetes is not needed. The virtual environment is created as for ``python3 -m tests``.
 """
 
 import argparse
@@ -13,11 +13,11 @@ from tests.__main__ import environment
 
 
 def main() -> int:
-    """Find the environment, and go on there."""
+    """Re-execute in the test environment if necessary, then run the scenarios."""
     parser = argparse.ArgumentParser(prog="python3 -m tests.kubernetes", description=__doc__)
-    parser.add_argument("scenarios", metavar="SCENARIO", nargs="*", help="run these alone")
+    parser.add_argument("scenarios", metavar="SCENARIO", nargs="*", help="run only these")
     parser.add_argument("--render", metavar="DIR", help="only write the plain manifests there")
-    parser.add_argument("--file", type=Path, help="the anchor.pyz to run; without it one is built")
+    parser.add_argument("--file", type=Path, help="the anchor.pyz to run; default: build one")
     arguments = parser.parse_args()
     try:
         python = environment()
@@ -27,14 +27,14 @@ def main() -> int:
     if Path(sys.prefix) != python.parents[1]:
         command = [str(python), "-m", "tests.kubernetes", *sys.argv[1:]]
         return subprocess.run(command, cwd=ROOT, check=False).returncode
-    # These need what is installed there.
+    # These modules need the test environment's packages.
     from tests.kubernetes import checking, plain, rendering, running  # noqa: PLC0415
 
     if arguments.render:
         plain.write(Path(arguments.render))
         return 0
     why_not = [
-        f"Kubernetes {version} refuses {refusal}"
+        f"Kubernetes {version} rejects {refusal}"
         for version in (checking.OLDEST, checking.NEWEST)
         for refusal in checking.refusals(rendering.render(), version)
     ]

@@ -1,6 +1,6 @@
-"""The part of Kubernetes' API that pods of the chart ask for: Secrets, for who may have them.
+"""The part of the Kubernetes API that the chart's pods use: Secrets, with RBAC.
 
-Each pod finds there the token of its service account, which is the account's name.
+A pod's service account token is simply the account's name.
 """
 
 from __future__ import annotations
@@ -28,17 +28,17 @@ VERBS = {"GET": "get", "POST": "create", "PUT": "update"}
 
 
 class Objects(Protocol):
-    """Where they are kept."""
+    """The store of Kubernetes objects."""
 
     def find(self, kind: str, name: str) -> Manifest:
-        """Give one; raises KeyError."""
+        """Return an object, or raise KeyError."""
 
     def apply(self, manifests: Iterable[Manifest]) -> None:
-        """Keep them."""
+        """Create or replace objects."""
 
 
 class Api(ThreadingHTTPServer):
-    """Serves on the node, in threads of its own."""
+    """An HTTPS server on the simulated node, running in background threads."""
 
     daemon_threads = True
 
@@ -54,14 +54,14 @@ class Api(ThreadingHTTPServer):
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def introduce(self, account: str, namespace: str, directory: Path) -> None:
-        """Write down for a pod how it gets here, and who it is."""
+        """Write a pod's service account files: token, namespace and CA certificate."""
         directory.mkdir()
         (directory / "token").write_text(account)
         (directory / "namespace").write_text(namespace)
         (directory / "ca.crt").write_bytes((self._directory / "ca.crt").read_bytes())
 
     def allows(self, account: str, verb: str, name: str) -> bool:
-        """Whether the account's role, which has its name, lets it do that to a Secret."""
+        """Return whether the role binding named after the account allows ``verb`` on a Secret."""
         try:
             binding = self.objects.find("RoleBinding", account)
             role = self.objects.find("Role", binding["roleRef"]["name"])
@@ -97,7 +97,7 @@ class _Conversation(BaseHTTPRequestHandler):
     do_POST = do_PUT = do_GET  # noqa: N815 - the names of http.server
 
     def log_message(self, *_: object) -> None:
-        """Say nothing."""
+        """Suppress the access log."""
 
     def _answer(self, status: int, content: Manifest) -> None:
         body = json.dumps(content).encode()

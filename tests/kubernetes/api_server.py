@@ -1,7 +1,7 @@
-"""As much of Kubernetes' API as Helm needs: it keeps what it is given, and says that jobs are done.
+"""A fake Kubernetes API server for Helm. It stores objects and reports jobs as finished.
 
-So Helm finds out for itself what there is (``lookup``, ``.Capabilities``), and in which order it
-does things can be seen. Nothing runs.
+Helm can query it (``lookup``, ``.Capabilities``), and tests can see the order in which Helm applies
+objects. No pod runs.
 """
 
 from __future__ import annotations
@@ -37,25 +37,25 @@ VERBS = ["create", "delete", "get", "list", "patch", "update", "watch"]
 
 
 class ApiServer(ThreadingHTTPServer):
-    """Serves at a free port of this machine, in threads of its own, until it is closed."""
+    """Listens on a free loopback port, in background threads, until it is closed."""
 
     daemon_threads = True
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Conversation)
-        self.objects: dict[str, Manifest] = {}  # by their titles, like "Service anchor"
-        self.applied: list[str] = []  # in order; whoever reads it may empty it
+        self.objects: dict[str, Manifest] = {}  # by title, such as "Service anchor"
+        self.applied: list[str] = []  # titles in the order applied; callers may clear the list
         self.do_jobs_fail = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     @property
     def url(self) -> str:
-        """Where it is."""
+        """The server's base URL."""
         return f"http://127.0.0.1:{self.server_port}"
 
     @property
     def kubeconfig(self) -> str:
-        """What a client needs to find it."""
+        """A kubeconfig that points to this server."""
         cluster = {"server": self.url}
         written: str = yaml.safe_dump(
             {
@@ -70,7 +70,7 @@ class ApiServer(ThreadingHTTPServer):
         return written
 
     def apply(self, manifest: Manifest) -> Manifest:
-        """Keep it; a job has ended by the time that anybody looks."""
+        """Store an object. A job finishes immediately."""
         title = f"{manifest['kind']} {manifest['metadata']['name']}"
         self.applied.append(title)
         manifest["metadata"] |= {"uid": title, "resourceVersion": "1"}
@@ -105,11 +105,11 @@ class _Conversation(BaseHTTPRequestHandler):
         self._give(self.server.objects.pop(self._title(urlsplit(self.path).path), None))
 
     def log_message(self, *_: object) -> None:
-        """Say nothing: what matters is in ``applied``."""
+        """Suppress the access log."""
 
     @staticmethod
     def _asked(path: str) -> tuple[str, str, str]:
-        """Tell version, kind and name of ``/apis/apps/v1/namespaces/default/statefulsets/a``."""
+        """Split ``/apis/apps/v1/namespaces/default/statefulsets/a`` into version, kind and name."""
         found = re.fullmatch(r"/apis?/(.+)/namespaces/[^/]+/([^/]+)/?(.*)", path)
         assert found is not None, path
         return found[1], KINDS[found[1]][found[2]], found[3]
@@ -133,7 +133,7 @@ class _Conversation(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
     def _show_all(self, version: str, kind: str) -> None:
-        """Begin a watch: all there are, and a mark that these were all. Nothing comes after it."""
+        """Serve a watch: all existing objects, then the end-of-initial-events bookmark."""
         found = [each for each in self.server.objects.values() if each["kind"] == kind]
         marked = {"resourceVersion": "1", "annotations": {"k8s.io/initial-events-end": "true"}}
         mark = {"kind": kind, "apiVersion": version, "metadata": marked}
@@ -145,11 +145,11 @@ class _Conversation(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(b"".join(json.dumps(event).encode() + b"\n" for event in events))
         self.wfile.flush()
-        self.rfile.read(1)  # until the client goes
+        self.rfile.read(1)  # wait until the client disconnects
 
 
 def _about_itself(path: str) -> Manifest | None:
-    """Answer what clients ask first: the version, the kinds, and that fields are checked here."""
+    """Return the discovery document at a path, or None if the path is not one."""
     named = {f"/api/{each}" if each == "v1" else f"/apis/{each}": each for each in KINDS}
     if path in named:
         return _kinds_of(named[path])
@@ -182,7 +182,7 @@ def _kinds_of(version: str) -> Manifest:
 
 
 def _checks_of(version: str) -> Manifest:
-    """Say of each kind that it is looked at here, or Helm would want its schema."""
+    """Declare server-side field validation for each kind, so that Helm needs no schemas."""
     group, _, number = version.rpartition("/")
     checked = {"parameters": [{"name": "fieldValidation", "in": "query"}], "responses": {}}
     paths = {}

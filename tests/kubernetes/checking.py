@@ -1,4 +1,4 @@
-"""What is wrong with manifests: by Kubernetes' published schemas, and between each other."""
+"""Validates manifests against the published Kubernetes schemas and against each other."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ if TYPE_CHECKING:
 
     from tests.kubernetes.rendering import Manifest
 
-OLDEST, NEWEST = "1.30", "1.37"  # the oldest is what examples/helm/Chart.yaml asks for
-OF_OTHERS = ("cert-manager.io/", "monitoring.coreos.com/")  # Kubernetes has no schema of theirs
+OLDEST, NEWEST = "1.30", "1.37"  # the oldest is the minimum in examples/helm/Chart.yaml
+OF_OTHERS = ("cert-manager.io/", "monitoring.coreos.com/")  # CRDs without a bundled schema
 
 
 def refusals(manifests: Iterable[Manifest], version: str) -> list[str]:
-    """Give a line for each manifest that this version of Kubernetes would not take."""
+    """Return one message for each manifest that this Kubernetes version would reject."""
     written = dict.fromkeys(json.dumps(manifest, sort_keys=True) for manifest in manifests)
     return [refusal for each in written if (refusal := _refusal(each, version))]
 
@@ -38,9 +38,9 @@ def _refusal(written: str, version: str) -> str:
 
 
 def loose_ends(manifests: Collection[Manifest], given: Collection[str] = ()) -> list[str]:
-    """Say which pods want what is not there, and which are found by whom they are not for.
+    """Report references to missing objects, and job pods that a member selector would match.
 
-    ``given`` are the names of Secrets that somebody else makes.
+    ``external_secrets`` names the Secrets that are created outside the chart.
     """
     there = {title(manifest) for manifest in manifests} | {f"Secret {name}" for name in given}
     for manifest in manifests:
@@ -50,18 +50,20 @@ def loose_ends(manifests: Collection[Manifest], given: Collection[str] = ()) -> 
     for manifest in manifests:
         if (pod := pod_of(manifest)) is None:
             continue
-        found += [f"{title(manifest)} wants {each}" for each in _wanted(pod) if each not in there]
+        found += [f"{title(manifest)} needs {each}" for each in _wanted(pod) if each not in there]
         if manifest["kind"] != "StatefulSet":
             labels = pod["metadata"]["labels"]
             seekers = [each for each in manifests if each["kind"] in {"Service", "StatefulSet"}]
             found += [
-                f"{title(each)} finds {title(manifest)}" for each in seekers if seeks(each, labels)
+                f"{title(each)} selects {title(manifest)}"
+                for each in seekers
+                if seeks(each, labels)
             ]
     return found
 
 
 def pod_of(manifest: Manifest) -> Manifest | None:
-    """Find what its pods are made of, if it makes any."""
+    """Return a workload's pod template, or None for other objects."""
     spec = manifest.get("spec", {})
     spec = spec.get("jobTemplate", {}).get("spec", spec)
     template: Manifest | None = spec.get("template")
@@ -69,19 +71,19 @@ def pod_of(manifest: Manifest) -> Manifest | None:
 
 
 def seeks(manifest: Manifest, labels: Manifest) -> bool:
-    """Whether a pod with these labels is one that it is for."""
+    """Return whether the object's selector matches a pod with these labels."""
     selector = manifest["spec"].get("selector") or manifest["spec"]["podSelector"]
     wanted: Manifest = selector.get("matchLabels", selector)
     return wanted.items() <= labels.items()
 
 
 def title(manifest: Manifest) -> str:
-    """Name it as ``kubectl`` would."""
+    """Return the object's kind and name."""
     return f"{manifest['kind']} {manifest['metadata']['name']}"
 
 
 def _wanted(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
-    """Find every ConfigMap, Secret and claim that a pod names, wherever it stands."""
+    """Yield the title of every ConfigMap, Secret and claim that a pod refers to."""
     if isinstance(value, list):
         for each in value:
             yield from _wanted(each)

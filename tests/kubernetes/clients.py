@@ -1,7 +1,7 @@
-"""Clients of the service: they write and read all the time, and what they were told is judged.
+"""Clients that read and write through the Service, and a linearizability check of the results.
 
-They know one address, that of the service, and open another connection where one fails, as a
-program in another pod would.
+Like a program in another pod, a client knows only the Service's address and reconnects after a
+failure.
 """
 
 from __future__ import annotations
@@ -22,29 +22,30 @@ from tests.soak.keys import Keys
 from tests.soak.requests import Request
 
 PAUSE_SECONDS = 0.02
-PATIENCE_SECONDS = 1.0  # then it asks again, by another connection
-OWN_KEYS_SHARE = 0.5  # of writes: keys that are written once, so each of them has to be there
+PATIENCE_SECONDS = 1.0  # after this, the client continues on a new connection
+OWN_KEYS_SHARE = 0.5  # share of writes to write-once keys, which must all exist at the end
 READS_SHARE = 0.3
 
 
 class Client(threading.Thread):
-    """One client, with one request under way at a time."""
+    """A client with one request in flight at a time."""
 
     def __init__(self, name: str, service: NodeProcess, keys: Keys) -> None:
         super().__init__(name=name, daemon=True)
         self.history: list[Operation] = []
         self.wrong: list[str] = []
-        self.notes: list[str] = []  # of what was not answered, with times as nodes log them
-        self.written_at = [time.monotonic()]  # when it was told that a write is done
+        # failed requests, with timestamps in the format of the node logs
+        self.notes: list[str] = []
+        self.written_at = [time.monotonic()]  # when each write was acknowledged
         self.ended = threading.Event()
         self._service = service
         self._keys = keys
         self._chance = random.Random(name)
         self._line = Line(service, PATIENCE_SECONDS)
-        self._lives = 0  # each unknown outcome begins another
+        self._lives = 0  # the checker sees a new client after each unknown outcome
 
     def run(self) -> None:
-        """Go on until told to end."""
+        """Send requests until ``ended`` is set."""
         for number in itertools.count():
             if self.ended.wait(PAUSE_SECONDS):
                 break
@@ -65,7 +66,7 @@ class Client(threading.Thread):
         (asked,) = request.asked()
         asked = asked._replace(client=f"{self.name}.{self._lives}", began=began)
         if reply.fate is not Fate.DECIDED:
-            self._note(f"{request.kind.value}: {reply.code or 'no answer'}", began)
+            self._note(f"{request.kind.value}: {reply.code or 'no response'}", began)
             self._line.close()
             if reply.fate is Fate.IN_DOUBT and request.kind is Kind.PUT:
                 self.history.append(asked)
@@ -88,7 +89,7 @@ class Client(threading.Thread):
 
 
 class Clients:
-    """Several of them, as a context; none is left at its end."""
+    """A context manager that runs several clients and stops them on exit."""
 
     def __init__(self, service: NodeProcess, count: int = 3) -> None:
         self._service = service
@@ -109,7 +110,7 @@ class Clients:
         self._service.directory.with_name("clients.log").write_text("\n".join(notes))
 
     def go_on(self, writes: int = 10) -> None:
-        """Wait until each has been told of some more writes that they are done."""
+        """Wait until every client has had ``writes`` more writes acknowledged."""
         wanted = [(client, len(client.written_at) + writes) for client in self._all]
         eventually(
             "all clients write",
@@ -117,7 +118,7 @@ class Clients:
         )
 
     def longest_gap(self, since: float) -> float:
-        """For how many seconds a client was not told that a write is done, at most."""
+        """Return the longest time, in seconds, that a client went without an acknowledged write."""
         return max(
             after - max(before, since)
             for client in self._all
@@ -126,18 +127,21 @@ class Clients:
         )
 
     def writes(self) -> int:
-        """How many were done."""
+        """Return the number of acknowledged writes."""
         return sum(len(client.written_at) - 1 for client in self._all)
 
     def complaints(self) -> list[str]:
-        """Say all that nobody may be told, and what is lost. The clients have ended by now."""
+        """Return unexpected responses and linearizability violations.
+
+        Call after the clients stop.
+        """
         history = [operation for client in self._all for operation in client.history]
         history += self._read_all(sorted({operation.key for operation in history}))
         wrong = [complaint for client in self._all for complaint in client.wrong]
         return wrong + [str(violation) for violation in check(history)]
 
     def _read_all(self, keys: list[str]) -> list[Operation]:
-        """Read all keys at once, as one client more."""
+        """Read all keys in one request, as an additional client."""
         began = time.monotonic()
         status, _, body = self._service.request(
             "GET", "/kv", headers={"Accept": "application/x-ndjson"}, timeout=60

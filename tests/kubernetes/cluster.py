@@ -1,6 +1,6 @@
-"""A Kubernetes as small as it can be: what the manifests of the chart are about, and no more.
+"""A minimal simulated Kubernetes, with only the features that the chart uses.
 
-One thread brings what there is nearer to what is wanted, whenever something has changed.
+A controller thread reconciles the actual state with the desired state after every change.
 """
 
 from __future__ import annotations
@@ -29,14 +29,14 @@ if TYPE_CHECKING:
     from tests.kubernetes.volumes import Manifest
 
 NAMESPACE = "default"
-# Until a service leaves a pod out that ends or is not ready: no node hears of it at once.
+# Delay before a Service drops a terminating or unready pod, as endpoint updates take time.
 SERVICE_LAG_SECONDS = 0.5
 PATIENCE_SECONDS = 180.0
 HOOK = "helm.sh/hook"
 
 
 class Kubernetes:
-    """One namespace of a cluster. What ``images`` does not name cannot be run."""
+    """One namespace of a cluster. Only the images in ``images`` can be run."""
 
     def __init__(self, directory: Path, images: Mapping[str, Image]) -> None:
         self.directory = directory
@@ -54,7 +54,7 @@ class Kubernetes:
         self._changed = threading.Event()
         self._has_ended = threading.Event()
         self._names = Names(self.look_up)
-        # This process finds names too, as a pod does.
+        # Let this process resolve names as a pod does.
         (directory / "resolv.conf").write_text(resolv_conf(self.domain))
         bind = ("mount", "--bind", directory / "resolv.conf", "/etc/resolv.conf")
         subprocess.run(bind, check=True)
@@ -69,7 +69,7 @@ class Kubernetes:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Kill all that runs."""
+        """Kill all pods."""
         self._has_ended.set()
         self._changed.set()
         for thread in self._threads:
@@ -80,10 +80,10 @@ class Kubernetes:
         for pod in pods:
             pod.wait_until_gone()
 
-    # ----------------------------------------------------------------- what people do
+    # ----------------------------------------------------------------- operator actions
 
     def apply(self, manifests: Iterable[Manifest]) -> None:
-        """Have these objects as they are said to be (``kubectl apply``)."""
+        """Create or update objects, like ``kubectl apply``."""
         with self._lock:
             for manifest in deepcopy([*manifests]):
                 name = manifest["metadata"]["name"]
@@ -98,24 +98,27 @@ class Kubernetes:
         self.has_changed()
 
     def install(self, manifests: Iterable[Manifest], what: str = "install") -> None:
-        """Do as Helm does: jobs that are hooks run to their end, before or after the rest."""
+        """Apply manifests as Helm does, running hook jobs to completion before and after."""
         manifests = [*manifests]
         self._run_hooks(manifests, f"pre-{what}")
         self.apply(manifest for manifest in manifests if not _hook(manifest))
         self._run_hooks(manifests, f"post-{what}")
 
     def upgrade(self, manifests: Iterable[Manifest]) -> None:
-        """``helm upgrade``."""
+        """Apply manifests like ``helm upgrade``."""
         self.install(manifests, "upgrade")
 
     def scale(self, name: str, replicas: int) -> None:
-        """``kubectl scale``: no hook hears of it."""
+        """Change the replica count like ``kubectl scale``, which runs no hooks."""
         manifest = deepcopy(self.sets[name].manifest)
         manifest["spec"]["replicas"] = replicas
         self.apply([manifest])
 
     def evict(self, pod: Pod) -> bool:
-        """``kubectl drain`` wants a pod away; whether the disruption budget lets it go now."""
+        """Evict a pod as ``kubectl drain`` does.
+
+        Return False if the disruption budget forbids it.
+        """
         with self._lock:
             for budget in self._all("PodDisruptionBudget").values():
                 selected = self._selected(budget["spec"]["selector"]["matchLabels"])
@@ -127,7 +130,7 @@ class Kubernetes:
             return True
 
     def run_job(self, manifest: Manifest) -> str:
-        """Run a job until it has done its work; gives the name of the pod that has."""
+        """Run a job until it succeeds, and return the name of the successful pod."""
         name, spec = manifest["metadata"]["name"], manifest["spec"]
         log_path = self.directory / "none"
         for attempt in range(spec.get("backoffLimit", 6) + 1):
@@ -145,13 +148,13 @@ class Kubernetes:
         raise AssertionError(f"the job {name} failed: {log_path.read_text()[-2000:]}")
 
     def run_cron_job(self, name: str) -> str:
-        """``kubectl create job --from=cronjob/…``; gives the name of the pod that did it."""
+        """Run a CronJob's job once, and return the name of the successful pod."""
         manifest = deepcopy(self.find("CronJob", name)["spec"]["jobTemplate"])
         manifest |= {"kind": "Job", "metadata": {"name": f"{name}-{next(self._numbers)}"}}
         return self.run_job(manifest)
 
     def wait_until_whole(self, seconds: float = PATIENCE_SECONDS) -> None:
-        """All pods are there, ready, and of the newest manifest."""
+        """Wait until all pods exist, are ready and use the newest template."""
         eventually(
             "all pods are ready",
             lambda: all(each.is_whole and each.is_updated for each in self.sets.values()),
@@ -159,19 +162,19 @@ class Kubernetes:
         )
 
     def pods(self) -> list[Pod]:
-        """Give all that are there, those of jobs too."""
+        """Return all existing pods, including those of jobs."""
         with self._lock:
             self._jobs = [pod for pod in self._jobs if not pod.is_gone]
             return [pod for each in self.sets.values() for pod in each.pods.values()] + self._jobs
 
-    # ----------------------------------------------------------------- what pods ask for
+    # ----------------------------------------------------------------- used by pods
 
     def find(self, kind: str, name: str) -> Manifest:
-        """Give an object; raises KeyError."""
+        """Return an object, or raise KeyError."""
         return self._objects[kind, name]
 
     def services(self) -> list[tuple[str, str, list[Manifest]]]:
-        """Give name, address and ports of each that has an address."""
+        """Return the name, address and ports of each Service that is not headless."""
         return [
             (name, self._addresses[name], manifest["spec"]["ports"])
             for name, manifest in self._all("Service").items()
@@ -179,7 +182,7 @@ class Kubernetes:
         ]
 
     def look_up(self, name: str) -> list[str] | None:
-        """Give the addresses of a name; None if there is no such name."""
+        """Resolve a DNS name. Return None if it does not exist."""
         labels = name.removesuffix(f".{self.domain}").split(".")
         service = self._objects.get(("Service", labels[-1]))
         if not name.endswith(f".{self.domain}") or service is None or len(labels) > 2:
@@ -193,18 +196,18 @@ class Kubernetes:
         ] or None
 
     def has_changed(self) -> None:
-        """Have all looked at anew."""
+        """Wake the controller."""
         self._changed.set()
 
     def _run_hooks(self, manifests: Iterable[Manifest], when: str) -> None:
-        """Apply them in their order, and wait for each job."""
+        """Apply the hooks of one phase by weight, waiting for each job."""
         for hook in _hooks(manifests, when):
             if hook["kind"] == "Job":
                 self.run_job(hook)
             else:
                 self.apply([hook])
 
-    # ----------------------------------------------------------------- what goes on by itself
+    # ----------------------------------------------------------------- background threads
 
     def _control(self) -> None:
         while not self._has_ended.is_set():
@@ -220,7 +223,7 @@ class Kubernetes:
         return Pod(manifest, self, next(self._numbers))
 
     def _direct(self) -> None:
-        """Have services lead to who is ready, and policies hold, as of a moment ago."""
+        """Keep Service routes and network policies up to date, with a short lag."""
         last = None
         while not self._has_ended.is_set():
             openings = openings_of(self._all("NetworkPolicy").values(), self._selected)
@@ -244,12 +247,12 @@ class Kubernetes:
                 yield Way(self._addresses[name], port["port"], ends)
 
     def _all(self, kind: str) -> dict[str, Manifest]:
-        """Give all objects of a kind by their names."""
+        """Return all objects of a kind, by name."""
         with self._lock:
             return {name: found for (own, name), found in self._objects.items() if own == kind}
 
     def _behind(self, service: Manifest) -> list[Pod]:
-        """Give the pods that a service may lead to now."""
+        """Return the pods that are endpoints of a Service."""
         everybody = service["spec"].get("publishNotReadyAddresses", False)
         selector = service["spec"].get("selector")
         return [pod for pod in self._selected(selector or {}) if everybody or pod.is_ready]

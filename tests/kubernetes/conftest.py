@@ -1,4 +1,4 @@
-"""The file under test is the one that the tests of packaging try."""
+"""Shares the ``anchor.pyz`` that the packaging tests build."""
 
 from tests.packaging.conftest import pyz
 

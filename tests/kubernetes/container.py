@@ -1,7 +1,7 @@
-"""Runs a container until its first process has ended: ``python container.py FILE``, as root.
+"""Runs a container until its first process exits: ``python container.py FILE``, as root.
 
-The file says in JSON what a :class:`Container` has. It gets the pod's network, and processes,
-mounts, host name and IPC of its own. Only what starts fast is imported here.
+FILE holds a :class:`Container` as JSON. The container joins the pod's network namespace and gets
+its own PID, mount, UTS and IPC namespaces. This module has few imports so that it starts fast.
 """
 
 from __future__ import annotations
@@ -27,26 +27,26 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Container(NamedTuple):
-    """All that makes a container."""
+    """The complete specification of a container."""
 
-    network: str  # the namespace of its pod
-    root: str  # of the image; it stays as it is
+    network: str  # path of the pod's network namespace
+    root: str  # the image's root directory, never modified
     scratch: str  # an empty directory to work in
     host_name: str
-    mounts: list[tuple[str, str, bool]]  # what, where, whether it is read-only; in this order
+    mounts: list[tuple[str, str, bool]]  # source, target, read-only; mounted in this order
     user: int
     group: int
     groups: list[int]
     is_root_read_only: bool
     may_gain_privileges: bool
-    dropped: list[int]  # numbers of capabilities
+    dropped: list[int]  # capability numbers
     directory: str
     command: list[str]
     environment: dict[str, str]
 
 
 def run(container: Container) -> int:
-    """Wait for its end; its exit code, as a shell gives it."""
+    """Run the container and return its exit code, with 128 + N for signal N."""
     with Path(container.network).open() as network:
         _check(_libc.setns(network.fileno(), 0))
     _check(_libc.unshare(_NEW_NAMESPACES))
@@ -58,7 +58,7 @@ def run(container: Container) -> int:
 
 
 def become(container: Container) -> None:
-    """Turn into its first process."""
+    """Set up the container and exec its command."""
     _mount("none", "/", flags=_RECURSIVE | _PRIVATE)
     _enter(_make_root(container, Path(container.scratch)))
     socket.sethostname(container.host_name)
@@ -67,7 +67,7 @@ def become(container: Container) -> None:
         _check(_libc.prctl(_DROP_FROM_BOUNDING_SET, number, 0, 0, 0))
     os.setgid(container.group)
     os.setuid(container.user)
-    _check(_libc.prctl(_DIE_WITH_PARENT, signal.SIGKILL, 0, 0, 0))  # forgotten with each new user
+    _check(_libc.prctl(_DIE_WITH_PARENT, signal.SIGKILL, 0, 0, 0))  # setuid clears this
     if not container.may_gain_privileges:
         _check(_libc.prctl(_SET_NO_NEW_PRIVILEGES, 1, 0, 0, 0))
     os.chdir(container.directory)
@@ -75,7 +75,7 @@ def become(container: Container) -> None:
 
 
 def _make_root(container: Container, scratch: Path) -> Path:
-    """Lay a fresh layer over the image, and mount all that belongs there."""
+    """Mount a writable overlay on the image, then the special file systems and volumes."""
     _mount("tmpfs", scratch, "tmpfs")
     written, work, root = (scratch / name for name in ("written", "work", "root"))
     for path in (written, work, root):
@@ -117,7 +117,7 @@ def _bind(source: Path, target: Path, *, is_read_only: bool) -> None:
 
 
 def _enter(root: Path) -> None:
-    """Make it the root, and leave nothing of the old one."""
+    """Switch to the new root and detach the old one."""
     os.chdir(root)
     _check(_libc.pivot_root(b".", b"."))
     _check(_libc.umount2(b".", _DETACH))

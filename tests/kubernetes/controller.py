@@ -1,11 +1,10 @@
-"""What the controller of StatefulSets does, one step at a time.
+"""A simulated StatefulSet controller.
 
-- ``Parallel`` starts and ends all pods at once that are wanted or not; ``OrderedReady`` one after
-  the other, the next when all before it are ready. Neither matters for updates.
-- An update deletes one pod after the other, from the highest number down, each when all above it
-  are ready, and makes it anew. A pod that ends meanwhile and has not been reached comes back as it
-  was.
-- Claims stay when there are fewer pods, unless the manifest says otherwise.
+- ``Parallel`` creates and deletes pods all at once. ``OrderedReady`` handles one at a time, after
+  all lower ordinals are ready. Neither policy affects updates.
+- A rolling update recreates pods from the highest ordinal down, each after all higher ones are
+  ready. A pod that the update has not reached is recreated from the old template.
+- Scaling down keeps the claims, unless the retention policy says otherwise.
 """
 
 from __future__ import annotations
@@ -25,20 +24,20 @@ REVISION = "controller-revision-hash"
 
 
 class StatefulSet:
-    """Keeps the pods of one manifest; ``create`` makes a pod, ``lose`` takes a claim away."""
+    """Manages the pods of one StatefulSet. ``create`` starts a pod, ``lose`` deletes a claim."""
 
     def __init__(
         self, manifest: Manifest, create: Callable[[Manifest], Pod], lose: Callable[[str], None]
     ) -> None:
         self.pods: dict[int, Pod] = {}
         self.manifest = manifest
-        self._before = manifest  # what pods are made of that the update has not reached yet,
-        self._reached = 0  # which are those below this number
+        self._before = manifest  # the manifest for pods that the update has not reached,
+        self._reached = 0  # namely those below this ordinal
         self._create = create
         self._lose = lose
 
     def apply(self, manifest: Manifest) -> None:
-        """Have it so from now on."""
+        """Set the desired state."""
         if revision_of(manifest) != revision_of(self.manifest):
             if self.is_updated:
                 self._before = self.manifest
@@ -47,24 +46,24 @@ class StatefulSet:
 
     @property
     def replicas(self) -> int:
-        """How many pods there shall be."""
+        """The desired number of pods."""
         return int(self.manifest["spec"].get("replicas", 1))
 
     @property
     def is_whole(self) -> bool:
-        """Whether there are as many pods as there shall be, all ready."""
+        """Whether exactly the desired pods exist and all are ready."""
         return sorted(self.pods) == [*range(self.replicas)] and all(
             pod.is_ready for pod in self.pods.values()
         )
 
     @property
     def is_updated(self) -> bool:
-        """Whether each pod is made of the newest manifest."""
+        """Whether every pod uses the newest template."""
         wanted = revision_of(self.manifest)
         return all(self._revision(pod) == wanted for pod in self.pods.values())
 
     def step(self) -> None:
-        """Do what can be done now. Called again whenever a pod is not as it was."""
+        """Take the next reconciliation step. Call it whenever a pod's state changes."""
         self._forget_those_gone()
         in_order = self.manifest["spec"].get("podManagementPolicy", "OrderedReady") != "Parallel"
         for ordinal in range(self.replicas):
@@ -88,7 +87,7 @@ class StatefulSet:
                         self._lose(claim_of(template, pod.name))
 
     def _update(self) -> None:
-        """Delete the highest pod that is of an older manifest, if all above it are ready."""
+        """Delete the highest outdated pod, if all pods above it are ready."""
         strategy = self.manifest["spec"].get("updateStrategy", {})
         if strategy.get("type", "RollingUpdate") != "RollingUpdate":
             return
@@ -104,7 +103,7 @@ class StatefulSet:
                 return
 
     def _made_of(self, ordinal: int) -> Manifest:
-        """Give the manifest for a new pod: the newest one, once the update has come so far."""
+        """Return the manifest for a new pod: the newest one once the update has reached it."""
         return self.manifest if ordinal >= self._reached else self._before
 
     @staticmethod
@@ -113,18 +112,18 @@ class StatefulSet:
 
 
 def revision_of(manifest: Manifest) -> str:
-    """Tell templates apart: others are no reason to make a pod anew."""
+    """Return a hash of the pod template. Only a template change recreates pods."""
     template = json.dumps(manifest["spec"]["template"], sort_keys=True)
     return hashlib.sha256(template.encode()).hexdigest()[:10]
 
 
 def claim_of(template: Manifest, pod_name: str) -> str:
-    """Name the claim that a pod has by this template."""
+    """Return the name of a pod's claim for a volume claim template."""
     return f"{template['metadata']['name']}-{pod_name}"
 
 
 def pod_of(manifest: Manifest, ordinal: int) -> Manifest:
-    """Make the manifest of one pod."""
+    """Build the manifest of one pod."""
     pod: Manifest = deepcopy(manifest["spec"]["template"])
     name = f"{manifest['metadata']['name']}-{ordinal}"
     metadata, spec = pod.setdefault("metadata", {}), pod["spec"]

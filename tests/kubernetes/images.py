@@ -1,4 +1,4 @@
-"""The images that containers are made of: of this version, and of the released one."""
+"""The container images: this version and the latest release."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ PACKAGES = "/usr/local/lib/anchor"  # in the image
 
 
 class Image(NamedTuple):
-    """A root, and what the image says of whoever runs in it.
+    """An image's root directory and configuration.
 
-    ``additions`` are files and directories that lie over those of the root.
+    ``additions`` are files and directories mounted over the root.
     """
 
     root: Path
@@ -31,9 +31,9 @@ class Image(NamedTuple):
 
 
 def all_of(file: Path) -> dict[str, Image]:
-    """Give them by their names; the first is the image of ``examples/docker`` with this file.
+    """Return the images by name. ``anchor:latest`` is ``examples/docker`` built with ``file``.
 
-    Where there is no history of the project, there is no released one.
+    ``anchor:released`` is missing if the checkout has no Git history.
     """
     made = image_of(file)
     latest = Image(made.root, made.entrypoint, made.command, made.environment, made.user)
@@ -45,5 +45,5 @@ def all_of(file: Path) -> dict[str, Image]:
 
 def _with_released_code(image: Image) -> Image:
     sources = sources_of(RELEASED[-1].commit) / "anchor"
-    compileall.compile_dir(sources, quiet=1)  # nobody can write there later
+    compileall.compile_dir(sources, quiet=1)  # the mount is read-only later
     return image._replace(additions=((sources, f"{PACKAGES}/anchor"),))

@@ -1,6 +1,6 @@
-"""A container of a pod: kept running, looked at by its probes, and asked by whoever likes.
+"""The kubelet's handling of a container: restarts, probes and ``exec``.
 
-One thread starts it, waits for its end and starts it again, another asks its probes.
+One thread starts and restarts the container, and another runs its probes.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ if TYPE_CHECKING:
     from tests.kubernetes.pods import Pod
     from tests.kubernetes.volumes import Manifest
 
-# After the second end in a row, and twice as long after each further one (CrashLoopBackOff).
+# CrashLoopBackOff: the delay after the second consecutive exit, doubled after each further one.
 BACK_OFF_SECONDS = 10.0
 BACK_OFF_MAX_SECONDS = 300.0
-FORGIVEN_SECONDS = 600.0  # who ran for so long begins anew
+FORGIVEN_SECONDS = 600.0  # a run this long resets the back-off
 GRACE_SECONDS = 30
 
 
 class Container:
-    """One container of a pod, started anew whenever it has ended, if the pod says so."""
+    """One container of a pod, restarted according to the pod's restart policy."""
 
     def __init__(self, pod: Pod, manifest: Manifest, *, is_first: bool = False) -> None:
-        """Take note of it; one that ``is_first`` has to succeed before others start."""
+        """Prepare the container. An init container must succeed before the others start."""
         self._policy = pod.manifest["spec"].get("restartPolicy", "Always")
         if is_first and self._policy == "Always":
             self._policy = "OnFailure"
@@ -49,16 +49,16 @@ class Container:
         self.address = pod.address
         self.is_ready = False
         self.restarts = 0
-        self.exit_code: int | None = None  # of the last time, if there will be no other
+        self.exit_code: int | None = None  # set once the container will not be restarted
         self._has_to_end = threading.Event()
-        self._lock = threading.Lock()  # nobody starts it who has not seen that it has to end
+        self._lock = threading.Lock()  # prevents a start after termination has begun
         self._process: subprocess.Popen[bytes] | None = None
         self._environment: dict[str, str] = {}
 
-    # ----------------------------------------------------------------- what probes ask for
+    # ----------------------------------------------------------------- used by probes
 
     def port(self, name: str | int) -> int:
-        """Give the number of a port that may have a name."""
+        """Resolve a port name or number to a number."""
         if isinstance(name, int):
             return name
         return next(
@@ -66,14 +66,14 @@ class Container:
         )
 
     def execute(self, command: list[str], seconds: float = 60) -> int:
-        """Run a command in it, as its user; its exit code."""
+        """Run a command in the container and return its exit code, or -1 on timeout."""
         try:
             return self.ask(*command, seconds=seconds).returncode
         except subprocess.TimeoutExpired:
             return -1
 
     def ask(self, *command: str, seconds: float = 60) -> subprocess.CompletedProcess[str]:
-        """Run a command in it, as its user, and have all it says."""
+        """Run a command in the container as its user, and capture the output."""
         rights = rights_of(self._manifest, self._pod.manifest, self._image)
         return subprocess.run(
             [
@@ -87,10 +87,10 @@ class Container:
             check=False,
         )  # fmt: skip
 
-    # ----------------------------------------------------------------- life
+    # ----------------------------------------------------------------- lifecycle
 
     def run(self) -> None:
-        """Start it, again and again if it shall run; returns once it is over."""
+        """Run the container, restarting it as the policy requires, until it finishes."""
         pause_seconds = 0.0
         while not self._has_to_end.wait(pause_seconds):
             began = time.monotonic()
@@ -105,18 +105,18 @@ class Container:
                 pause_seconds = min(pause_seconds * 2 or BACK_OFF_SECONDS, BACK_OFF_MAX_SECONDS)
 
     def kill(self) -> None:
-        """Kill -9; it is started again."""
+        """Send SIGKILL. The container is then restarted."""
         with suppress(ProcessLookupError):
             os.kill(self.first_process(), signal.SIGKILL)
 
     def end(self, grace_seconds: float) -> None:
-        """Have it end for good."""
+        """Terminate the container permanently."""
         with self._lock:
             self._has_to_end.set()
         self._stop(grace_seconds)
 
     def _run_once(self) -> int:
-        """Start it, have its probes asked, and wait for its end; its exit code."""
+        """Start the container and its probes, and return its exit code."""
         with self._lock, self._pod.log_path.open("ab") as log:
             if self._has_to_end.is_set():
                 return 0
@@ -150,7 +150,7 @@ class Container:
         process.wait()
 
     def _run_hook(self, seconds: float) -> None:
-        """Do what the container wants to be done before it hears that it has to end."""
+        """Run the ``preStop`` hook."""
         hook = self._manifest.get("lifecycle", {}).get("preStop", {})
         if "sleep" in hook:
             time.sleep(min(hook["sleep"]["seconds"], seconds))
@@ -158,7 +158,7 @@ class Container:
             Probe({**hook, "timeoutSeconds": seconds}).ask(self)
 
     def first_process(self) -> int:
-        """Give the process that has the number 1 in there."""
+        """Return the host PID of the container's PID 1."""
         process = self._process
         assert process is not None
         ended = ProcessLookupError(f"{self._pod.name} has ended")
@@ -184,7 +184,7 @@ class Container:
             for is_up in startup.verdicts(self, ended):
                 if is_up:
                     break
-                self._say("startup probe failed: it is killed")
+                self._say("startup probe failed: killing the container")
                 self._stop(GRACE_SECONDS)
         if ended.is_set():
             return
@@ -199,7 +199,7 @@ class Container:
     def _watch(self, liveness: Probe, ended: threading.Event) -> None:
         for is_alive in liveness.verdicts(self, ended):
             if not is_alive:
-                self._say("liveness probe failed: it is killed")
+                self._say("liveness probe failed: killing the container")
                 self._stop(GRACE_SECONDS)
 
     def _become(self, *, ready: bool) -> None:
@@ -208,11 +208,11 @@ class Container:
             self._pod.surroundings.has_changed()
 
     def _say(self, what: str) -> None:
-        """Have it in the log, among the container's own lines."""
+        """Append a kubelet message to the pod's log."""
         with self._pod.log_path.open("a") as log:
             log.write(f"kubelet: {self._pod.name}: {what}\n")
 
-    # ----------------------------------------------------------------- what it is made of
+    # ----------------------------------------------------------------- specification
 
     @property
     def _image(self) -> Image:

@@ -1,7 +1,7 @@
-"""The names that pods find: a DNS server that answers as the one of a cluster does.
+"""The simulated cluster's DNS server.
 
-Like CoreDNS as Kubernetes sets it up, it gives the same answer for some seconds, also the answer
-that there is no such name: whoever moves is found again a little later.
+Like CoreDNS in Kubernetes, it caches results for a few seconds, including NXDOMAIN, so a pod that
+moves becomes resolvable with a delay.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ KEPT_SECONDS = 5
 
 
 def resolv_conf(domain: str) -> str:
-    """Tell who looks names up from a namespace how it is done there."""
+    """Return the ``resolv.conf`` for pods of a namespace."""
     search = f"{domain} {domain.partition('.')[2]} {domain.partition('.svc.')[2]}"
     return f"search {search}\nnameserver {NODE_ADDRESS}\noptions ndots:5\n"
 
 
-class Names(BaseResolver):  # type: ignore[misc]  # it comes without types
-    """Serves what ``find`` knows: the addresses of a name, None where there is no such name."""
+class Names(BaseResolver):  # type: ignore[misc]  # dnslib has no type hints
+    """Serves the addresses that ``find`` returns for a name, or NXDOMAIN for None."""
 
     def __init__(self, find: Callable[[str], list[str] | None]) -> None:
         self._find = find
@@ -40,7 +40,7 @@ class Names(BaseResolver):  # type: ignore[misc]  # it comes without types
         DNSServer(self, address=NODE_ADDRESS, port=53, logger=quiet).start_thread()
 
     def resolve(self, request: DNSRecord, handler: DNSHandler) -> DNSRecord:  # noqa: ARG002
-        """Answer one question; there are no addresses but those of IPv4."""
+        """Respond to one query. Only IPv4 addresses exist."""
         reply = request.reply()
         found = self._look_up(str(request.q.qname).rstrip(".").lower())
         if found is None:

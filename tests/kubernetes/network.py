@@ -1,9 +1,8 @@
-"""The network of the pods: a namespace with an address for each of them, and services.
+"""The pod network: a network namespace and an address per pod, plus Services.
 
-It is made in the network namespace of this process, which stands for the node that the pods run on
-(see :mod:`.running`), and ends with it. Services are what kube-proxy makes of them: whoever opens a
-connection to a service's address is sent to one of the pods behind it, drawn anew each time, and is
-refused where there is none. Connections that are open stay where they are.
+This process's network namespace plays the Kubernetes node (see :mod:`.running`). Services work as
+with kube-proxy: each new connection goes to a random endpoint, and is reset if there is none.
+Established connections are not moved.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
 BRIDGE = "cni0"
-NODE_ADDRESS = "10.244.0.1"  # also where names are served
+NODE_ADDRESS = "10.244.0.1"  # also the DNS server's address
 PODS = "10.244.{}.{}"
 PODS_RANGE = 16
 SERVICES = "10.96.{}.{}"
@@ -28,14 +27,14 @@ NAMESPACES = Path("/run/netns")
 
 
 class Way(NamedTuple):
-    """One port of a service, and the pods behind it as ``(address, port)``."""
+    """A Service port and its endpoints as ``(address, port)``."""
 
     address: str
     port: int
     pods: tuple[tuple[str, int], ...]
 
     def __str__(self) -> str:
-        """Say it in a rule's words; a refusal belongs into another chain."""
+        """Return the nftables rule. A reject rule belongs in a different chain than DNAT."""
         to = f"ip daddr {self.address} tcp dport {self.port}"
         if not self.pods:
             return f"{to} reject with tcp reset"
@@ -44,12 +43,12 @@ class Way(NamedTuple):
 
 
 class Network:
-    """Gives pods a place in it, and services their ways."""
+    """Attaches pods to a bridge and routes Services."""
 
     def __init__(self) -> None:
-        """Make the node's part."""
+        """Set up the node's bridge and routes."""
         NAMESPACES.mkdir(parents=True, exist_ok=True)
-        _run("mount", "-t", "tmpfs", "tmpfs", NAMESPACES)  # so that nobody else sees those
+        _run("mount", "-t", "tmpfs", "tmpfs", NAMESPACES)  # hide the namespaces from the host
         Path("/proc/sys/net/ipv4/ip_forward").write_text("1")
         _ip(
             "link set lo up",
@@ -65,7 +64,7 @@ class Network:
         self._links: dict[str, str] = {}
 
     def attach(self, pod: str) -> str:
-        """Make a namespace for a pod, with an address that no pod had before."""
+        """Create a pod's network namespace and return its address, which is never reused."""
         address = next(self._pod_addresses)
         link = self._links[pod] = "veth" + "-".join(address.split(".")[2:])
         _run("ip", "netns", "add", pod)
@@ -83,22 +82,22 @@ class Network:
         return address
 
     def silence(self, pod: str) -> None:
-        """Pull out its cable: nobody hears of it any more, not even that it has ended."""
+        """Take the pod's link down, so that peers do not even see its connections close."""
         _ip(f"link set {self._links[pod]} down")
 
     def detach(self, pod: str) -> None:
-        """Take its namespace away, once all that ran there has ended."""
+        """Delete the pod's network namespace. Its processes must have exited."""
         _ip(f"link delete {self._links.pop(pod)}")
         _run("ip", "netns", "delete", pod)
 
     def address_of_service(self) -> str:
-        """Give one that no service had before."""
+        """Allocate a Service address."""
         return next(self._service_addresses)
 
     def direct(self, ways: Iterable[Way], allowed: str = "") -> None:
-        """Have these services, and no others, all from one moment to the next.
+        """Atomically replace all Service routes.
 
-        ``allowed`` are rules for what goes from pod to pod (see :mod:`.policies`).
+        ``allowed`` holds the rules for pod-to-pod traffic (see :mod:`.policies`).
         """
         ways = list(ways)
         to_pods, refused = (
@@ -134,7 +133,7 @@ class Network:
 
 
 def _ip(*commands: str, namespace: str | None = None) -> None:
-    """Do these one after the other, with one process."""
+    """Run several ``ip`` commands in one process."""
     where = ("-n", namespace) if namespace else ()
     _run("ip", *where, "-batch", "-", given="\n".join(commands))
 

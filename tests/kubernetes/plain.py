@@ -1,4 +1,4 @@
-"""The files of ``examples/kubernetes``: what the chart makes, for those without Helm."""
+"""Generates ``examples/kubernetes`` from the chart, for users without Helm."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ DIRECTORY = ROOT / "examples" / "kubernetes"
 COMMAND = "python3 -m tests.kubernetes --render examples/kubernetes"
 MEMBERS = ("members", "safeguards", "services", "statefulset")
 ABOUT_MONITORING = """\
-For Prometheus' operator. It takes the alerts so:
+For the Prometheus Operator. To install the alert rules as well:
 
   (printf '%s\\n' 'apiVersion: monitoring.coreos.com/v1' 'kind: PrometheusRule' \\
      'metadata: {name: anchor}' 'spec:'; sed 's/^/  /' examples/alerts.yml) | kubectl apply -f -
 """
 SECURE: dict[str, object] = {"secure": True, "certificates": {"secret": "anchor-secure"}}
 
-# What is said at the head of each, the values it is made with, and the templates that are in it.
-# The alerts are in none: whoever changes one would have to make all of this anew.
+# For each file: its header comment, its chart values and its templates. The alert rules are left
+# out, so that changing one does not require regenerating these files.
 FILES: dict[str, tuple[str, dict[str, object], tuple[str, ...]]] = {
     "anchor.yaml": ("Three members.", {}, MEMBERS),
     "anchor-secure.yaml": (
-        "Three members that encrypt. `anchor.pyz help kubernetes` tells how to make their Secret.",
+        "Three members with TLS. `anchor.pyz help kubernetes` explains how to create the Secret.",
         SECURE,
         MEMBERS,
     ),
@@ -39,11 +39,11 @@ FILES: dict[str, tuple[str, dict[str, object], tuple[str, ...]]] = {
 
 
 def files() -> dict[str, str]:
-    """Give the text of each, by its name."""
+    """Return the text of each file, by name."""
     rendered = releases({name: values for name, (_, values, _) in FILES.items()})
     made = {}
     for name, (about, _, templates) in FILES.items():
-        head = f"{about}\nMade of examples/helm by `{COMMAND}`."
+        head = f"{about}\nGenerated from examples/helm by `{COMMAND}`."
         comment = "\n".join(f"# {line}".rstrip() for line in head.splitlines())
         parts = [rendered[name].texts[template] for template in templates]
         made[name] = "\n---\n".join([comment, *parts]) + "\n"
@@ -51,7 +51,7 @@ def files() -> dict[str, str]:
 
 
 def write(directory: Path) -> None:
-    """Write all of them there."""
+    """Write all files to a directory."""
     directory.mkdir(parents=True, exist_ok=True)
     for name, text in files().items():
         (directory / name).write_text(text)

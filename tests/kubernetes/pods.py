@@ -1,4 +1,4 @@
-"""A pod: a namespace on the network, its volumes, and containers that are kept running."""
+"""A simulated pod: a network namespace, volumes and containers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Surroundings(Protocol):
-    """What pods need of the cluster that they are in."""
+    """What a pod needs from its cluster."""
 
     directory: Path
     network: Network
@@ -31,17 +31,17 @@ class Surroundings(Protocol):
     api: Api
 
     def find(self, kind: str, name: str) -> Manifest:
-        """Give an object; raises KeyError."""
+        """Return an object, or raise KeyError."""
 
     def services(self) -> list[tuple[str, str, list[Manifest]]]:
-        """Give name, address and ports of each that pods are told of."""
+        """Return the name, address and ports of each Service that is not headless."""
 
     def has_changed(self) -> None:
-        """Hear that a pod is not as it was."""
+        """Notify the controller that a pod's state changed."""
 
 
 class Pod:
-    """One pod, from its creation until it is gone. It never comes back: another takes its name."""
+    """One pod, from creation to deletion. A replacement is a new object with the same name."""
 
     def __init__(self, manifest: Manifest, surroundings: Surroundings, number: int) -> None:
         self.manifest = manifest
@@ -66,20 +66,20 @@ class Pod:
 
     @property
     def is_ready(self) -> bool:
-        """Whether it may get requests, as far as Kubernetes knows."""
+        """Whether Kubernetes considers the pod ready."""
         is_ready = self._is_lost or all(container.is_ready for container in self.containers)
         return is_ready and not self.is_ending
 
     @property
     def succeeded(self) -> bool | None:
-        """Whether all it had to do is done; None as long as something runs."""
+        """Whether all containers exited with 0, or None while one is still running."""
         codes = [container.exit_code for container in self.containers]
         return None if None in codes else not any(codes)
 
     def delete(self, grace_seconds: float | None = None) -> None:
-        """Have it end: it gets no new requests, is asked to stop, and killed if it takes long.
+        """Start deleting the pod: mark it unready, stop it, and kill it after the grace period.
 
-        Returns at once. With 0 seconds nobody is asked.
+        Returns immediately. A grace period of 0 kills the containers at once.
         """
         if not self.is_ending:
             self.is_ending = True
@@ -87,9 +87,10 @@ class Pod:
             threading.Thread(target=self._end, args=(grace_seconds,), daemon=True).start()
 
     def lose_power(self) -> None:
-        """End without a sign, with the host. It is taken to be as it was, until it is deleted.
+        """Simulate a power failure of the host. The pod appears unchanged until it is deleted.
 
-        A real cluster notices after 40 seconds, and makes no other pod before somebody tells it to.
+        A real cluster notices after 40 seconds, and does not replace the pod until an operator
+        intervenes.
         """
         self._is_lost = self.is_ready
         self.surroundings.network.silence(self.name)
@@ -97,7 +98,7 @@ class Pod:
             container.end(0)
 
     def wait_until_gone(self) -> None:
-        """Wait until nothing of it is left."""
+        """Wait until the pod is deleted."""
         eventually(f"{self.name} is gone", lambda: self.is_gone)
 
     def _write_files(self) -> None:
@@ -117,7 +118,7 @@ class Pod:
     def _run(self) -> None:
         for container in self._first:
             container.run()
-            if container.exit_code:  # the others have nothing to begin with
+            if container.exit_code:  # a failed init container fails the pod
                 self.containers = [container]
                 return
         threads = [threading.Thread(target=each.run, daemon=True) for each in self.containers]

@@ -1,6 +1,6 @@
-"""What network policies let through, of the connections that pods open to pods.
+"""Translates network policies into nftables rules for pod-to-pod connections.
 
-As in most clusters, the node itself gets everywhere, and so do its probes.
+As in most clusters, the node and its probes can reach every pod.
 """
 
 from __future__ import annotations
@@ -15,17 +15,17 @@ if TYPE_CHECKING:
 
 
 class Opening(NamedTuple):
-    """A port of a pod that some may reach."""
+    """A pod's port and the addresses that may connect to it."""
 
     address: str
     port: int
-    sources: tuple[str, ...] | None  # None: everybody
+    sources: tuple[str, ...] | None  # None allows every source
 
 
 def openings_of(
     policies: Iterable[Manifest], select: Callable[[Mapping[str, str]], list[Pod]]
 ) -> dict[str, list[Opening]]:
-    """Give what is open of each pod that has a policy, by its address; others are open to all."""
+    """Return the allowed ports by pod address. Pods without a policy are unrestricted."""
     found: dict[str, list[Opening]] = {}
     for policy in policies:
         for pod in select(policy["spec"]["podSelector"].get("matchLabels", {})):
@@ -47,7 +47,7 @@ def _openings(
 
 
 def rules_of(openings: Mapping[str, list[Opening]]) -> str:
-    """Say it in the words of nftables: only the first packet of a connection is looked at."""
+    """Return nftables rules, which filter only the SYN packet of a connection."""
     lines = []
     for address, allowed in openings.items():
         to = f"ip daddr {address} tcp flags & (syn | ack) == syn"

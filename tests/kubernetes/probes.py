@@ -1,4 +1,4 @@
-"""Probes: what the kubelet asks a container, how often, and when it believes the answers."""
+"""The kubelet's startup, liveness and readiness probes."""
 
 from __future__ import annotations
 
@@ -14,30 +14,30 @@ if TYPE_CHECKING:
 
 
 class Probed(Protocol):
-    """A container, as far as probes have to know it."""
+    """What a probe needs from a container."""
 
     @property
     def address(self) -> str:
-        """Of its pod."""
+        """The pod's IP address."""
 
     def port(self, name: str | int) -> int:
-        """Give the number of a port that may have a name."""
+        """Resolve a port name or number to a number."""
 
     def execute(self, command: list[str], seconds: float) -> int:
-        """Run a command in it; its exit code."""
+        """Run a command in the container and return its exit code."""
 
 
 class Probe(NamedTuple):
-    """One as a manifest has it; what is not said there is as Kubernetes documents it."""
+    """A probe from a manifest. Omitted fields take the Kubernetes defaults."""
 
     asked: dict[str, Any]
 
     def seconds(self, name: str, default: float) -> float:
-        """Give what it says about time."""
+        """Return the field ``<name>Seconds``."""
         return float(self.asked.get(f"{name}Seconds", default))
 
     def verdicts(self, container: Probed, ended: threading.Event) -> Iterator[bool]:
-        """Ask until ``ended``; yield each answer that was the same often enough in a row."""
+        """Probe until ``ended`` is set, yielding each result that reaches its threshold."""
         needed = {
             True: self.asked.get("successThreshold", 1),
             False: self.asked.get("failureThreshold", 3),
@@ -53,7 +53,7 @@ class Probe(NamedTuple):
             pause_seconds = self.seconds("period", 10)
 
     def ask(self, container: Probed) -> bool:
-        """Ask once."""
+        """Probe once and return whether it succeeded."""
         seconds = self.seconds("timeout", 1)
         if command := self.asked.get("exec"):
             return container.execute(command["command"], seconds) == 0
@@ -68,7 +68,7 @@ class Probe(NamedTuple):
 
 
 def _get(container: Probed, where: dict[str, Any], seconds: float) -> bool:
-    """Ask as the kubelet does, who takes any certificate and follows no redirect elsewhere."""
+    """Send a GET as the kubelet does: accept any certificate and follow no redirect."""
     host, port = where.get("host", container.address), container.port(where["port"])
     connection = http.client.HTTPConnection(host, port, timeout=seconds)
     if where.get("scheme", "HTTP") == "HTTPS":

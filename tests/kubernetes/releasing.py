@@ -1,7 +1,6 @@
-"""Helm at work: what it sends, and in which order, when a chart is installed and upgraded.
+"""Runs Helm installs and upgrades, and records what Helm applies and in which order.
 
-It runs in a process of its own, as :mod:`.rendering` says, and speaks to an :class:`.ApiServer` on
-this machine alone.
+Helm runs in a subprocess (see :mod:`.rendering`) and connects only to a local :class:`.ApiServer`.
 """
 
 from __future__ import annotations
@@ -20,20 +19,20 @@ if TYPE_CHECKING:
 
 
 class Step(NamedTuple):
-    """One release of the chart."""
+    """The result of one install or upgrade."""
 
-    refusal: str  # what Helm said if it failed
-    applied: list[str]  # what it sent, in order: kind and name
-    objects: dict[str, Any]  # what there is afterwards
+    refusal: str  # Helm's error message, or ""
+    applied: list[str]  # kind and name of each applied object, in order
+    objects: dict[str, Any]  # the cluster's objects afterwards
     notes: str
 
 
 def release_all(
     steps: Sequence[Mapping[str, object]], home: Path, failing: Sequence[int] = ()
 ) -> list[Step]:
-    """Install the chart with the first values, and upgrade it with each of the others.
+    """Install the chart with the first values, then upgrade it with each of the others.
 
-    In the steps that are ``failing`` jobs do. ``home`` is where Helm may write.
+    Jobs fail in the steps whose indexes are in ``failing``. Helm may write to ``home``.
     """
     ran = subprocess.run(
         [sys.executable, "-m", __name__],
@@ -48,7 +47,7 @@ def release_all(
 
 
 def _release(steps: list[dict[str, object]], failing: list[int]) -> list[Step]:
-    import helm_python  # noqa: PLC0415 - not for the process that asks
+    import helm_python  # noqa: PLC0415 - only the subprocess loads Helm
 
     from tests.kubernetes.api_server import ApiServer  # noqa: PLC0415
 

@@ -1,10 +1,10 @@
-"""What Helm makes of ``examples/helm``, without Helm and without a Kubernetes.
+"""Renders ``examples/helm`` with Helm's library, without the Helm CLI or a cluster.
 
-Helm's own code does it, in a process that ends with it: it brings a runtime of its own, whose
-threads and signals are not for a process that tests other things. To load it takes a second, to
-render a few milliseconds, so :func:`releases` renders many at once.
+The library runs in a subprocess, because its runtime's threads and signal handlers would disturb
+the test process. Loading it takes a second and rendering a few milliseconds, so :func:`releases`
+renders many cases at once.
 
-From a shell, JSON like ``[{"values": {"replicas": 5}}]`` on standard input::
+From a shell, pass JSON such as ``[{"values": {"replicas": 5}}]`` on standard input::
 
     python -m tests.kubernetes.rendering
 """
@@ -29,41 +29,41 @@ Manifest = dict[str, Any]
 
 
 class RefusedError(Exception):
-    """Helm refuses these values; the message is what a person reads."""
+    """Helm rejected the values. The message is Helm's."""
 
 
 class Release(NamedTuple):
-    """What ``helm install`` or ``helm upgrade`` would send, and say."""
+    """What ``helm install`` or ``helm upgrade`` would apply and print."""
 
     manifests: list[Manifest]
     notes: str
-    texts: dict[str, str]  # the manifests as they were written, by the names of the templates
+    texts: dict[str, str]  # the rendered text, by template name
 
 
 def render(**values: object) -> list[Manifest]:
-    """Give all manifests for these values, hooks among them; raises RefusedError.
+    """Return all manifests for these values, including hooks, or raise RenderError.
 
-    Values are as in ``values.yaml``: ``render(replicas=5, image={"tag": "1.0"})``. For an upgrade
-    ``replicasBefore`` says how many members there were, or no job lets any leave or come back.
+    Values are as in ``values.yaml``: ``render(replicas=5, image={"tag": "1.0"})``. For an upgrade,
+    pass the previous member count as ``replicasBefore``; without it no membership job is rendered.
     """
     return release(values).manifests
 
 
 def release(values: Mapping[str, object], name: str = NAME, namespace: str = NAMESPACE) -> Release:
-    """Give the same, with all that Helm says, for a release of another name."""
+    """Render one release, including its notes."""
     asked = {"values": values, "name": name, "namespace": namespace}
     (answer,) = _ask(json.dumps([asked], sort_keys=True))
     return _read(answer)
 
 
 def releases(cases: Mapping[str, Mapping[str, object]]) -> dict[str, Release]:
-    """Render several sets of values, by their names."""
+    """Render several named sets of values."""
     answers = _ask(json.dumps([{"values": values} for values in cases.values()], sort_keys=True))
     return dict(zip(cases, map(_read, answers), strict=True))
 
 
 def refusals(cases: Sequence[Mapping[str, object]]) -> list[str]:
-    """Say why Helm refuses each of these sets of values; "" if it does not."""
+    """Return Helm's error for each set of values, or "" if it accepts them."""
     asked = [{"values": values} for values in cases]
     return [answer.get("refused", "") for answer in _ask(json.dumps(asked, sort_keys=True))]
 
@@ -77,7 +77,7 @@ def _ask(asked: str) -> list[dict[str, str]]:
 
 
 def _read(answer: dict[str, str]) -> Release:
-    import yaml  # noqa: PLC0415 - not for the process that only renders
+    import yaml  # noqa: PLC0415 - the rendering subprocess does not need it
 
     if "refused" in answer:
         raise RefusedError(answer["refused"])

@@ -1,8 +1,7 @@
-"""Runs the rendered chart: each scenario in a cluster of its own.
+"""Runs the rendered chart, each scenario in its own simulated cluster.
 
-A scenario is a process in new namespaces (network, mounts, processes). All that it makes is in
-there: it touches nothing of this machine, several can run side by side, and however it ends,
-nothing of it is left but its logs.
+A scenario is a process in new network, mount and PID namespaces. It does not affect the host, can
+run in parallel with others, and leaves only its logs behind.
 """
 
 from __future__ import annotations
@@ -32,7 +31,7 @@ NEW_NAMESPACES = ("--net", "--mount", "--pid", "--fork", "--kill-child", "--moun
 
 
 def obstacle() -> str | None:
-    """Say why nothing can be run here; None if it can."""
+    """Return why scenarios cannot run on this machine, or None if they can."""
     if not sys.platform.startswith("linux"):
         return "the chart can be run on Linux only"
     for program in ("ip", "unshare", "nsenter"):
@@ -43,13 +42,13 @@ def obstacle() -> str | None:
 
 
 def run(names: Iterable[str] = (), file: Path | None = None) -> int:
-    """Run these scenarios, or all but the short one; a line for each. Returns how many failed.
+    """Run the named scenarios (default: all except ``short``) and return the failure count.
 
-    ``file`` is the ``anchor.pyz`` to try. Raises :exc:`tests.debian.NotFoundError` where what it
-    takes is not to be had.
+    Prints one line per scenario. ``file`` is the ``anchor.pyz`` under test. Raises
+    :exc:`tests.debian.NotFoundError` if a required package is unavailable.
     """
     file = file or ROOT / "anchor.pyz"
-    images.all_of(file)  # the scenarios have no network to get anything from
+    images.all_of(file)  # download now, because the scenarios have no network access
     nftables.find()
     failed = 0
     for name in names or [name for name in SCENARIOS if name != "short"]:
@@ -67,7 +66,7 @@ def run(names: Iterable[str] = (), file: Path | None = None) -> int:
 
 
 def tell(name: str, directory: Path, file: Path) -> int:
-    """Run one, in the namespaces that it is in; 0 if all held."""
+    """Run one scenario in the current namespaces and return 0 if it passes."""
 
     def fail(error: BaseException) -> None:
         (directory / "failure").write_text("".join(traceback.format_exception(error)))
@@ -76,13 +75,13 @@ def tell(name: str, directory: Path, file: Path) -> int:
 
     def fail_at_once(thrown: threading.ExceptHookArgs) -> None:
         fail(thrown.exc_value or AssertionError("a thread ended"))
-        os._exit(1)  # all that runs ends with this process
+        os._exit(1)  # this also kills everything else in the PID namespace
 
     threading.excepthook = fail_at_once
     with Kubernetes(directory, images.all_of(file)) as kubernetes:
         try:
             print(SCENARIOS[name](Story(kubernetes)), flush=True)
-        except Exception as error:  # noqa: BLE001 - whatever it is, it did not hold
+        except Exception as error:  # noqa: BLE001 - any error fails the scenario
             fail(error)
             return 1
         return 0

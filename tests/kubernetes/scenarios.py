@@ -1,4 +1,4 @@
-"""What is tried with the chart, each time from an empty cluster, and what was seen."""
+"""Scenarios for the chart. Each starts from an empty cluster and returns a one-line summary."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tests.kubernetes.volumes import Manifest
 
 PATIENCE_SECONDS = 180.0
-GAP_MAX_SECONDS = 2.0  # that a writer may notice of an upgrade
+GAP_MAX_SECONDS = 2.0  # the longest write outage allowed during an upgrade
 THREE = {f"{SET}-{ordinal}" for ordinal in range(3)}
 
 SCENARIOS = Scenarios()
@@ -28,19 +28,19 @@ SCENARIOS = Scenarios()
 
 @SCENARIOS.add
 def short(story: Story) -> str:
-    """Three start, one is killed, all are made anew: what CI has time for."""
+    """Start three pods, kill one, then roll all of them. Short enough for CI."""
     started = story.install()
     with story.clients() as clients:
         story.pod(1).delete(0)
         clients.go_on()
-        story.kubernetes.wait_until_whole()  # an update waits for nobody below whom it begins with
+        story.kubernetes.wait_until_whole()  # a rolling update would not wait for lower ordinals
         rolled = story.upgrade(settings={"log-level": "debug"})
-    return f"three pods start in {started:.1f} s, are made anew in {rolled:.1f} s; {story.seen}"
+    return f"three pods start in {started:.1f} s, are recreated in {rolled:.1f} s; {story.seen}"
 
 
 @SCENARIOS.add
 def names_late(story: Story) -> str:
-    """The names of the pods lead nowhere at first; each says so once, and waits."""
+    """The pods' DNS names do not resolve at first. Each pod logs that once and waits."""
     manifests = render()
     peers = [each for each in manifests if each["metadata"]["name"] == f"{SET}-peers"]
     story.kubernetes.install(each for each in manifests if each not in peers)
@@ -49,20 +49,20 @@ def names_late(story: Story) -> str:
     def lines(log: Path) -> int:
         return log.read_text().count("no address is known yet")
 
-    eventually("all say so", lambda: all(map(lines, logs)), PATIENCE_SECONDS)
-    time.sleep(5)  # in which nothing more is said
+    eventually("every pod logs it", lambda: all(map(lines, logs)), PATIENCE_SECONDS)
+    time.sleep(5)  # the message must not repeat during this time
     said = [*map(lines, logs)]
     assert said == [1, 1, 1], said
     began = time.monotonic()
     story.kubernetes.apply(peers)
     story.kubernetes.wait_until_whole()
     seconds = time.monotonic() - began
-    return f"each pod says so once, and all are ready {seconds:.1f} s after there are names"
+    return f"each pod logs it once, and all are ready {seconds:.1f} s after the names resolve"
 
 
 @SCENARIOS.add
 def scale(story: Story) -> str:
-    """To five and back to three, by the chart."""
+    """Scale to five pods and back to three with the chart."""
     story.install()
     with story.clients():
         up = story.upgrade(replicas=5)
@@ -74,7 +74,7 @@ def scale(story: Story) -> str:
 
 @SCENARIOS.add
 def kill_two(story: Story) -> str:
-    """Two of three pods are deleted at once, without a warning."""
+    """Delete two of three pods at once, without a grace period."""
     story.install()
     with story.clients() as clients:
         began = time.monotonic()
@@ -89,7 +89,7 @@ def kill_two(story: Story) -> str:
 
 @SCENARIOS.add
 def kill_all(story: Story) -> str:
-    """All three pods are gone at once; each comes back at another address."""
+    """Delete all three pods at once. Each returns with a new address."""
     story.install()
     with story.clients() as clients:
         began = time.monotonic()
@@ -104,7 +104,7 @@ def kill_all(story: Story) -> str:
 
 @SCENARIOS.add
 def scale_bare(story: Story) -> str:
-    """``kubectl scale`` takes two of five pods, and nobody is asked; then it is tidied up."""
+    """``kubectl scale`` removes two of five pods; the operator then removes their members."""
     story.install(replicas=5)
     with story.clients() as clients:
         story.kubernetes.scale(SET, 3)
@@ -114,12 +114,12 @@ def scale_bare(story: Story) -> str:
         for member in ("anchor-4", "anchor-3"):
             story.ask("member", "remove", member)
         assert story.members() == THREE, story.members()
-    return f"five members serve on with three pods, and are made three; {story.seen}"
+    return f"five members keep serving with three pods, then shrink to three; {story.seen}"
 
 
 @SCENARIOS.add
 def upgrade(story: Story) -> str:
-    """From the released version to this one, and no pod before the one above it is ready."""
+    """Upgrade from the latest release to this version, one pod at a time."""
     story.install(image={"tag": "released"})
     with story.clients():
         seconds = story.upgrade()
@@ -130,7 +130,7 @@ def upgrade(story: Story) -> str:
 
 @SCENARIOS.add
 def drain(story: Story) -> str:
-    """The node of one pod is drained while an upgrade is under way."""
+    """Drain one pod's node during a rolling upgrade."""
     story.install(image={"tag": "released"})
     with story.clients():
         began = time.monotonic()
@@ -139,17 +139,17 @@ def drain(story: Story) -> str:
         eventually("the upgrade is under way", lambda: not story.pod(2).is_ready)
         assert not story.kubernetes.evict(pod), "two pods are down"
         eventually(
-            "it may go", lambda: pod.is_ending or story.kubernetes.evict(pod), PATIENCE_SECONDS
+            "evicted", lambda: pod.is_ending or story.kubernetes.evict(pod), PATIENCE_SECONDS
         )
         waited = time.monotonic() - began
         story.kubernetes.wait_until_whole()
         whole = time.monotonic() - began
-    return f"the pod may go after {waited:.1f} s, all are new after {whole:.1f} s; {story.seen}"
+    return f"evicted after {waited:.1f} s, all upgraded after {whole:.1f} s; {story.seen}"
 
 
 @SCENARIOS.add
 def lose_volume(story: Story) -> str:
-    """The volume of one pod is gone, and with it all that the member knew."""
+    """One pod loses its volume and all of its data."""
     story.install()
     with story.clients():
         before = story.kubernetes.volumes.claim(VOLUME)
@@ -160,25 +160,25 @@ def lose_volume(story: Story) -> str:
         seconds = time.monotonic() - began
         assert story.kubernetes.volumes.claim(VOLUME) is not before
         assert story.members() == THREE, story.members()
-    return f"a new member has its place after {seconds:.1f} s; {story.seen}"
+    return f"the member is replaced after {seconds:.1f} s; {story.seen}"
 
 
 @SCENARIOS.add
 def secure(story: Story) -> str:
-    """Encrypted, with certificates that the chart makes, and renews while clients write."""
+    """Use TLS with certificates that the chart issues, and renew them while clients write."""
     started = story.install(secure=True)
     with story.clients():
         before = story.kubernetes.find("Secret", f"{SET}-secure")
         rolled = story.upgrade(secure=True, settings={"log-level": "debug"})
         assert story.kubernetes.find("Secret", f"{SET}-secure") != before
     return (
-        f"certificates and three pods in {started:.1f} s, made anew in {rolled:.1f} s; {story.seen}"
+        f"certificates and three pods in {started:.1f} s, recreated in {rolled:.1f} s; {story.seen}"
     )
 
 
 @SCENARIOS.add
 def lose_node(story: Story) -> str:
-    """The host of the pod that leads loses its power: no connection is closed, nobody is told."""
+    """The leader's host loses power, so its connections are not closed."""
     story.install()
     with story.clients() as clients:
         leader = story.leader()
@@ -186,14 +186,14 @@ def lose_node(story: Story) -> str:
         leader.lose_power()
         clients.go_on()
         served = time.monotonic() - began
-        leader.delete(0)  # by hand: Kubernetes waits for the host
+        leader.delete(0)  # Kubernetes would wait for the host, so delete the pod manually
         story.kubernetes.wait_until_whole()
     return f"all write again after {served:.1f} s; {story.seen}"
 
 
 @SCENARIOS.add
 def numbers(story: Story) -> str:
-    """From two pods to four, and to a single one."""
+    """Scale from two pods to four, then to one."""
     story.install(replicas=2)
     with story.clients():
         seconds = [story.upgrade(replicas=count) for count in (4, 1)]
@@ -204,19 +204,19 @@ def numbers(story: Story) -> str:
 
 @SCENARIOS.add
 def there_and_back(story: Story) -> str:
-    """To this version, held at the protocol of the released one, and back to that."""
+    """Upgrade with the protocol pinned to the release's, then downgrade."""
     released, protocol = {"tag": "released"}, RELEASED[-1].protocol
     story.install(image=released)
     with story.clients():
         there = story.upgrade(settings={"stay-at-protocol": protocol})
         assert story.status()["protocol_version"] == protocol
         back = story.upgrade(image=released)
-    return f"there in {there:.1f} s, back in {back:.1f} s; {story.seen}"
+    return f"upgraded in {there:.1f} s, downgraded in {back:.1f} s; {story.seen}"
 
 
 @SCENARIOS.add
 def restore(story: Story) -> str:
-    """A backup by the chart's job; then all volumes are gone, and the manual is followed."""
+    """Back up with the chart's job, lose all volumes, and restore as the manual describes."""
     kubernetes = story.kubernetes
     story.install(backup={"schedule": "0 3 * * *"})
     story.ask("put", "greeting", "hello")
@@ -237,12 +237,12 @@ def restore(story: Story) -> str:
     restored = time.monotonic() - began
     found = story.ask("get", "greeting")
     assert found == "hello", found
-    return f"saved in {saved:.1f} s, three pods have it all again after {restored:.1f} s"
+    return f"saved in {saved:.1f} s, restored to three pods in {restored:.1f} s"
 
 
 @SCENARIOS.add
 def strangers(story: Story) -> str:
-    """A pod that is no member reaches the port for clients, and not the one for members."""
+    """A pod that is not a member can reach the client port but not the peer port."""
     story.install()
     host = f"{SET}-0.{SET}-peers"
     story.kubernetes.run_job(job_of(f"connect(('{host}', 8001), 5)"))
@@ -253,11 +253,11 @@ def strangers(story: Story) -> str:
             "else: sys.exit('it got in')",
         )
     )
-    return "other pods reach the port for clients, and not the one for members"
+    return "other pods reach the client port but not the peer port"
 
 
 def job_of(*lines: str) -> Manifest:
-    """Make a job that runs some Python in a pod."""
+    """Return a job that runs the given lines of Python."""
     program = "\n".join(("import sys", "from socket import create_connection as connect", *lines))
     container = {"name": "only", "image": "anchor:latest", "command": ["python3", "-c", program]}
     pod = {"spec": {"containers": [container], "restartPolicy": "Never"}}

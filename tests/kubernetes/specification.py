@@ -1,6 +1,6 @@
-"""What a container is started with: command, environment, user and rights, as its manifest says.
+"""Derives a container's command, environment and security settings from its manifest.
 
-What the manifest leaves out comes from the image, and then from Kubernetes' documented defaults.
+Omitted fields come from the image, and then from the Kubernetes defaults.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from tests.kubernetes.images import Image
 from tests.kubernetes.volumes import Manifest
 
-# Those that a container has as long as it drops none, by their numbers in the kernel.
+# The default capabilities of a container, with their kernel numbers.
 CAPABILITIES = {
     "CHOWN": 0, "DAC_OVERRIDE": 1, "FOWNER": 3, "FSETID": 4, "KILL": 5, "SETGID": 6, "SETUID": 7,
     "SETPCAP": 8, "NET_BIND_SERVICE": 10, "NET_RAW": 13, "SYS_CHROOT": 18, "MKNOD": 27,
@@ -34,7 +34,7 @@ def environment_of(
     services: Iterable[tuple[str, str, list[Manifest]]],
     find: Callable[[str, str], Manifest],
 ) -> dict[str, str]:
-    """Give all variables; ``services`` are name, address and ports of those of the namespace."""
+    """Return the environment. ``services`` holds the name, address and ports of each Service."""
     found = {"HOSTNAME": pod["metadata"]["name"], "HOME": "/", **image.environment}
     for name, address, ports in services:
         if name == api.SERVICE or pod["spec"].get("enableServiceLinks", True):
@@ -49,7 +49,7 @@ def environment_of(
 
 
 def _links(name: str, address: str, ports: list[Manifest]) -> Iterator[tuple[str, str]]:
-    """Give the variables that a service becomes, as Docker's links once did."""
+    """Yield a Service's Docker-link-style environment variables."""
     prefix = name.upper().replace("-", "_")
     yield f"{prefix}_SERVICE_HOST", address
     yield f"{prefix}_SERVICE_PORT", str(ports[0]["port"])
@@ -82,16 +82,16 @@ def _value(
 
 
 def _named(source: Manifest) -> tuple[str, Manifest]:
-    """Tell ConfigMap from Secret, wherever a manifest may name either."""
+    """Return the kind (ConfigMap or Secret) and the reference of a variable source."""
     for field, kind in (("configMap", "ConfigMap"), ("secret", "Secret")):
         for ending in ("Ref", "KeyRef"):
             if field + ending in source:
                 return kind, source[field + ending]
-    raise KeyError(f"not known here: {source}")
+    raise KeyError(f"unsupported variable source: {source}")
 
 
 def expand(text: str, known: Mapping[str, str]) -> str:
-    """Put values in for ``$(NAME)``; ``$$`` is one dollar, and what is not known stays."""
+    """Expand ``$(NAME)``. ``$$`` becomes ``$``, and unknown names are left unchanged."""
 
     def value(found: re.Match[str]) -> str:
         return "$" if found[0] == "$$" else known.get(found[1], found[0])
@@ -100,14 +100,14 @@ def expand(text: str, known: Mapping[str, str]) -> str:
 
 
 def command_of(container: Manifest, image: Image, environment: Mapping[str, str]) -> list[str]:
-    """Give the words of it: who names a command or its arguments gets no others."""
+    """Return the argument list. A manifest's ``command`` also discards the image's arguments."""
     own, arguments = container.get("command"), container.get("args")
     words = [*(own or image.entrypoint), *(arguments or ([] if own else image.command))]
     return [expand(word, environment) for word in words]
 
 
 def rights_of(container: Manifest, pod: Manifest, image: Image) -> dict[str, Any]:
-    """Give the fields about rights of a :class:`.container.Container`."""
+    """Return the user, group and privilege fields of a :class:`.container.Container`."""
     of_pod, own = (of.get("securityContext") or {} for of in (pod["spec"], container))
     both = of_pod | own
     user = both.get("runAsUser", image.user)

@@ -1,6 +1,7 @@
-"""Volumes that a pod cannot use.
+"""Scenarios in which a pod cannot use its volume.
 
-The others serve on, it says in one line what is wrong, and is back as soon as that is mended.
+The other pods keep serving. The affected pod logs the cause in one line and recovers once the
+volume is fixed.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ SCENARIOS = Scenarios()
 
 @SCENARIOS.add
 def volume_full(story: Story) -> str:
-    """Nothing is left on it."""
+    """The volume is full."""
     claim = story.kubernetes.volumes.claim(VOLUME)
     claim.limit(VOLUME_BYTES)
     filling = claim.directory / "filling"
@@ -38,7 +39,7 @@ def volume_full(story: Story) -> str:
 
 @SCENARIOS.add
 def volume_read_only(story: Story) -> str:
-    """It was mounted so, as after an error of the disk."""
+    """The volume is mounted read-only, as after a disk error."""
     claim = story.kubernetes.volumes.claim(VOLUME)
 
     def let_write(may_write: bool) -> None:  # noqa: FBT001
@@ -49,14 +50,14 @@ def volume_read_only(story: Story) -> str:
 
 @SCENARIOS.add
 def volume_of_another_user(story: Story) -> str:
-    """All there belongs to root, and nobody gives it to the pod's group."""
+    """The volume belongs to root, and ``fsGroup`` is not applied."""
     claim = story.kubernetes.volumes.claim(VOLUME)
     return spoilt(story, partial(claim.belong_to, 0), partial(claim.belong_to, None), "denied")
 
 
 @SCENARIOS.add
 def volume_shared(story: Story) -> str:
-    """By mistake it is that of another pod, which runs."""
+    """The volume is mistakenly shared with another running pod."""
     claims = story.kubernetes.volumes.claims
     own, other = (story.kubernetes.volumes.claim(name) for name in (VOLUME, f"data-{SET}-0"))
     return spoilt(
@@ -69,7 +70,7 @@ def volume_shared(story: Story) -> str:
 
 @SCENARIOS.add
 def volume_of_another_pod(story: Story) -> str:
-    """By mistake it has all that another pod wrote, as when a snapshot of that is put in place."""
+    """The volume holds another pod's data, as after restoring the wrong volume snapshot."""
     volumes, other = story.kubernetes.volumes, story.kubernetes.volumes.claim(f"data-{SET}-0")
     own = volumes.claim(VOLUME)
 
@@ -77,7 +78,7 @@ def volume_of_another_pod(story: Story) -> str:
         volumes.lose(VOLUME)
         copied = volumes.claim(VOLUME).directory
         node, *_ = children_of(story.pod(0).containers[0].first_process())
-        os.kill(node, signal.SIGSTOP)  # or files would go while they are copied
+        os.kill(node, signal.SIGSTOP)  # otherwise files could disappear during the copy
         shutil.copytree(other.directory, copied, dirs_exist_ok=True)
         os.kill(node, signal.SIGCONT)
 
@@ -85,7 +86,7 @@ def volume_of_another_pod(story: Story) -> str:
 
 
 def spoilt(story: Story, spoil: Callable[[], None], mend: Callable[[], None], cause: str) -> str:
-    """Do something to the volume of the second pod, and undo it; what the pod says meanwhile."""
+    """Break the second pod's volume, repair it, and return what the pod logged in between."""
     story.install()
     with story.clients() as clients:
         log_path = story.pod(1).log_path
@@ -97,7 +98,7 @@ def spoilt(story: Story, spoil: Callable[[], None], mend: Callable[[], None], ca
             lines = log_path.read_bytes()[at:].decode().splitlines()
             return next((line for line in lines if cause in line), None)
 
-        line = eventually(f"it says that it {cause}", said, PATIENCE_SECONDS)
+        line = eventually(f"the pod logs {cause!r}", said, PATIENCE_SECONDS)
         clients.go_on()
         assert not story.pod(1).is_ready
         mend()

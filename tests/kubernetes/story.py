@@ -1,4 +1,4 @@
-"""What every scenario needs: a cluster, the chart in it, clients, and somebody who judges them."""
+"""What every scenario needs: the chart installed in a cluster, and checked client traffic."""
 
 from __future__ import annotations
 
@@ -20,23 +20,23 @@ if TYPE_CHECKING:
     from tests.kubernetes.pods import Pod
 
 SERVICE = SET = "anchor"
-VOLUME = f"data-{SET}-1"  # that of the second pod
+VOLUME = f"data-{SET}-1"  # the second pod's claim
 
 
 class Scenarios(dict[str, "Callable[[Story], str]"]):
-    """What can be told, by its name. It returns what was seen, in one line."""
+    """Scenario functions by name. Each returns a one-line summary."""
 
     def add(self, tell: Callable[[Story], str]) -> Callable[[Story], str]:
-        """Have it found by its name (a decorator)."""
+        """Register a scenario under its function name. Use as a decorator."""
         self[tell.__name__.replace("_", "-")] = tell
         return tell
 
 
 class Seen(NamedTuple):
-    """What clients saw while something happened."""
+    """What the clients observed during a scenario."""
 
-    seconds: float  # that it took
-    gap_seconds: float  # the longest one for which a client was not told that a write is done
+    seconds: float  # duration
+    gap_seconds: float  # longest time that a client went without an acknowledged write
     writes: int
 
     def __str__(self) -> str:
@@ -54,27 +54,27 @@ class Story:
         self.seen: Seen | None = None
 
     def install(self, **values: object) -> float:
-        """Install the chart and wait until all pods are ready; how many seconds it took."""
+        """Install the chart and return the seconds until all pods are ready."""
         began = time.monotonic()
         self.kubernetes.install(render(**values))
         self.kubernetes.wait_until_whole()
         return time.monotonic() - began
 
     def upgrade(self, **values: object) -> float:
-        """Upgrade; how many seconds until all pods are ready, and as they shall be."""
+        """Upgrade the chart and return the seconds until all pods are updated and ready."""
         began = time.monotonic()
         self.begin_upgrade(**values)
         self.kubernetes.wait_until_whole()
         return time.monotonic() - began
 
     def begin_upgrade(self, **values: object) -> None:
-        """``helm upgrade``, which waits for no pods."""
+        """Run ``helm upgrade`` without waiting for the pods."""
         before = self.kubernetes.sets[SET].replicas  # Helm would look that up in the cluster
         self.kubernetes.upgrade(render(replicasBefore=before, **values))
 
     @contextmanager
     def clients(self) -> Iterator[Clients]:
-        """Have clients write all the while; at the end each is served, and all is judged."""
+        """Run clients during the block, then check that all make progress and no result is wrong."""
         with Clients(self._way_to(SERVICE)) as clients:
             clients.go_on()
             began = time.monotonic()
@@ -86,22 +86,22 @@ class Story:
         self.seen = Seen(seconds, clients.longest_gap(began), clients.writes())
 
     def pod(self, ordinal: int) -> Pod:
-        """Give one of the set, as soon as it is there."""
+        """Return the pod with this ordinal, waiting until it exists."""
         pods = self.kubernetes.sets[SET].pods
         return eventually(f"there is {SET}-{ordinal}", lambda: pods.get(ordinal))
 
     def renew(self, ordinal: int) -> None:
-        """Kill a pod; returns once there is another in its place."""
+        """Kill a pod and wait until its replacement exists."""
         before = self.pod(ordinal)
         before.delete(0)
         eventually("there is a new one", lambda: self.pod(ordinal) is not before)
 
     def node(self, pod: Pod) -> NodeProcess:
-        """Give a way to ask the node in a pod."""
+        """Return a handle for sending requests to a pod's node."""
         return self._way_to(f"{pod.name}.{SET}-peers")
 
     def _way_to(self, name: str) -> NodeProcess:
-        """Ask as the administrator does, if the chart has made one."""
+        """Return a handle for a DNS name, with the admin token if the chart created one."""
         directory = self.kubernetes.directory / name
         found = NodeProcess(name, (7001, 8001), directory, [], host=f"{name}.{NAMESPACE}.svc")
         with suppress(KeyError):
@@ -111,20 +111,20 @@ class Story:
         return found
 
     def ask(self, *words: str) -> str:
-        """Run a verb in the first pod (``kubectl exec``); what it says."""
+        """Run a subcommand in the first pod, like ``kubectl exec``, and return its output."""
         ran = self.pod(0).containers[0].ask("anchor", *words)
         assert ran.returncode == 0, f"{' '.join(words)}: {ran.stderr}"
         return ran.stdout
 
     def members(self) -> set[str]:
-        """Whom the cluster consists of, in the eyes of the first pod."""
+        """Return the member IDs that the first pod reports."""
         status = self.status()
         return {status["node_id"], *(peer["id"] for peer in status["peers"])}
 
     def status(self) -> dict[str, Any]:
-        """Give what the first pod says of itself."""
-        return eventually("it answers", self.node(self.pod(0)).status)
+        """Return the first pod's status."""
+        return eventually("the first pod responds", self.node(self.pod(0)).status)
 
     def leader(self) -> Pod:
-        """Give the pod that leads."""
+        """Return the leader's pod."""
         return self.pod(int(self.status()["leader_id"].removeprefix(f"{SET}-")))

@@ -1,4 +1,4 @@
-"""The chart: what is known to matter to a cluster of pods, held against what Helm renders."""
+"""Checks the manifests that Helm renders from the chart."""
 
 from __future__ import annotations
 
@@ -78,13 +78,13 @@ def rendered() -> dict[str, Release]:
 
 
 def one(manifests: list[Manifest], kind: str, name: str = "anchor") -> Any:  # noqa: ANN401 - YAML
-    """Find the one manifest."""
+    """Return the only manifest with this kind and name."""
     (found,) = [each for each in manifests if title(each) == f"{kind} {name}"]
     return found
 
 
 def command(manifests: list[Manifest], container: Manifest, pod: str = "anchor-0") -> Any:  # noqa: ANN401
-    """Let anchor itself say what a container is told."""
+    """Parse a container's arguments and environment with anchor's own parser."""
     environ = {"POD_NAME": pod, "POD_NAMESPACE": "default"}
     for variable in container.get("env", ()):
         environ[variable["name"]] = variable.get("value", environ.get(variable["name"], ""))
@@ -99,12 +99,12 @@ def command(manifests: list[Manifest], container: Manifest, pod: str = "anchor-0
     return plan_for(words, environ, "anchor")
 
 
-# --------------------------------------------------------------------- whatever one sets
+# --------------------------------------------------------------------- all values
 
 
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
 def test_kubernetes_takes_all_manifests(rendered: dict[str, Release], version: str) -> None:
-    """By its published schemas, with no field that it does not know."""
+    """Unknown fields count as errors."""
     manifests = [each for release in rendered.values() for each in release.manifests]
     assert refusals(manifests, version) == []
 
@@ -113,7 +113,7 @@ def test_kubernetes_takes_all_manifests(rendered: dict[str, Release], version: s
 def test_pods_find_what_they_want_and_jobs_are_no_members(
     rendered: dict[str, Release], case: str
 ) -> None:
-    """A Service that finds the pod of a job sends it requests, and names it to the nodes."""
+    """A Service that selected a job's pod would send it requests and list it as a peer."""
     assert loose_ends(rendered[case].manifests, given={"own", "other", "anchor-secure"}) == []
 
 
@@ -121,7 +121,6 @@ def test_pods_find_what_they_want_and_jobs_are_no_members(
 def test_anchor_understands_what_its_containers_are_told(
     rendered: dict[str, Release], case: str
 ) -> None:
-    """Nodes without a warning, and each verb."""
     manifests = rendered[case].manifests
     for manifest in manifests:
         if (pod := pod_of(manifest)) is None:
@@ -138,13 +137,13 @@ def test_anchor_understands_what_its_containers_are_told(
                 assert isinstance(plan, RunVerb | RunSnapshot), plan
 
 
-# --------------------------------------------------------------------- founding
+# --------------------------------------------------------------------- bootstrap
 
 
 def test_all_pods_start_at_once_and_found_one_cluster_together(
     rendered: dict[str, Release],
 ) -> None:
-    """In order, the first would wait for the others for ever; so it would if it had to be ready."""
+    """With ordered start-up, or DNS names only for ready pods, the first pod would wait forever."""
     manifests = rendered["5 members"].manifests
     members, peers = (
         one(manifests, "StatefulSet")["spec"],
@@ -166,7 +165,7 @@ def test_all_pods_start_at_once_and_found_one_cluster_together(
 
 
 def test_a_single_member_founds_a_cluster_by_itself(rendered: dict[str, Release]) -> None:
-    """It has no peers, and ``--bootstrap-expect`` wants at least two."""
+    """It has no peers, and ``--bootstrap-expect`` requires at least two members."""
     manifests = rendered["1 members"].manifests
     (container,) = one(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"]
     settings = command(manifests, container).settings
@@ -174,7 +173,7 @@ def test_a_single_member_founds_a_cluster_by_itself(rendered: dict[str, Release]
 
 
 def test_settings_arrive_as_they_were_written(rendered: dict[str, Release]) -> None:
-    """Whatever is in them means nothing to Helm, to YAML or to Kubernetes."""
+    """Special characters are not interpreted by Helm, YAML or Kubernetes."""
     manifests = rendered["settings"].manifests
     pod = one(manifests, "StatefulSet")["spec"]["template"]["spec"]
     settings = command(manifests, pod["containers"][0]).settings
@@ -188,7 +187,7 @@ def test_settings_arrive_as_they_were_written(rendered: dict[str, Release]) -> N
 
 
 def test_a_pod_has_no_more_rights_than_it_needs(rendered: dict[str, Release]) -> None:
-    """Also those of jobs: what the restricted Pod Security Standard asks for, and no token."""
+    """All pods, including jobs, meet the restricted Pod Security Standard and mount no token."""
     for release in rendered.values():
         for pod in filter(None, map(pod_of, release.manifests)):
             spec, of_pod = pod["spec"], pod["spec"]["securityContext"]
@@ -210,7 +209,7 @@ def test_a_pod_has_no_more_rights_than_it_needs(rendered: dict[str, Release]) ->
 def test_a_pod_is_restarted_if_it_is_dead_and_left_out_if_it_is_not_ready(
     rendered: dict[str, Release], case: str, scheme: str
 ) -> None:
-    """Never restarted for want of a leader: that would take away the others' chance of one."""
+    """Restarting a pod because there is no leader would keep the others from electing one."""
     pod = one(rendered[case].manifests, "StatefulSet")["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     for probe, path in (("startup", "/livez"), ("liveness", "/livez"), ("readiness", "/readyz")):
@@ -219,7 +218,6 @@ def test_a_pod_is_restarted_if_it_is_dead_and_left_out_if_it_is_not_ready(
 
 
 def test_one_member_at_a_time_is_taken_away(rendered: dict[str, Release]) -> None:
-    """By whoever drains hosts; and volumes stay, whatever happens to pods."""
     manifests = rendered["as it comes"].manifests
     budget, members = one(manifests, "PodDisruptionBudget"), one(manifests, "StatefulSet")["spec"]
     assert budget["spec"]["maxUnavailable"] == 1
@@ -229,7 +227,7 @@ def test_one_member_at_a_time_is_taken_away(rendered: dict[str, Release]) -> Non
 
 
 def test_only_nodes_reach_the_nodes_port(rendered: dict[str, Release]) -> None:
-    """Where clients are named, the chart's own jobs are among them."""
+    """If clients are restricted, the chart's own jobs remain allowed."""
     manifests = rendered["settings"].manifests
     peers, clients = one(manifests, "NetworkPolicy")["spec"]["ingress"]
     labels = one(manifests, "StatefulSet")["spec"]["template"]["metadata"]["labels"]
@@ -248,7 +246,7 @@ def test_only_nodes_reach_the_nodes_port(rendered: dict[str, Release]) -> None:
 
 
 def test_another_number_of_members_makes_no_pod_anew(rendered: dict[str, Release]) -> None:
-    """Nor does it touch what Kubernetes lets nobody change."""
+    """Scaling neither recreates pods nor touches immutable fields."""
     three, five = (
         one(rendered[case].manifests, "StatefulSet")["spec"]
         for case in ("as it comes", "5 members")
@@ -258,7 +256,7 @@ def test_another_number_of_members_makes_no_pod_anew(rendered: dict[str, Release
 
 
 def steps(release: Release) -> tuple[str, list[RunVerb]]:
-    """When the members are told, and what, in order."""
+    """Return the membership job's hook phase and its commands in order."""
     job = one(release.manifests, "Job", "anchor-members")
     pod = job["spec"]["template"]["spec"]
     in_order = pod.get("initContainers", []) + pod["containers"]
@@ -267,7 +265,7 @@ def steps(release: Release) -> tuple[str, list[RunVerb]]:
 
 
 def test_members_leave_before_their_pods_go(rendered: dict[str, Release]) -> None:
-    """The last one first, as the pods would; those that stay are asked."""
+    """The highest ordinal goes first, and the requests go to the remaining members."""
     when, plans = steps(rendered["down"])
     assert when == "pre-upgrade"
     assert [(plan.verb, plan.operands) for plan in plans] == [
@@ -279,7 +277,7 @@ def test_members_leave_before_their_pods_go(rendered: dict[str, Release]) -> Non
 
 
 def test_who_left_before_is_let_in_again(rendered: dict[str, Release]) -> None:
-    """Its volume is there still and says that it is out: it must not let itself in."""
+    """A retained volume records that its member was removed, so the node will not rejoin alone."""
     when, plans = steps(rendered["up"])
     assert when == "post-upgrade"
     manifests = rendered["up"].manifests
@@ -293,7 +291,7 @@ def test_who_left_before_is_let_in_again(rendered: dict[str, Release]) -> None:
 
 
 def test_an_upgrade_that_changes_no_number_asks_nobody(rendered: dict[str, Release]) -> None:
-    """It may be what brings back a cluster that answers nobody."""
+    """Such an upgrade may be the fix for a cluster that is not responding."""
     assert "Job" not in {each["kind"] for each in rendered["as it comes"].manifests}
 
 
@@ -312,7 +310,6 @@ def test_an_upgrade_that_changes_no_number_asks_nobody(rendered: dict[str, Relea
 def test_helm_says_what_the_number_means(
     rendered: dict[str, Release], case: str, told: str
 ) -> None:
-    """And what is left to do."""
     assert told in rendered[case].notes
 
 
@@ -320,7 +317,6 @@ def test_helm_says_what_the_number_means(
 
 
 def test_nodes_get_no_administrators_token(rendered: dict[str, Release]) -> None:
-    """They need its hash alone; and jobs need no node's key."""
     for case in ("secure", "secure new", "tls", "cert-manager"):
         pod = one(rendered[case].manifests, "StatefulSet")["spec"]["template"]["spec"]
         files = files_of(pod, "secure")
@@ -330,7 +326,7 @@ def test_nodes_get_no_administrators_token(rendered: dict[str, Release]) -> None
 
 
 def files_of(pod: Manifest, volume: str) -> set[str]:
-    """Name the files of a volume that is made of several Secrets."""
+    """Return the file names of a volume that is projected from several Secrets."""
     (found,) = [each for each in pod["volumes"] if each["name"] == volume]
     assert found["projected"]["defaultMode"] == 0o440
     sources = [source["secret"] for source in found["projected"]["sources"]]
@@ -338,7 +334,7 @@ def files_of(pod: Manifest, volume: str) -> set[str]:
 
 
 def test_certificates_name_all_by_which_anybody_comes(rendered: dict[str, Release]) -> None:
-    """Those of cert-manager, and those of the command in the manual."""
+    """This holds for cert-manager's certificate and for the command in the manual."""
     page = (manual.DIRECTORY / "kubernetes.md").read_text().replace("\\\n", " ")
     (line,) = [each for each in page.splitlines() if "secure new" in each]
     by_hand = plan_for(line.replace("'", "").split()[1:], {}, "anchor")
@@ -363,7 +359,7 @@ def test_certificates_name_all_by_which_anybody_comes(rendered: dict[str, Releas
 
 
 def test_alerts_and_dashboard_are_those_of_the_examples(rendered: dict[str, Release]) -> None:
-    """Helm follows the links to them."""
+    """The chart includes them through symbolic links."""
     manifests = rendered["monitored"].manifests
     alerts = yaml.safe_load((ROOT / "examples/alerts.yml").read_text())
     assert one(manifests, "PrometheusRule")["spec"] == alerts
@@ -371,7 +367,7 @@ def test_alerts_and_dashboard_are_those_of_the_examples(rendered: dict[str, Rele
     assert one(manifests, "ConfigMap", "anchor-dashboard")["data"]["anchor.json"] == dashboard
 
 
-# --------------------------------------------------------------------- what is refused
+# --------------------------------------------------------------------- invalid values
 
 
 REFUSED: dict[str, dict[str, object]] = {
@@ -383,19 +379,18 @@ REFUSED: dict[str, dict[str, object]] = {
 
 
 def test_what_makes_no_sense_is_refused() -> None:
-    """Before anything is sent, with what is wrong."""
     for expected, said in zip(REFUSED, refused(list(REFUSED.values())), strict=True):
         assert expected in said
 
 
 def test_the_plain_manifests_are_what_the_chart_makes() -> None:
-    """Whoever changes the chart runs the command that is at the head of each."""
+    """After changing the chart, run the command in the header of each file."""
     for name, text in plain.files().items():
         assert (plain.DIRECTORY / name).read_text() == text, plain.COMMAND
 
 
 def test_the_newest_backups_stay(rendered: dict[str, Release], tmp_path: Path) -> None:
-    """The job's last container deletes the others, and nothing else."""
+    """The job's last container deletes older backups and no other files."""
     job = one(rendered["backups"].manifests, "CronJob", "anchor-backup")["spec"]["jobTemplate"]
     (container,) = job["spec"]["template"]["spec"]["containers"]
     for day in range(30):
@@ -412,7 +407,7 @@ def test_the_newest_backups_stay(rendered: dict[str, Release], tmp_path: Path) -
 
 
 def test_a_backup_is_restored_to_where_the_first_member_looks(rendered: dict[str, Release]) -> None:
-    """With the rights and on the volume that it has."""
+    """The job uses the same identity, security context and claim as that member."""
     restoring = list(yaml.safe_load_all((plain.DIRECTORY / "restore.yaml").read_text()))
     assert refusals(restoring, NEWEST) == []
     manifests = [*rendered["backups"].manifests, *restoring]
@@ -431,7 +426,6 @@ def test_a_backup_is_restored_to_where_the_first_member_looks(rendered: dict[str
 
 
 def test_the_chart_is_of_this_version() -> None:
-    """And for the Kubernetes that it is tested with."""
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert chart["version"] == chart["appVersion"] == VERSION
     assert chart["kubeVersion"] == f">={OLDEST}.0-0"

@@ -1,4 +1,4 @@
-"""The controller of the runner does what the one of Kubernetes does."""
+"""The simulated StatefulSet controller behaves like the real one."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class FakePod:
-    """A pod that is ready when the test says so, and gone as soon as it is deleted."""
+    """A pod that becomes ready when the test says so, and disappears when deleted."""
 
     def __init__(self, manifest: Manifest) -> None:
         self.manifest = manifest
@@ -21,12 +21,12 @@ class FakePod:
         self.is_ready = self.is_gone = False
 
     def delete(self) -> None:
-        """Be gone at once."""
+        """Disappear immediately."""
         self.is_ready, self.is_gone = False, True
 
 
 class Watched:
-    """A set of such pods, and what became of it."""
+    """A StatefulSet of fake pods that records deleted claims."""
 
     def __init__(self, replicas: int, policy: str = "Parallel") -> None:
         self.lost: list[str] = []
@@ -37,7 +37,7 @@ class Watched:
         return cast("Pod", FakePod(made_of))
 
     def step(self, *ready: int) -> list[str]:
-        """Go on, after these have become ready; gives the notes of all pods there are."""
+        """Mark pods ready, reconcile once, and return each existing pod's ordinal and note."""
         for ordinal in ready:
             cast("FakePod", self.set.pods[ordinal]).is_ready = True
         self.set.step()
@@ -46,7 +46,7 @@ class Watched:
 
 
 def manifest(replicas: int, policy: str = "Parallel", note: str = "a", kept: str = "") -> Manifest:
-    """Give one whose pods have a note on them."""
+    """Return a StatefulSet whose pods carry the label ``note``."""
     spec: Manifest = {"replicas": replicas, "podManagementPolicy": policy, "serviceName": "peers"}
     spec["template"] = {"metadata": {"labels": {"note": note}}, "spec": {}}
     spec["volumeClaimTemplates"] = [{"metadata": {"name": "data"}}]
@@ -56,7 +56,6 @@ def manifest(replicas: int, policy: str = "Parallel", note: str = "a", kept: str
 
 
 def test_pods_start_together_or_one_after_the_other() -> None:
-    """As the policy says."""
     assert Watched(3).step() == ["0a", "1a", "2a"]
     in_order = Watched(3, "OrderedReady")
     assert in_order.step() == ["0a"]
@@ -65,7 +64,7 @@ def test_pods_start_together_or_one_after_the_other() -> None:
 
 
 def test_an_update_goes_down_from_the_last_and_waits_for_each() -> None:
-    """Whoever ends before it was reached comes back as it was."""
+    """A pod that the update has not reached is recreated from the old template."""
     watched = Watched(3)
     watched.step()
     watched.step(0, 1, 2)
@@ -79,7 +78,7 @@ def test_an_update_goes_down_from_the_last_and_waits_for_each() -> None:
 
 
 def test_an_update_does_not_wait_for_those_below() -> None:
-    """With ``Parallel`` it takes the last one also while another is down, and so two are."""
+    """With ``Parallel``, the last pod is deleted even while another is down."""
     watched = Watched(3)
     watched.step()
     watched.step(1, 2)
@@ -88,7 +87,6 @@ def test_an_update_does_not_wait_for_those_below() -> None:
 
 
 def test_claims_stay_unless_the_manifest_gives_them_up() -> None:
-    """Fewer pods are no reason to lose data."""
     for kept, lost in (("Retain", []), ("Delete", ["data-db-2"])):
         watched = Watched(3)
         watched.step()
@@ -99,12 +97,10 @@ def test_claims_stay_unless_the_manifest_gives_them_up() -> None:
 
 
 def test_only_what_pods_are_made_of_makes_them_anew() -> None:
-    """Another number of them does not."""
     assert revision_of(manifest(3)) == revision_of(manifest(5))
     assert revision_of(manifest(3)) != revision_of(manifest(3, note="b"))
 
 
 def test_variables_are_put_into_commands() -> None:
-    """What is not known stays, and two dollars are one."""
     known = {"POD": "db-0"}
     assert expand("--id=$(POD) $(OTHER) $$(POD) $POD", known) == "--id=db-0 $(OTHER) $(POD) $POD"

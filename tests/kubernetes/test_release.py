@@ -1,4 +1,4 @@
-"""The chart in Helm's own hands: what it sees in a cluster, and in which order it does things."""
+"""Runs real Helm installs and upgrades, and checks lookups and the order of hooks."""
 
 from __future__ import annotations
 
@@ -28,40 +28,38 @@ SET, JOB = "StatefulSet anchor", "Job anchor-members"
 
 @pytest.fixture(scope="module")
 def steps(tmp_path_factory: pytest.TempPathFactory) -> list[Step]:
-    """Three members, then five; back to three, first in vain."""
+    """Install three members, scale to five, then to three: once failing and once succeeding."""
     secure = {"secure": True, "certificates": {"issuer": {"name": "ours"}}}
     values = [{"replicas": count, **secure} for count in (3, 5, 3, 3)]
     return release_all(values, tmp_path_factory.mktemp("home"), failing=[2])
 
 
 def replicas(step: Step) -> int:
-    """How many pods there shall be."""
+    """Return the StatefulSet's replica count."""
     count: int = step.objects[SET]["spec"]["replicas"]
     return count
 
 
 def test_the_administrators_token_is_made_once(steps: list[Step]) -> None:
-    """And found there by every upgrade."""
     assert not steps[0].refusal
     assert len({str(step.objects["Secret anchor-admin"]["data"]) for step in steps}) == 1
 
 
 def test_members_are_let_in_when_their_pods_are_there(steps: list[Step]) -> None:
-    """How many there were, Helm knows from the cluster."""
+    """Helm looks up the previous replica count in the cluster."""
     assert not steps[1].refusal
     assert replicas(steps[1]) == 5
     assert steps[1].applied.index(JOB) > steps[1].applied.index(SET)
 
 
 def test_pods_stay_if_their_members_cannot_leave(steps: list[Step]) -> None:
-    """The upgrade fails, and has changed nothing."""
     assert "pre-upgrade" in steps[2].refusal
     assert steps[2].applied == [JOB]
     assert replicas(steps[2]) == 5
 
 
 def test_members_leave_first_then_their_pods_go(steps: list[Step]) -> None:
-    """And Helm says what is left of them."""
+    """The notes then name the leftover claims."""
     assert not steps[3].refusal
     assert replicas(steps[3]) == 3
     assert steps[3].applied.index(JOB) < steps[3].applied.index(SET)
@@ -70,7 +68,7 @@ def test_members_leave_first_then_their_pods_go(steps: list[Step]) -> None:
 
 @pytest.fixture
 def certify(tmp_path: Path) -> Callable[[ApiServer], CompletedProcess[str]]:
-    """Run the chart's job for certificates, as its pod would."""
+    """Return a function that runs the chart's certificate job as its pod would."""
     titles = {title(manifest): manifest for manifest in render(secure=True)}
     (container,) = titles["Job anchor-certify"]["spec"]["template"]["spec"]["containers"]
     program, _, _, *rest = container["args"]
@@ -94,7 +92,7 @@ def certify(tmp_path: Path) -> Callable[[ApiServer], CompletedProcess[str]]:
 def test_the_chart_makes_certificates_and_renews_them(
     certify: Callable[[ApiServer], CompletedProcess[str]],
 ) -> None:
-    """The authority and the administrator's token stay what they are."""
+    """The CA and the admin token stay the same."""
     with ApiServer() as server:
         assert certify(server).returncode == 0
         before = server.objects["Secret anchor-secure"]["data"]
@@ -110,7 +108,7 @@ def test_the_chart_makes_certificates_and_renews_them(
 def test_the_chart_leaves_a_secret_alone_that_it_did_not_make(
     certify: Callable[[ApiServer], CompletedProcess[str]],
 ) -> None:
-    """And says what was meant."""
+    """The error names the value that the user probably meant to set."""
     with ApiServer() as server:
         own = {"kind": "Secret", "metadata": {"name": "anchor-secure"}, "data": {"ca.crt": ""}}
         server.apply(own)

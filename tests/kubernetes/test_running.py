@@ -1,4 +1,4 @@
-"""The rendered chart runs. ``python3 -m tests.kubernetes`` tries much more."""
+"""Runs one scenario. ``python3 -m tests.kubernetes`` runs all the others."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
 @pytest.mark.long
 def test_clients_notice_little_while_pods_come_and_go(pyz: Path) -> None:
-    """Three pods start together, one is killed, all are made anew; what clients saw holds."""
     try:
         obstacle = running.obstacle()
         failed = 0 if obstacle else running.run(["short"], pyz)
@@ -25,4 +24,4 @@ def test_clients_notice_little_while_pods_come_and_go(pyz: Path) -> None:
     if obstacle:
         assert "CI" not in os.environ or os.geteuid() != 0, obstacle  # CI tries again as root
         pytest.skip(obstacle)
-    assert not failed, "see what it printed"
+    assert not failed, "see the scenario's output"

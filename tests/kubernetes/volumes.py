@@ -1,4 +1,4 @@
-"""The volumes of pods: claims that outlive them, what they may write, and what they are given."""
+"""Pod volumes: persistent claims, empty directories, and projected ConfigMaps and Secrets."""
 
 from __future__ import annotations
 
@@ -16,10 +16,9 @@ Manifest = dict[str, Any]
 
 
 class Claim:
-    """One disk, as a provisioner hands it out: owned by root, with what ext4 puts there.
+    """A freshly provisioned disk: owned by root, with ext4's ``lost+found``.
 
-    It takes the group that the pod asks for, unless its ``owner`` is fixed, as on many a file
-    system that is shared.
+    The pod's ``fsGroup`` is applied unless ``owner`` is fixed, as on many shared file systems.
     """
 
     def __init__(self, directory: Path) -> None:
@@ -30,28 +29,29 @@ class Claim:
         directory.chmod(0o755)
 
     def limit(self, size_bytes: int) -> None:
-        """Have no more room than that, from now on and with nothing on it."""
+        """Replace the volume with an empty one of this size."""
         size = f"size={size_bytes},mode=755"
         subprocess.run(["mount", "-t", "tmpfs", "-o", size, "tmpfs", self.directory], check=True)
 
     def belong_to(self, user: int | None) -> None:
-        """Belong to somebody for good, whatever a pod asks for; None: to who asks."""
+        """Fix the owner regardless of ``fsGroup``. None restores the default behaviour."""
         self.owner = user
         for path in (self.directory, *self.directory.rglob("*")):
             os.chown(path, user or 0, user or 0)
 
 
 class Volume(NamedTuple):
-    """What a container finds where it mounts one."""
+    """The source directory of a volume mount."""
 
     path: Path
     is_read_only: bool
 
 
 class Volumes:
-    """All claims there are, and how a pod gets what it names.
+    """All claims, and the preparation of a pod's volumes.
 
-    ``find`` gives a ConfigMap or a Secret by kind and name. ``claims`` is there for tampering.
+    ``find`` returns a ConfigMap or Secret by kind and name. Scenarios modify ``claims`` to inject
+    faults.
     """
 
     def __init__(self, directory: Path, find: Callable[[str, str], Manifest]) -> None:
@@ -61,17 +61,17 @@ class Volumes:
         self._numbers = itertools.count()
 
     def claim(self, name: str) -> Claim:
-        """Give a claim, provisioned with its first use."""
+        """Return a claim, provisioning it on first use."""
         if name not in self.claims:
             self.claims[name] = Claim(self._directory / f"{name}-{next(self._numbers)}")
         return self.claims[name]
 
     def lose(self, name: str) -> None:
-        """Take one away: whoever comes next gets an empty one."""
+        """Delete a claim, so that its next use provisions an empty volume."""
         del self.claims[name]
 
     def lay_out(self, pod: Manifest, directory: Path) -> dict[str, Volume]:
-        """Have all volumes of a pod ready; ``directory`` has those that end with it."""
+        """Prepare all volumes of a pod. Ephemeral ones are created under ``directory``."""
         group = pod["spec"].get("securityContext", {}).get("fsGroup")
         return {
             volume["name"]: self._lay_out(volume, pod, directory / volume["name"], group)
@@ -102,7 +102,7 @@ class Volumes:
         return Volume(path, is_read_only=True)
 
     def _files(self, source: Manifest, pod: Manifest) -> Iterator[tuple[str, bytes, int | None]]:
-        """Give name, content and mode of each file that a volume is made of."""
+        """Yield the name, content and mode of each file of a volume source."""
         for field, kind in (("configMap", "ConfigMap"), ("secret", "Secret")):
             if field not in source:
                 continue
@@ -122,7 +122,7 @@ class Volumes:
 
 
 def content_of(manifest: Manifest) -> Mapping[str, bytes]:
-    """Give all that a ConfigMap or a Secret holds."""
+    """Return the decoded entries of a ConfigMap or Secret."""
     content = {
         key: str(value).encode() for key, value in (manifest.get("stringData") or {}).items()
     }
@@ -134,7 +134,7 @@ def content_of(manifest: Manifest) -> Mapping[str, bytes]:
 
 
 def field_of(pod: Manifest, path: str) -> str:
-    """Find what the downward API tells, like ``metadata.labels['app']``."""
+    """Resolve a downward API field path such as ``metadata.labels['app']``."""
     name, _, key = path.partition("['")
     found: Any = pod
     for part in name.split("."):
@@ -143,7 +143,7 @@ def field_of(pod: Manifest, path: str) -> str:
 
 
 def _give_to_group(path: Path, group: int, *, may_write: bool = True) -> None:
-    """Do as the kubelet does with fsGroup: the group gets all, and all that is made there."""
+    """Apply ``fsGroup`` as the kubelet does, with setgid on directories."""
     for found in (path, *path.rglob("*")):
         os.chown(found, -1, group)
         added = 0o660 if may_write else 0o440

@@ -1,26 +1,25 @@
-"""What was promised with a released version holds in this one.
+"""Compatibility tests: this version against the released versions.
 
-Programs that use a released version's flags, verbs, routes and ``anchor.client``, and data that it
-stored, work in every later version. The tests here run the released version itself, from its
-commit, beside the present one:
+Programs that use a release's flags, subcommands, routes and ``anchor.client``, and data that the
+release stored, must work in every later version. These tests run the release itself, from its
+commit, next to the current code:
 
-- ``test_data.py``: its data directories and backups open whole, all that is in them compared.
-- ``test_upgrade.py``: a cluster goes over to this version one node at a time, and back, under load.
-- ``test_answers.py``: one scenario for both versions, over HTTP, by the verbs and by a program that
-  uses all of ``anchor.client``; and the old verbs and the old client at a cluster of this version.
+- ``test_data.py``: the release's data directories and backups open with identical contents.
+- ``test_upgrade.py``: a rolling upgrade and downgrade under load loses no write.
+- ``test_responses.py``: both versions give the same results over HTTP, through the subcommands and
+  through ``anchor.client``. The old CLI and client also work with a current cluster.
 - ``test_history.py``: the same for history, transactions, watches, users and the etcd API.
-- ``test_newer_data.py``: a release refuses data of a newer protocol as newer, and leaves it intact.
+- ``test_newer_data.py``: a release rejects data of a newer protocol and leaves it intact.
 
-What to do when
-===============
+Maintenance:
 
-- *A test fails*: a program out there would fail too. Mend it. If the released version was wrong and
-  is corrected on purpose, say so with the reason in ``corrections.py``, the only place for that.
-- *A release has new data or a new protocol*: add its commit to the table in ``versions.py``.
-- *Something inside anchor gets another name*: ``contents.py``, ``interface.py``, ``program.py`` and
-  ``commands.py`` are run by both versions, each with its own code. Have them ask for either name.
+- If a test fails, existing programs would fail too, so fix the product. If the release was wrong
+  and the change is deliberate, record it with the reason in ``corrections.py``.
+- When a release introduces a new data format or protocol, add its commit to ``versions.py``.
+- ``contents.py``, ``interface.py``, ``program.py`` and ``commands.py`` run with the packages of
+  every version. When an internal name changes, make them accept both names.
 
-The sources come from the history of the repository (``git archive``) and are kept in ``.cache/``;
-the packages of the present environment serve all versions. Where there is no history, as in a
-source archive or a shallow clone, the tests are skipped, and say so; with ``CI=true`` they fail.
+The old sources are extracted with ``git archive`` into ``.cache/`` and use the dependencies of the
+current environment. Without Git history (a source archive or a shallow clone) the tests are
+skipped; with ``CI=true`` they fail.
 """

@@ -1,4 +1,4 @@
-"""Some of everything that clients can store, and all that they can get of it again."""
+"""Stores a sample of every kind of client data, and reads all of it back for comparison."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster, NodeProcess
 
-STALE = {"X-Consistency": "stale"}  # what this node has, and not what another one tells it
+STALE = {"X-Consistency": "stale"}  # read this node's own state
 BINARY_KEYS = (b"\x00", bytes(range(256)), b"\xff" * 4096, b"a/../b?c#d%", "schlüssel".encode())
 VALUES = (b"", b"text", bytes(range(256)), b"large" * 20_000)
-SESSION_WRITES = 40  # the last 32 answers are kept
+SESSION_WRITES = 40  # a session caches its last 32 responses
 
 
 class Write(NamedTuple):
-    """A write that may be sent again."""
+    """A write request that is safe to retry."""
 
     method: str
     path: str
@@ -30,17 +30,20 @@ class Write(NamedTuple):
 
 
 class Again(NamedTuple):
-    """What a write that was sent again was answered."""
+    """The response to a retried write."""
 
     write: Write
     status: int
-    code: str  # of an error
+    code: str  # error code, or "" on success
     etag: str | None
     replayed: str | None
 
 
 def store_some_of_everything(cluster: Cluster) -> list[Write]:
-    """Write through all nodes; give what can be sent again. Each node has a snapshot, and a log."""
+    """Write through all nodes and return the retryable writes.
+
+    Afterwards each node has a snapshot and log entries beyond it.
+    """
     first, second, third = cluster.nodes
     _store_keys(first)
     again = [*_writes_in_sessions(second), *_writes_by_key()]
@@ -54,13 +57,13 @@ def store_some_of_everything(cluster: Cluster) -> list[Write]:
         statuses = [node.status() for node in cluster.nodes]
         return all(s and 0 < s["snapshot_index"] < s["last_log_index"] for s in statuses)
 
-    eventually("all have a snapshot, and a log beyond", have_snapshots_and_a_log)
+    eventually("every node has a snapshot and later entries", have_snapshots_and_a_log)
     cluster.wait_until_caught_up()
     return again
 
 
 def _store_keys(node: NodeProcess) -> None:
-    """Plain keys and binary ones; some written several times, deleted, or made anew."""
+    """Store text and binary keys; overwrite, delete and recreate some of them."""
     for number in range(100):
         _done(node, "PUT", f"/kv/plain/{number % 60}", {}, b"%d" % number)
     for number in range(0, 60, 3):
@@ -74,7 +77,10 @@ def _store_keys(node: NodeProcess) -> None:
 
 
 def _writes_in_sessions(node: NodeProcess) -> Iterator[Write]:
-    """Of three sessions; the first will be ended, the last acknowledges what it was answered."""
+    """Yield writes of three sessions.
+
+    The caller closes the first session. The last one acknowledges its responses.
+    """
     for name, count in (("ended", 2), ("long", SESSION_WRITES), ("acked", 5)):
         answer = json.loads(_done(node, "POST", "/sessions", {}, b'{"ttl_seconds": 86400}'))
         for sequence in range(1, count + 1):
@@ -82,7 +88,7 @@ def _writes_in_sessions(node: NodeProcess) -> Iterator[Write]:
             if name == "acked":
                 headers["X-Acked"] = str(sequence // 2)
             if sequence % 5 == 2:
-                headers["If-None-Match"] = "*"  # in vain, mostly
+                headers["If-None-Match"] = "*"  # usually fails
             method = "DELETE" if sequence % 7 == 0 else "PUT"
             yield Write(method, f"/kv/{name}/{sequence % 3}", headers, b"%d" % sequence)
 
@@ -96,7 +102,7 @@ def _writes_by_key() -> Iterator[Write]:
 
 
 def path_of(key: bytes) -> str:
-    """Where a key is."""
+    """Return the URL path of a key."""
     return f"/kv/{quote_from_bytes(key, safe='/')}"
 
 
@@ -107,17 +113,17 @@ def _done(
     headers: Mapping[str, str] | None = None,
     body: bytes | None = None,
 ) -> bytes:
-    """Ask, and get what was asked for, or hear that the key is not as it would have to be."""
+    """Send a request that must succeed or fail its precondition, and return the response body."""
     status, _, answer = node.request(method, path, body, dict(headers or {}))
     assert status in {200, 201, 412}, (method, path, answer)
     return answer
 
 
-# --------------------------------------------------------------------- all of it again
+# --------------------------------------------------------------------- reading back
 
 
 class Belongings(NamedTuple):
-    """All that clients can get of a node. Two with the same data have the same."""
+    """Everything that clients can read from a node. Equal data gives equal instances."""
 
     listed: list[dict[str, Any]]
     read: list[dict[str, Any]]
@@ -127,7 +133,7 @@ class Belongings(NamedTuple):
 
 
 def all_that_is_there(node: NodeProcess, again: list[Write]) -> Belongings:
-    """Ask for all of it, and change nothing: what is sent again was done before."""
+    """Read all data. Retrying the writes changes nothing, because they were already applied."""
     listed = list(_listed(node))
     return Belongings(
         [_as_released(entry) for entry in listed],
@@ -139,12 +145,12 @@ def all_that_is_there(node: NodeProcess, again: list[Write]) -> Belongings:
 
 
 def _as_released(entry: Mapping[str, Any]) -> dict[str, Any]:
-    """Leave out what a released version does not say; what is merely more is no difference."""
+    """Drop the revision fields, which the oldest release does not return."""
     return {name: value for name, value in entry.items() if not name.endswith("_revision")}
 
 
 def _listed(node: NodeProcess) -> Iterator[dict[str, Any]]:
-    """Page by page."""
+    """List all keys, page by page."""
     after = ""
     while True:
         page = json.loads(_done(node, "GET", f"/kv?limit=100{after}", STALE))
@@ -155,7 +161,7 @@ def _listed(node: NodeProcess) -> Iterator[dict[str, Any]]:
 
 
 def _read(node: NodeProcess, entry: Mapping[str, Any]) -> dict[str, Any]:
-    """The value, and all that is known of it."""
+    """Return the key's value and metadata."""
     path = path_of(_bytes(entry["key"], entry["key_encoding"]))
     found: dict[str, Any] = json.loads(
         _done(node, "GET", path, STALE | {"Accept": "application/json"})

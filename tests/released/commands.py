@@ -1,8 +1,8 @@
-"""Runs command lines of anchor, each in a process of its own, with the packages of any version.
+"""Runs anchor command lines, each in a forked process, with the packages of any version.
 
-They come as JSON on standard input, ``[[[WORD, …], STDIN], …]``, and what came of them is printed
-likewise, ``[[EXIT CODE, STDOUT], …]``; a byte is a character. Python starts and imports only once:
-that is most of what a verb costs.
+Standard input is JSON, ``[[[WORD, …], STDIN], …]``, and so is the output, ``[[EXIT CODE, STDOUT],
+…]``. Bytes are encoded as Latin-1. Forking saves the interpreter start-up and the imports, which
+are most of a subcommand's cost.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ import tempfile
 
 from anchor.__main__ import main
 
-# So that they are there already; the released version has them in other places.
+# Import before forking. The module paths differ between versions.
 for name in ("anchor.cli.run", "anchor.cli.commands.dispatch", "anchor.cli", "anchor.verbs"):
     with contextlib.suppress(ModuleNotFoundError):
         importlib.import_module(name)
 
 
 def run(words: list[str], given: str) -> tuple[int, str]:
-    """Run one, and wait for its end."""
+    """Run one command line and return its exit code and standard output."""
     with tempfile.TemporaryFile() as stdin, tempfile.TemporaryFile() as stdout:
         stdin.write(given.encode("latin-1"))
         stdin.seek(0)

@@ -1,4 +1,4 @@
-"""Each test runs for all released versions, unless it names some."""
+"""Fixtures that run each test against every release, unless the test selects some."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ only_oldest = pytest.mark.parametrize("released", RELEASED[:1], ids=str)
 
 @pytest.fixture(params=RELEASED, ids=str)
 def released(request: pytest.FixtureRequest) -> Released:
-    """One of them."""
+    """The release under test."""
     return cast("Released", request.param)
 
 
 @pytest.fixture
 def sources(released: Released) -> Path:
-    """Where its code lies."""
+    """The directory that holds the release's source code."""
     try:
         return sources_of(released.commit)
     except NoHistoryError as error:

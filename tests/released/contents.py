@@ -1,8 +1,8 @@
-"""Prints all that data directories hold: ``python …/contents.py PATH ID [PATH ID …]``.
+"""Dumps data directories: ``python …/contents.py PATH ID [PATH ID …]``.
 
-Run with the code of any version: what two versions find in equal directories is equal. A line of
-JSON for each thing, bytes as hexadecimal digits. It opens them as a node does, so it changes them:
-give it copies.
+The script runs with the packages of any version, and equal directories must give equal output: one
+JSON line per item, with bytes in hexadecimal. It opens the directories as a node does and so
+modifies them; pass copies.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ ALL_BYTES = 1 << 40
 
 
 def contents(directory: DataDirectory) -> Iterator[tuple[object, ...]]:
-    """Whose it is, its term and vote, each entry, snapshots whole, and what all of that makes."""
+    """Yield the identity, hard state, log entries, snapshots and the resulting state."""
     identity, log = directory.identity, directory.log
     yield "identity", identity.node_id, identity.incarnation, identity.cluster_id
     yield "hard state", log.hard_state().term, log.hard_state().voted_for
@@ -46,7 +46,7 @@ def contents(directory: DataDirectory) -> Iterator[tuple[object, ...]]:
 
 
 def place(metadata: SnapshotMetadata) -> tuple[object, ...]:
-    """Where in the log a snapshot was made, and who the members were."""
+    """Return a snapshot's log position and membership."""
     return (
         metadata.last_included_index,
         metadata.last_included_term,
@@ -56,13 +56,13 @@ def place(metadata: SnapshotMetadata) -> tuple[object, ...]:
 
 
 def records(what: str, state: RocksState) -> Iterator[tuple[object, ...]]:
-    """Each record, byte for byte."""
+    """Yield every stored record in hexadecimal."""
     for key, record in state.iterate(b""):
         yield "record", what, key.hex(), record.hex()
 
 
 def main() -> None:
-    """Print it."""
+    """Dump the directories named on the command line."""
     for path, node_id in zip(sys.argv[1::2], sys.argv[2::2], strict=True):
         directory = DataDirectory.open(Path(path), node_id)
         with closing(directory):

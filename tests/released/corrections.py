@@ -1,7 +1,7 @@
-"""Where an answer is not what a released version gives, on purpose: each with its reason.
+"""Deliberate differences from the released versions, each with its reason.
 
-A wrong answer may be corrected. Anything else that a program could notice is a break, and does not
-belong here. What is merely more, such as another field or flag, needs no mention.
+Only corrections of wrong behaviour belong here. Any other change that a program could notice breaks
+compatibility. Additions, such as a new field or flag, need no entry.
 """
 
 from __future__ import annotations
@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 
 class Correction(NamedTuple):
-    """``asked`` is the question as a failure prints it, ``where`` what of the answer differs."""
+    """An allowed difference. ``request`` is the step's label as a failing test prints it."""
 
     asked: str
     reason: str
-    where: str = ""  # all that begins so; all of the answer if empty
+    where: str = ""  # path prefix within the response; empty for the whole response
 
 
 _FIVE_NODES = "--cluster 5 --port 9001 --http-port 8001 --dir /d --heartbeat 100ms"
@@ -40,7 +40,7 @@ OF_THE_INTERFACE: dict[str, Sequence[Correction]] = {
     "ada5cf3": tuple(
         Correction(
             asked,
-            "By default values may be as large as etcd's clients write them: 1.5 MiB, not 1.",
+            "The default value limit is etcd's 1.5 MiB instead of 1 MiB.",
             f"/plan/{place}/max_value_bytes",
         )
         for asked, places in _PLANS.items()
@@ -56,21 +56,21 @@ OF_THE_INTERFACE: dict[str, Sequence[Correction]] = {
         for place in places
     ),
 }
-"""Of ``anchor.client`` and of command lines, by the released version that has it otherwise."""
+"""Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
 
 OF_ANSWERS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
             "node2: PUT /kv/t, If-Unmodified-Since: Sun, 20 Dec 2026 09:55:14 GMT",
-            "Keys have no date; RFC 9110 §13.1.4 wants such a condition ignored then, not refused.",
+            "Keys have no modification date, so RFC 9110 §13.1.4 requires ignoring the condition.",
         ),
-        Correction("node2: GET /", "There was nothing (404), and now it says what is here."),
-        Correction("node2: DELETE /kv", "Keys are deleted there now, if it is said which."),
+        Correction("node2: GET /", "The root was a 404 and now lists the routes."),
+        Correction("node2: DELETE /kv", "The route now deletes keys by prefix."),
     )
 }
-"""Of routes, verbs and calls of the client, likewise."""
+"""Corrections of HTTP responses, subcommand output and client results, by release."""
 
-_NEWER_BACKUP = "It holds what the released version does not know, and says which does."
+_NEWER_BACKUP = "The backup needs a newer version, and the release reports that."
 _ON_A_NEWER_BACKUP = tuple(
     Correction(f"{command} --dir <files>/restored", _NEWER_BACKUP)
     for command in (
@@ -84,11 +84,11 @@ OF_ANSWERS_TO_OLD_VERBS: dict[str, Sequence[Correction]] = {
     "ada5cf3": _ON_A_NEWER_BACKUP,
     "48be48a": _ON_A_NEWER_BACKUP,
 }
-"""Of what the released version's own verbs make of it."""
+"""Corrections of what a release's own subcommands do against a current cluster."""
 
 
 def unexpected(found: Iterable[Difference], corrections: Sequence[Correction]) -> list[str]:
-    """Give the differences that are no corrections, and corrections that correct nothing."""
+    """Return the differences that no correction allows, and the corrections that match nothing."""
     idle = set(corrections)
     breaks = []
     for difference in found:

@@ -58,7 +58,7 @@ def write_history(routes: Routes, node: NodeProcess) -> str:
 
 
 def read_history(routes: Routes, node: NodeProcess, token: str) -> None:
-    """Read all of that back, and change nothing."""
+    """Read back what :func:`write_history` stored, without changing anything."""
     for target in (
         "/kv/h/a?revision=2", "/kv/h/a?revision=3", "/kv/h/a?revision=999", "/kv/h/c",
         "/kv?prefix=h/&revision=5", "/kv/t/a?wait=1m&since=3",

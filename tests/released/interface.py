@@ -1,7 +1,7 @@
-"""Prints what programs hold on to, as pairs in JSON: run with the packages of any version.
+"""Prints a version's public interface as JSON. Runs with the packages of any version.
 
-That is each name of ``anchor.client`` with its arguments, and what command lines mean, flag by
-flag. Later versions may add to it, and take nothing away.
+The interface is every export of ``anchor.client`` with its signatures, and the parsed meaning of a
+set of command lines. Later versions may add to it but not remove from it.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ VERBS = (
     "install", "uninstall",
 )  # fmt: skip
 
-# Every flag, with a value that is not the default; a switch has none.
+# Node flags, each with a value that is not the default.
 FLAGS_OF_NODES = {
     "id": "n1", "port": "9001", "http-port": "8001", "dir": "/d", "peers": "a:1,b:2",
     "host": "127.0.0.2", "advertise": "c:3", "http-advertise": "d", "election-timeout": "2s",
@@ -61,8 +61,8 @@ COMMAND_LINES = (
 )  # fmt: skip
 
 
-def signature(function: Any) -> dict[str, object]:  # noqa: ANN401 - anything that can be called
-    """Its arguments: which go by place, which are needed, and the defaults of the others."""
+def signature(function: Any) -> dict[str, object]:  # noqa: ANN401 - any callable
+    """Describe the positional parameters, the required ones and the defaults."""
     parameters = [
         each
         for each in inspect.signature(function).parameters.values()
@@ -82,7 +82,7 @@ def signature(function: Any) -> dict[str, object]:  # noqa: ANN401 - anything th
 
 
 def described(thing: type) -> dict[str, object]:
-    """A class: how it is made, what it is, and what it has."""
+    """Describe a class: its constructor, base classes and public members."""
     public = {name: each for name, each in inspect.getmembers(thing) if not name.startswith("_")}
     return {
         "made": signature(thing.__init__),  # type: ignore[misc]  # exactly this class is meant
@@ -98,7 +98,7 @@ FOR_PEOPLE = {"text", "lines", "hint", "warnings"}
 
 
 def plain(thing: object) -> object:
-    """Make what JSON knows of a plan, and of what is in it."""
+    """Convert a plan, or a value inside one, to a JSON type."""
     if is_dataclass(thing):
         fields_ = {each.name: getattr(thing, each.name) for each in fields(thing)}
         return {name: value for name, value in fields_.items() if name not in FOR_PEOPLE}
@@ -106,13 +106,13 @@ def plain(thing: object) -> object:
 
 
 def meaning(arguments: list[str], environ: Mapping[str, str]) -> dict[str, object]:
-    """What a command line asks for."""
+    """Return the plan that a command line parses to."""
     plan = plan_for(arguments, environ, "anchor")
     return {"kind": type(plan).__name__, "plan": plan}
 
 
 def flags_in_help() -> set[str]:
-    """All that ``--help`` knows of."""
+    """Return every flag that appears in a help text."""
     plans = [
         plan_for([*verb, "--help"], {}, "anchor") for verb in ([], *([each] for each in VERBS))
     ]
@@ -120,7 +120,7 @@ def flags_in_help() -> set[str]:
 
 
 def main() -> None:
-    """Print it."""
+    """Print the interface."""
     written = "".join(f'{name} = "{value}"\n' for name, value in FLAGS_OF_NODES.items())
     with tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
         file.write(written)

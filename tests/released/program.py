@@ -1,9 +1,10 @@
-"""A program that uses all there is in ``anchor.client``, as it was released.
+"""A program that calls every method of the released ``anchor.client`` with every argument.
 
-``python …/program.py PROTOCOL ENDPOINTS MEMBER ADDRESS HTTP_ADDRESS`` uses what the release with
-that protocol has. It runs with the packages of that or any later version, at a cluster without
-keys, led by ``node1``, in which MEMBER is a learner, then as before. Prints what each call gives,
-as JSON, and what it left out. Without a MEMBER nobody leads there.
+Usage: ``python …/program.py PROTOCOL ENDPOINTS MEMBER ADDRESS HTTP_ADDRESS``. The program uses the
+features of the release with that protocol, and runs with the packages of that or any later version.
+The cluster must be empty, led by ``node1``, and have MEMBER as a learner; MEMBER is a learner again
+afterwards. Without MEMBER the cluster must have no leader. The output is JSON: the result of each
+call, and the methods and arguments that were not used.
 """
 
 from __future__ import annotations
@@ -33,14 +34,14 @@ from anchor.client import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-BUSY = 60.0  # seconds that a call may take, if the machine is
+BUSY = 60.0  # timeout in seconds, long enough for a busy machine
 
 said: list[tuple[str, object]] = []
 used: set[tuple[str, str]] = set()
 
 
 class Using:
-    """A client that notes which methods and arguments are used, and what they give."""
+    """Wraps a client and records the methods and arguments used, and the results."""
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -48,7 +49,7 @@ class Using:
     def __getattr__(self, name: str) -> Callable[..., Any]:
         method = getattr(self._client, name)
 
-        def call(*arguments: object, **named: object) -> Any:  # noqa: ANN401 - whatever it is
+        def call(*arguments: object, **named: object) -> Any:  # noqa: ANN401 - any result
             given = inspect.signature(method).bind(*arguments, **named).arguments
             used.update((name, each) for each in ("", *given))
             answer = outcome_of(lambda: method(*arguments, **named))
@@ -59,7 +60,7 @@ class Using:
 
 
 def outcome_of(call: Callable[[], object]) -> object:
-    """What it returns, or raises."""
+    """Return the call's result, or a description of the error that it raises."""
     try:
         return call()
     except PreconditionFailed as error:
@@ -72,7 +73,7 @@ def outcome_of(call: Callable[[], object]) -> object:
 
 
 def use_keys(client: Using) -> None:
-    """Write and read, on conditions and without."""
+    """Use reads and writes, with and without conditions."""
     first = client.put(key="a", value=b"\x00\xff", timeout=BUSY)
     client.put_if(key="a", value="2", mod_index=first, timeout=BUSY)
     client.put_if(b"a", b"3", first)
@@ -127,10 +128,10 @@ def use_locks(client: Using) -> None:
 
 
 def use_members(client: Using, endpoint: str, member: str, address: str, http_address: str) -> None:
-    """Ask how they are, and change them."""
+    """Use the status and membership methods."""
     client.status(endpoint=endpoint, timeout=BUSY)
     events = client.events(endpoint=endpoint, since=0, wait=0.1)["events"]
-    said[-1] = ("events", events[0])  # how many there are is the machine's affair
+    said[-1] = ("events", events[0])  # the number of events depends on timing
     before = client.members(timeout=BUSY)
     client.join(
         member_id=member, address=address, http_address=http_address, voter=False, timeout=BUSY
@@ -148,18 +149,18 @@ def use_members(client: Using, endpoint: str, member: str, address: str, http_ad
 
 
 class Silent(BaseHTTPRequestHandler):
-    """Takes a request and hangs up."""
+    """Closes the connection without responding."""
 
     def do_PUT(self) -> None:
-        """Say nothing."""
+        """Send no response."""
         self.close_connection = True
 
     def log_message(self, *_: object) -> None:
-        """Say nothing here either."""
+        """Suppress the access log."""
 
 
 def use_errors() -> None:
-    """Meet those that no cluster gives on purpose, and make what programs make in their tests."""
+    """Provoke the errors that a healthy cluster never causes, and construct the public types."""
     server = HTTPServer(("127.0.0.1", 0), Silent)
     threading.Thread(target=server.serve_forever, daemon=True).start()
     silent = Using(Client(f"127.0.0.1:{server.server_port}", timeout=0.5, sessions=False))
@@ -177,7 +178,7 @@ def use_errors() -> None:
 
 
 def left_out() -> list[str]:
-    """What of the client was not used."""
+    """Return the client's methods and arguments that were not used."""
     methods = inspect.getmembers(Client, inspect.isfunction)
     there = {
         (name, argument)
@@ -189,14 +190,14 @@ def left_out() -> list[str]:
 
 
 def plain(value: object) -> object:
-    """Make what JSON knows."""
+    """Convert a result to a JSON type."""
     if is_dataclass(value):
         return {each.name: getattr(value, each.name) for each in fields(value)}
     return value.decode("latin-1") if isinstance(value, bytes) else str(value)
 
 
 def main(protocol: str, endpoints: str, *extra: str) -> None:
-    """Use it, and print what came of it."""
+    """Run the calls and print the results."""
     with Client(endpoints, timeout=6, patience=6, sessions=bool(extra), sleep=time.sleep) as client:
         using = Using(client)
         if extra:

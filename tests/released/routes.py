@@ -1,4 +1,4 @@
-"""A scenario that asks every route, and for every answer that can be had on purpose."""
+"""A scenario that requests every HTTP route and provokes every reproducible response."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ FRAMING = {"Date", "Content-Length", "Connection", "Server", "Transfer-Encoding"
 
 
 class Routes:
-    """Asks nodes, and keeps what they answer. ``names`` are what is only called so in this run."""
+    """Sends requests and records the responses.
+
+    ``names`` maps values that are specific to this run, such as session IDs, to placeholders.
+    """
 
     def __init__(self) -> None:
         self.steps: list[Step] = []
@@ -37,7 +40,7 @@ class Routes:
         body: bytes | Iterable[bytes] | None = None,
         **fields: str,
     ) -> tuple[dict[str, str], Any]:
-        """Ask one thing; in the names of header fields ``_`` stands for ``-``."""
+        """Send one request. ``fields`` are headers, with ``_`` in place of ``-``."""
         headers = {name.replace("_", "-"): value for name, value in fields.items()}
         connection = node.connection(60)
         token = {"Authorization": f"Bearer {node.token}"} if node.token else {}
@@ -52,7 +55,7 @@ class Routes:
         return self._keep(re.sub('"[0-9]+"', '"N"', asked), response, answer)
 
     def send(self, node: NodeProcess, request: bytes) -> None:
-        """Send these very bytes, and hear the answer."""
+        """Send raw bytes and record the response."""
         with socket.create_connection((node.host, node.http_port), timeout=60) as connection:
             connection.sendall(request)
             with http.client.HTTPResponse(connection) as response:
@@ -60,7 +63,7 @@ class Routes:
                 self._keep(f"{node.node_id}: {request.decode()!r}", response, response.read())
 
     def listen(self, node: NodeProcess) -> None:
-        """Hear the first of the events that are sent as they happen."""
+        """Record the first server-sent event of ``/events``."""
         request = b"GET /events HTTP/1.1\r\nHost: a\r\nAccept: text/event-stream\r\n\r\n"
         with socket.create_connection((node.host, node.http_port), timeout=60) as connection:
             connection.sendall(request)
@@ -82,8 +85,8 @@ class Routes:
         return headers, body
 
 
-def read(headers: dict[str, str], body: bytes) -> Any:  # noqa: ANN401 - whatever it says
-    """Read a body as programs do; of sentences nothing but that they are there."""
+def read(headers: dict[str, str], body: bytes) -> Any:  # noqa: ANN401 - any JSON
+    """Parse a body as a program would, ignoring human-readable sentences."""
     content_type, text = headers.get("Content-Type", ""), body.decode("latin-1")
     if JSON_LINES in content_type:
         return [json.loads(line) for line in body.splitlines()]
@@ -97,13 +100,13 @@ def read(headers: dict[str, str], body: bytes) -> Any:  # noqa: ANN401 - whateve
 
 
 def first_of_each_kind(events: list[dict[str, Any]]) -> dict[str, dict[str, Any]]:
-    """Those that every node has by then; what comes later depends on the machine."""
+    """Return the first event of each kind that every node has; later ones depend on timing."""
     found = {event["kind"]: event for event in reversed(events)}
     return {kind: found[kind] for kind in ("node", "membership", "election")}
 
 
 def families(text: str) -> dict[str, dict[str, object]]:
-    """What is measured, and by which labels it is taken apart."""
+    """Return the type and label names of each metric family."""
     return {
         family.name: {
             "type": family.type,
@@ -117,7 +120,7 @@ def families(text: str) -> dict[str, dict[str, object]]:
 
 
 def ask_for_everything(routes: Routes, nodes: list[NodeProcess], extra: NodeProcess) -> None:
-    """Of a whole cluster without keys, led by its first node; ``extra`` is a learner."""
+    """Run the scenario on an empty cluster led by its first node. ``extra`` is a learner."""
     leader, follower, _ = nodes
     _ask_for_a_key(routes, leader, follower)
     _ask_for_many_keys(routes, leader, follower)
@@ -159,7 +162,7 @@ def _ask_for_many_keys(routes: Routes, leader: NodeProcess, follower: NodeProces
         body = b"".join(json.dumps(line).encode() + b"\n" for line in lines)
         ask(follower, "POST", "/kv", body, Content_Type=JSON_LINES)
 
-    # How many lines share an index depends on how they arrive: what stays has one of its own.
+    # How many lines share a log index depends on timing, so load each surviving key separately.
     load({"key": "gone", "value": "1"}, {"delete": "gone"}, {"delete": "never there"})
     load({"key": "/w==", "key_encoding": "base64", "value": "x"})
     for number in range(6):
@@ -177,7 +180,7 @@ def _ask_for_many_keys(routes: Routes, leader: NodeProcess, follower: NodeProces
 
 
 def _ask_with_conditions(routes: Routes, leader: NodeProcess, follower: NodeProcess) -> None:
-    """Only if, and once."""
+    """Exercise conditional writes, idempotency keys and sessions."""
     ask = routes.ask
     headers, _ = ask(leader, "PUT", "/kv/t", b"1", If_None_Match="*")
     ask(follower, "PUT", "/kv/t", b"2", If_None_Match="*")
@@ -222,7 +225,7 @@ def _ask_with_conditions(routes: Routes, leader: NodeProcess, follower: NodeProc
 
 
 def _open(routes: Routes, node: NodeProcess) -> str:
-    """Open a session, and call it by a name."""
+    """Open a session and register a placeholder for its ID."""
     _, body = routes.ask(node, "POST", "/sessions", b'{"ttl_seconds": 3600}')
     session = str(body["session"])
     routes.names[session] = "<session>"
@@ -258,7 +261,7 @@ def _ask_how_it_is(routes: Routes, leader: NodeProcess, follower: NodeProcess) -
 
 
 def _ask_for_changes(routes: Routes, nodes: list[NodeProcess], extra: NodeProcess) -> None:
-    """Another one leads for a while, or has a vote; at the end all are what they were."""
+    """Transfer leadership and change membership, then restore the original state."""
     leader, follower, third = nodes
 
     def post(target: str, content: object) -> None:
@@ -289,8 +292,8 @@ def _ask_for_changes(routes: Routes, nodes: list[NodeProcess], extra: NodeProces
 
 
 def ask_who_was_removed(routes: Routes, extra: NodeProcess) -> None:
-    """It knows by itself."""
-    eventually("it knows", lambda: (extra.status() or {}).get("role") == "removed")
+    """Query a removed node once it has learned of its removal."""
+    eventually("it is removed", lambda: (extra.status() or {}).get("role") == "removed")
     # Responses name the last leader for one election timeout; wait for the lasting state.
     eventually("it has no leader", lambda: not (extra.status() or {})["leader_id"])
     for target in ("/kv/a", "/readyz", "/readyz?verbose", "/status"):
@@ -298,7 +301,7 @@ def ask_who_was_removed(routes: Routes, extra: NodeProcess) -> None:
 
 
 def ask_without_a_leader(routes: Routes, left: NodeProcess) -> None:
-    """The others are gone, and it knows."""
+    """Query the last running node after it has noticed that there is no leader."""
     for target in ("/leader", "/readyz", "/readyz?verbose", "/status", "/members"):
         routes.ask(left, "GET", target)
     routes.ask(left, "GET", "/kv/empty", X_Consistency="stale")

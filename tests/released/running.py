@@ -1,4 +1,4 @@
-"""Running, to its end, the code of a released version or the present one."""
+"""Runs a command or script with the code of a release, or of this version (``sources=None``)."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.released.versions import ROOT
 
 
 def run_verb(sources: Path | None, *words: object) -> subprocess.CompletedProcess[bytes]:
-    """Run ``anchor WORD…`` of these sources, or of what is under test."""
+    """Run ``anchor WORD…`` and return the completed process."""
     return subprocess.run(
         [*command(sources), *map(str, words)],
         cwd=sources,
@@ -23,7 +23,7 @@ def run_verb(sources: Path | None, *words: object) -> subprocess.CompletedProces
 
 
 def run_script(sources: Path | None, name: str, *arguments: object, stdin: bytes = b"") -> bytes:
-    """Run a file that stands here with the packages of a version; what it prints."""
+    """Run a script of this directory with a version's packages and return its output."""
     done = subprocess.run(
         [sys.executable, "-P", str(Path(__file__).with_name(name)), *map(str, arguments)],
         env=os.environ | {"PYTHONPATH": str(sources or ROOT)},

@@ -1,4 +1,4 @@
-"""Programs and scripts that were written for a released version find what they found there."""
+"""Programs and scripts written for a release get the same results from this version."""
 
 from __future__ import annotations
 
@@ -34,12 +34,12 @@ if TYPE_CHECKING:
 
     from tests.released.versions import Released
 
-# Nobody but who is asked to shall take the lead, however busy the machine is.
+# A long election timeout prevents unplanned elections on a busy machine.
 FLAGS = ("--election-timeout", "5s")
 
 
 def test_the_interface_has_all_that_it_had(released: Released, sources: Path) -> None:
-    """Each name of ``anchor.client`` with its arguments, each flag, and what command lines mean."""
+    """Covers the signatures of ``anchor.client``, the flags and the meaning of command lines."""
     old, new = (
         [Step(name, content) for name, content in json.loads(run_script(version, "interface.py"))]
         for version in (sources, None)
@@ -52,14 +52,14 @@ def test_the_interface_has_all_that_it_had(released: Released, sources: Path) ->
 def test_everybody_is_answered_as_by_the_released_version(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:
-    """Over HTTP, and what the verbs and ``anchor.client`` make of it, the old ones and the new."""
+    """Covers HTTP, and the old and the new subcommands and ``anchor.client``."""
     of_old, of_new = tmp_path / "old", tmp_path / "new"
     of_old.mkdir()
     of_new.mkdir()
     with (
         running_cluster(of_old, 3, *FLAGS, sources=sources) as old_cluster,
         running_cluster(of_new, 3, *FLAGS) as new_cluster,
-        ThreadPoolExecutor(2) as pool,  # they wait a lot
+        ThreadPoolExecutor(2) as pool,  # the scenarios mostly wait
     ):
         before = pool.submit(answers_of, old_cluster, of_old, [sources], released)
         after = pool.submit(answers_of, new_cluster, of_new, [sources, None], released)
@@ -73,16 +73,16 @@ def test_everybody_is_answered_as_by_the_released_version(
 
 
 class Answers(NamedTuple):
-    """All that a cluster of one version said."""
+    """The transcripts of one cluster."""
 
     over_http: list[Step]
-    to_programs: list[list[Step]]  # of each version
+    to_programs: list[list[Step]]  # one transcript per client version
 
 
 def answers_of(
     cluster: Cluster, directory: Path, versions: Sequence[Path | None], released: Released
 ) -> Answers:
-    """Ask it, and let the programs of these versions ask it too."""
+    """Run the HTTP scenario, and the programs of each of ``versions``, against a cluster."""
     nodes = list(cluster.nodes)
     routes = Routes()
     programs = [
@@ -98,7 +98,7 @@ def answers_of(
             ask_who_was_removed(routes, extra)
     for node in nodes[1:]:
         node.kill()
-    eventually("it knows that nobody leads", lambda: not (nodes[0].status() or {})["leader_id"])
+    eventually("the survivor has no leader", lambda: not (nodes[0].status() or {})["leader_id"])
     ask_without_a_leader(routes, nodes[0])
     for each in programs:
         each.run_without_a_leader()
@@ -114,7 +114,7 @@ def answers_of(
 
 
 class Programs:
-    """The verbs of a version, and a program that uses its ``anchor.client``."""
+    """Runs one version's subcommands and a program that uses its ``anchor.client``."""
 
     def __init__(
         self, sources: Path | None, nodes: list[NodeProcess], directory: Path, protocol: int
@@ -128,7 +128,7 @@ class Programs:
         directory.mkdir()
 
     def run(self, extra: NodeProcess) -> None:
-        """Let each begin without keys; ``extra`` is a learner before, and no member after."""
+        """Run both on an empty store. ``extra`` is a learner before and is removed at the end."""
         # Several leadership transfers in a row make a node unready for five election timeouts.
         eventually("it is ready", lambda: self._node.request("GET", "/readyz")[0] == 200)
         delete_all(self._node)
@@ -137,7 +137,7 @@ class Programs:
         self.steps += run_verbs(self._sources, every_verb(self._endpoints, self.directory, extra))
 
     def run_without_a_leader(self) -> None:
-        """Nobody else is left."""
+        """Run both while only one node is up."""
         self._call()
         self.steps += run_verbs(self._sources, without_a_leader(self._endpoints))
 
@@ -146,12 +146,12 @@ class Programs:
             run_script(self._sources, "program.py", self._protocol, self._endpoints, *extra)
         )
         if self._sources and extra:
-            assert not outcome["left out"]  # it uses all that was released
+            assert not outcome["left out"]  # the program covers the whole released client
         self.steps += [Step(f"client.{name}", answer) for name, answer in outcome["said"]]
 
 
 def let_in_a_learner(cluster: Cluster, directory: Path) -> NodeProcess:
-    """Start one more node, of the version that the others are of."""
+    """Start a learner of the same version as the other nodes."""
     ports = free_ports(2)
     first = cluster.nodes[0]
     flags = ("--learner", *FLAGS)
@@ -164,7 +164,7 @@ def let_in_a_learner(cluster: Cluster, directory: Path) -> NodeProcess:
 
 
 def delete_all(node: NodeProcess) -> None:
-    """Have no keys."""
+    """Delete every key."""
     exported = node.request("GET", "/kv", headers={"Accept": JSON_LINES})[2]
     lines = [json.loads(line) for line in exported.splitlines()]
     deleted = [

@@ -1,4 +1,4 @@
-"""What a released version stored is there in this one: all of it, compared."""
+"""This version reads all data that a release stored."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 def test_directories_and_a_backup_of_a_released_version_open_whole(
     tmp_path: Path, sources: Path
 ) -> None:
-    """Three members, killed; this version finds in each what the old one does, and serves it."""
+    """The three members are killed, not stopped. This version must also serve their data."""
     backup = tmp_path / "backup"
     with running_cluster(tmp_path, 3, "--snapshot-entries", "50", sources=sources) as cluster:
         again = store_some_of_everything(cluster)
@@ -39,7 +39,7 @@ def test_directories_and_a_backup_of_a_released_version_open_whole(
 
 
 def check_directories(cluster: Cluster, sources: Path) -> None:
-    """Let both versions open copies of them, and say all that is in there."""
+    """Check that both versions dump the same contents from copies of the directories."""
     found = []
     for version in (sources, None):
         named: list[object] = []
@@ -54,7 +54,7 @@ def check_directories(cluster: Cluster, sources: Path) -> None:
 
 
 def check_backup(backup: Path, sources: Path, again: list[Write], stored: Belongings) -> None:
-    """It is described alike, and a cluster made of it has all data."""
+    """Check that both versions describe the backup alike, and that a restore has all data."""
     described = json.loads(verb(sources, "info", backup, "--json"))
     assert described.items() <= json.loads(verb(None, "info", backup, "--json")).items()
     ports = free_ports(2)
@@ -70,14 +70,14 @@ def check_backup(backup: Path, sources: Path, again: list[Write], stored: Belong
 
 
 def verb(sources: Path | None, *words: object) -> bytes:
-    """Run ``anchor snapshot WORD…`` to its good end; what it prints."""
+    """Run ``anchor snapshot WORD…``, which must succeed, and return its output."""
     done = run_verb(sources, "snapshot", *words)
     assert done.returncode == 0, done.stderr.decode()
     return done.stdout
 
 
 def in_a_new_cluster(stored: Belongings) -> Belongings:
-    """Which says of a session that has ended only that it was another cluster's."""
+    """Return the data as a restored cluster reports it: closed sessions count as foreign."""
     return stored._replace(
         again=[
             answer._replace(status=404, code="session_foreign")

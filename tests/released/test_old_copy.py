@@ -1,4 +1,4 @@
-"""An older copy of a disk is put back under a released version, which does not ask."""
+"""A data directory is rolled back on a node that runs a release without rollback detection."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ pytestmark = only_oldest
 def going_over(
     directory: Path, sources: Path
 ) -> Iterator[tuple[Cluster, NodeProcess, NodeProcess]]:
-    """A cluster in which the last member is old, so that others may be; its leader, a follower."""
+    """Yield a partly upgraded cluster, its leader and a follower.
+
+    The last member keeps running the release, so that the others can still be downgraded.
+    """
     with running_cluster(directory, 3, sources=sources) as cluster:
         leader, follower, _ = cluster.nodes
         for node in (leader, follower):
@@ -38,7 +41,6 @@ def going_over(
 def test_a_leader_names_the_member_that_has_forgotten_and_feeds_it_again(
     tmp_path: Path, sources: Path
 ) -> None:
-    """It was left behind for ever, and counted on, without a word."""
     with going_over(tmp_path, sources) as (cluster, leader, victim):
         victim.sources = sources
         with put_back(victim, tmp_path):
@@ -47,14 +49,14 @@ def test_a_leader_names_the_member_that_has_forgotten_and_feeds_it_again(
             cluster.wait_until_caught_up()
         victim.start()
         eventually(
-            "the leader says so",
+            "the leader logs the loss",
             lambda: f"{victim.node_id} has lost entry" in leader.log_path.read_text(),
         )
         cluster.wait_until_caught_up()
 
 
 def test_a_released_version_is_no_way_back_for_an_older_copy(tmp_path: Path, sources: Path) -> None:
-    """It reads the directory, but nobody listens to it."""
+    """The release opens the directory, but the other members reject the node."""
     with going_over(tmp_path, sources) as (cluster, leader, victim):
         with put_back(victim, tmp_path):
             cluster.wait_until_whole()

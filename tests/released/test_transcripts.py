@@ -1,4 +1,4 @@
-"""What counts as a break is seen, and what does not is passed over."""
+"""The transcript comparison detects incompatible changes and ignores compatible ones."""
 
 from __future__ import annotations
 
@@ -13,12 +13,11 @@ RELEASED = {"key": "a", "mod_index": 7, "version": 2, "entries": [{"next": None}
 
 
 def between(old: object, new: object) -> list[Difference]:
-    """What differs between two answers to the same question, as each run gives it."""
+    """Return the differences between two responses to the same request."""
     return list(differences(equalised([Step("GET", old)], {}), equalised([Step("GET", new)], {})))
 
 
 def test_what_is_more_is_no_break_nor_is_another_index_or_term() -> None:
-    """Programs pass over what they do not know."""
     assert between(RELEASED, {**RELEASED, "mod_index": 900, "term": 4, "new": 1}) == []
 
 
@@ -37,14 +36,13 @@ def test_what_is_more_is_no_break_nor_is_another_index_or_term() -> None:
     ],
 )
 def test_what_is_missing_or_changed_is_a_break(changed: dict[str, Any], where: str) -> None:
-    """Of a value, of its type, however deep."""
+    """A change of value or type counts at any depth."""
     assert [found.where for found in between(RELEASED, {**RELEASED, **changed})] == [where]
     gone = {name: value for name, value in RELEASED.items() if name not in changed}
     assert [found.where for found in between(RELEASED, gone)] == [f"/{next(iter(changed))}"]
 
 
 def test_an_index_stands_for_the_write_that_it_is_of() -> None:
-    """Which one an answer means is compared, whatever it is called in this run."""
 
     def run(*indexes: int) -> list[Step]:
         return equalised([Step("GET", {"ETag": f'"{index}"'}) for index in indexes], {})
@@ -54,7 +52,7 @@ def test_an_index_stands_for_the_write_that_it_is_of() -> None:
 
 
 def test_names_are_put_for_what_is_only_called_so_in_this_run() -> None:
-    """In questions and answers, also within a text."""
+    """They are replaced in requests and responses, also inside text."""
     (step,) = equalised(
         [Step("GET a:1", {"a:1": "at a:1, not a:12"})], {"a:1": "<n>", "a:12": "<m>"}
     )
@@ -62,7 +60,7 @@ def test_names_are_put_for_what_is_only_called_so_in_this_run() -> None:
 
 
 def test_a_correction_is_for_one_answer_and_has_to_correct_something() -> None:
-    """Else it would hide a break, or outlive its reason."""
+    """Otherwise a correction could hide an incompatibility or outlive its reason."""
     found = between(RELEASED, {**RELEASED, "key": "b", "version": 3})
     key, version = (Correction("GET", "a reason", where) for where in ("/key", "/version"))
     assert unexpected(found, [key, version]) == []

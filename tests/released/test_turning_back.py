@@ -1,4 +1,4 @@
-"""A backup of a released version, which has no revisions, is restored when its cluster has some."""
+"""Restoring a backup that predates revisions, after the cluster has issued revisions."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def node(tmp_path: Path, released: Released, sources: Path) -> Iterator[NodeProcess]:
-    """Give the only member of a cluster, of the released version."""
+    """A single-node cluster that runs the release."""
     http_port, port = free_ports(2)
     node = NodeProcess("node1", (port, http_port), tmp_path / "node1", [])
     found_alone(node, released.protocol)
@@ -33,7 +33,7 @@ def node(tmp_path: Path, released: Released, sources: Path) -> Iterator[NodeProc
 
 
 def start(node: NodeProcess, sources: Path | None, protocol: int) -> None:
-    """Start it as a version, and wait until it leads and this is its cluster's protocol."""
+    """Start a version and wait until the node leads with the given cluster protocol."""
     node.sources = sources
     node.start()
 
@@ -41,14 +41,14 @@ def start(node: NodeProcess, sources: Path | None, protocol: int) -> None:
         status = node.status() or {}
         return (status.get("role"), status.get("protocol_version")) == ("leader", protocol)
 
-    eventually("it speaks as it should", speaks)
+    eventually("the node leads with the expected protocol", speaks)
 
 
 @only_oldest
 def test_whoever_followed_a_cluster_is_told_though_its_backup_is_older_than_revisions(
     tmp_path: Path, released: Released, sources: Path, node: NodeProcess
 ) -> None:
-    """Whichever version restores it; and the released one can run what this one has restored."""
+    """Either version may restore, and the release can run what this version restored."""
     at = f"127.0.0.1:{node.http_port}"
     empty, backup = tmp_path / "empty", tmp_path / "backup"
     verb(sources, "save", empty, "--endpoints", at)

@@ -1,4 +1,4 @@
-"""A cluster goes over from a released version to this one while clients use it, and back."""
+"""Rolling upgrade from a release to this version, and downgrade, while clients write."""
 
 from __future__ import annotations
 
@@ -22,20 +22,18 @@ if TYPE_CHECKING:
 
 COUNTING, WRITING = 3, 2  # clients
 PAUSE_SECONDS = 0.02
-DONE_MEANWHILE = 10  # increments of each client between two restarts
+DONE_MEANWHILE = 10  # increments per client between two restarts
 FLAGS = ("--snapshot-entries", "50")
 
 
 def test_a_cluster_goes_over_node_by_node_and_back_under_load(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:
-    """Two nodes go over and come back; then all go over. No write is lost, each counter is exact.
+    """Upgrade two nodes, downgrade them, then upgrade all. No write may be lost or repeated.
 
-    While one of them stays at the old protocol, there is a way back for all.
-
-    As long as a member is old the cluster speaks as it did, and nobody writes what that one cannot
-    read. A node of each version loses its disk when all others are of the other one: it gets their
-    snapshot.
+    While one member runs the release or is pinned to its protocol, the cluster keeps the old
+    protocol and every node can be downgraded. A node of each version also loses its disk while the
+    others run the other version, and recovers from their snapshot.
     """
     old, new = sources, None
     with running_cluster(tmp_path, 3, *FLAGS, sources=old) as cluster:
@@ -55,16 +53,17 @@ def test_a_cluster_goes_over_node_by_node_and_back_under_load(
                 clients.go_on()
             restart(three, new)
             cluster.wait_until_whole()
-            eventually("they speak all they can", lambda: speaks(cluster) == {NEWEST_PROTOCOL})
+            eventually("the protocol is upgraded", lambda: speaks(cluster) == {NEWEST_PROTOCOL})
             clients.go_on()
         assert clients.wrong() == []
 
 
 @only_oldest  # later releases support TLS
 def test_members_of_two_versions_pass_orders_on(tmp_path: Path, sources: Path) -> None:
-    """Who does not lead asks the leader, of whichever version, to hand over.
+    """A follower forwards a leadership transfer to a leader of the other version.
 
-    Where the new one encrypts, both speak if it is permissive, and else both say what is wrong.
+    If only the new node uses TLS, the two communicate in permissive mode. In strict mode both log
+    the mismatch.
     """
     folder = made_in(tmp_path / "s", "node1")
     secure = f"--secure={folder / 'node1'}"
@@ -82,11 +81,11 @@ def test_members_of_two_versions_pass_orders_on(tmp_path: Path, sources: Path) -
         new._flags = (secure,)
         restart(new, None)
         for node, said in (old, "start this node with --secure"), (new, "it does not encrypt"):
-            eventually("it says so", lambda: said in node.log_path.read_text())  # noqa: B023
+            eventually("it logs why", lambda: said in node.log_path.read_text())  # noqa: B023
 
 
 def let_the_log_begin_later(cluster: Cluster) -> None:
-    """Have more of it than nodes keep in memory, and its beginning dropped from the disks."""
+    """Write more than the log cache holds, until every node has compacted its log."""
     for _ in range(17):
         assert cluster.nodes[0].request("PUT", "/kv/large", bytes(1 << 20))[0] == 200
 
@@ -94,25 +93,25 @@ def let_the_log_begin_later(cluster: Cluster) -> None:
         assert cluster.nodes[0].request("PUT", "/kv/small", b"x")[0] == 200
         return all(status_of(node)["first_log_index"] > 1 for node in cluster.nodes)
 
-    eventually("the log begins later", is_dropped)
+    eventually("the log is compacted", is_dropped)
 
 
 def restart(node: NodeProcess, sources: Path | None) -> None:
-    """Stop a node, and start it as another version."""
+    """Stop a node and start it with another version."""
     node.stop()
     node.sources = sources
     node.start()
 
 
 def hold(released: Released, node: NodeProcess, sources: Path | None) -> None:
-    """Start a node as a version that stays at the protocol of the released one."""
+    """Restart a node with its protocol pinned to the release's."""
     node._flags = (*FLAGS, f"--stay-at-protocol={released.protocol}")
     restart(node, sources)
     node._flags = FLAGS
 
 
 def replace(node: NodeProcess, sources: Path | None) -> None:
-    """Let a node lose its disk, and start it as this version in its own place."""
+    """Wipe a node's disk and start the given version with ``--replace``."""
     node.lose_disk()
     node.sources = sources
     node._flags = (*FLAGS, "--replace")
@@ -122,17 +121,17 @@ def replace(node: NodeProcess, sources: Path | None) -> None:
 
 
 def speaks(cluster: Cluster) -> set[int]:
-    """What protocol the cluster speaks, in the eyes of each node."""
+    """Return the cluster protocol versions that the nodes report."""
     return {status_of(node)["protocol_version"] for node in cluster.nodes}
 
 
 def status_of(node: NodeProcess) -> dict[str, int]:
-    """What a node that is up says of itself."""
-    return eventually(f"{node.node_id} answers", node.status)
+    """Return the status of a running node."""
+    return eventually(f"{node.node_id} responds", node.status)
 
 
 class Clients:
-    """Some that count in sessions, and some that write keys of their own."""
+    """Clients that increment counters in sessions, and clients that write their own keys."""
 
     def __init__(self, cluster: Cluster, directory: Path) -> None:
         self._cluster = cluster
@@ -161,7 +160,7 @@ class Clients:
             client.join(30)
 
     def go_on(self) -> None:
-        """Wait until each has counted some more."""
+        """Wait until every counting client has made progress."""
         wanted = [len(client.tally.done) + DONE_MEANWHILE for client in self._counting]
         eventually(
             "all clients count",
@@ -172,10 +171,10 @@ class Clients:
         )
 
     def wrong(self) -> list[str]:
-        """Settle what is open, and give all that is not as clients were told."""
+        """Resolve pending writes, then return every violation of what was acknowledged."""
         for client in self._counting:
             client.settle()
-        self._cluster.wait_until_caught_up()  # what was settled too: each node is asked for its own
+        self._cluster.wait_until_caught_up()  # counters are read from each node's own state
         nodes = self._cluster.nodes
         found = {node.node_id: counters_on(self._cluster, at) for at, node in enumerate(nodes)}
         counted = Run(0, [client.tally for client in self._counting], found, 0, 0, {})

@@ -1,15 +1,14 @@
-"""Transcripts of what was asked and answered, and how those of two versions differ.
+"""Transcripts of requests and responses, and their comparison between two versions.
 
-A transcript is a list of steps, each a question and its answer as JSON knows it. Two runs of the
-same scenario never say quite the same: indexes, terms, times, ports and ids are others. So they
-are made equal first:
+A transcript is a list of steps, each a request label and its response as JSON. Indexes, terms,
+times, ports and IDs differ between any two runs, so transcripts are normalized first:
 
-- ``Names`` are for words that a scenario knows: an address becomes ``<node1>``.
-- The index of a write (:data:`INDEXES`) becomes the step that showed it first: which write an
-  answer means is compared, what index that got is not.
-- Of what is measured or drawn (:data:`ANY`) only the type is left.
+- ``names`` replaces values that the scenario knows: an address becomes ``<node1>``.
+- A write's log index (:data:`INDEXES`) becomes the number of the step that first showed it, so the
+  comparison checks which write a response refers to.
+- Measured and random values (:data:`ANY`) are reduced to their type.
 
-Then a later version may add fields, and nothing else: :func:`differences`.
+After that, a later version may only add fields (:func:`differences`).
 """
 
 from __future__ import annotations
@@ -28,60 +27,61 @@ REVISIONS = {"X-Revision", "revision", "create_revision", "mod_revision", "oldes
 """These are equal in two runs only if both make the same changes to a new cluster."""
 
 ANY = REVISIONS | {
-    # of the log and the cluster
+    # log and cluster state
     "term", "X-Raft-Term", "X-Applied-Index", "commit_index", "applied_index", "last_log_index",
     "first_log_index", "snapshot_index", "snapshot_time", "configuration_index", "match_index",
     "lag", "replication_lag", "digest", "cluster_id", "incarnation", "last_included_index",
     "last_included_term", "last_log_term",
-    # of the moment and the machine
+    # time and machine
     "Date", "time", "created", "uptime_seconds", "last_contact_ms", "round_trip_ms", "requests",
     "disk", "sessions", "number", "bytes",
     "leaderless_seconds", "ends",
-    # of the version
+    # version
     "protocol_version", "newest_protocol", "oldest_protocol",
-    # for people: a sentence may always be said better
+    # human-readable text, which may be reworded
     "detail", "title", "message",
 }  # fmt: skip
 
-# Among words: numbers, times, sizes, digests.
+# Numbers, times, sizes and digests in text output.
 VALUE = re.compile(r"(?=.*[0-9])[0-9a-fTZ.:,+-]+")
 
-# Names with two meanings: of a release, and of a key; of an event, and of a key.
+# Fields with two meanings, and the type of the one that varies: a release's version (not a key's),
+# and the next event number (not the next key).
 MEASURED = {"version": str, "next": int}
 
-# What is null until it is known, as it happens.
+# Fields that are null until a value is known, which depends on timing.
 UNKNOWN_AT_FIRST = {"snapshot_time": "str"} | dict.fromkeys(
     ("last_contact_ms", "round_trip_ms", "match_index", "lag", "p50", "p99"), "a number"
 )
 
 
 class Step(NamedTuple):
-    """One question, in the scenario's words, and the answer."""
+    """A request label and its response."""
 
     asked: str
     answer: Json
 
 
 class Difference(NamedTuple):
-    """One thing that an old version says and the new one does not."""
+    """A part of the old version's response that the new version changed or omitted."""
 
     asked: str
-    where: str  # in the answer: names and positions, with a slash between them
+    where: str  # path in the response: field names and list positions, joined by slashes
     old: Json
     new: Json
 
 
 class Missing:
-    """Nothing is there."""
+    """Stands for an absent field."""
 
     def __repr__(self) -> str:
         return "nothing"
 
 
 def differences(old: Sequence[Step], new: Sequence[Step]) -> Iterator[Difference]:
-    """Give what is missing or changed; both are equalised."""
+    """Yield what is missing or changed. Both transcripts must be normalized."""
     for before, after in zip(old, new, strict=True):
-        if before.asked != after.asked:  # it went another way, after what differed before
+        if before.asked != after.asked:  # the scenario diverged after an earlier difference
             yield Difference(before.asked, "", before.asked, after.asked)
             return
         yield from _between(before.answer, after.answer, before.asked, "")
@@ -101,7 +101,7 @@ def _between(old: Json, new: Json, asked: str, where: str) -> Iterator[Differenc
 def equalised(
     steps: Sequence[Step], names: Mapping[str, str], varying: Container[str] = ANY
 ) -> list[Step]:
-    """Make what differs from run to run equal; ``names`` says what words stand for."""
+    """Normalize what differs between runs. ``names`` maps run-specific text to placeholders."""
     equal = _Equaliser(names, varying)
     return [equal.step(number, step) for number, step in enumerate(steps)]
 
@@ -113,7 +113,7 @@ class _Equaliser:
         longest_first = sorted(names, key=len, reverse=True)
         self._known = re.compile("|".join(map(re.escape, longest_first)) or r"(?!)")
         self._indexes: dict[str, str] = {}
-        self._shown = 0  # indexes that this step was the first to show
+        self._shown = 0  # number of indexes first seen in this step
 
     def step(self, number: int, step: Step) -> Step:
         self._number, self._shown = number, 0
@@ -146,7 +146,7 @@ class _Equaliser:
 
 
 def _kind(value: Json, field: str) -> Json:
-    """Of what type it is: whole or not, a number is a number."""
+    """Reduce a value to its type. Integers and floats count as one type."""
     if isinstance(value, dict):
         return {name: _kind(each, name) for name, each in value.items()}
     if isinstance(value, list):

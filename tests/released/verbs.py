@@ -1,4 +1,4 @@
-"""A scenario that runs every verb: what it prints, and its exit code."""
+"""A scenario that runs every subcommand and records its output and exit code."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ LINES = '{"key":"many/1","value":"1"}\n{"key":"/w==","key_encoding":"base64","va
 
 
 def every_verb(endpoints: str, directory: Path, extra: NodeProcess) -> list[tuple[str, str]]:
-    """Ask a whole cluster without keys, in which ``extra`` is a learner, and remove that one.
+    """Return command lines with their standard input, for a healthy, empty cluster.
 
-    Gives command lines, and what each reads from standard input.
+    ``extra`` must be a learner; the commands remove it.
     """
     at = f"--endpoints {endpoints}"
     restored = f"--dir {directory}/restored"
@@ -61,7 +61,7 @@ def every_verb(endpoints: str, directory: Path, extra: NodeProcess) -> list[tupl
 
 
 def without_a_leader(endpoints: str) -> list[tuple[str, str]]:
-    """Of three nodes one is left, and knows of no leader."""
+    """Return command lines for a cluster in which one of three nodes is left."""
     at = f"--endpoints {endpoints}"
     return [
         (f"get b --timeout 6s {at}", ""),  # the node itself waits for 5 s
@@ -74,7 +74,7 @@ def without_a_leader(endpoints: str) -> list[tuple[str, str]]:
 
 
 def run_verbs(sources: Path | None, lines: list[tuple[str, str]]) -> list[Step]:
-    """Run them one after the other, in a version."""
+    """Run the command lines in order with the given version."""
     commands = json.dumps([(line.split(), given) for line, given in lines])
     outcomes = json.loads(run_script(sources, "commands.py", stdin=commands.encode()))
     return [
@@ -84,7 +84,7 @@ def run_verbs(sources: Path | None, lines: list[tuple[str, str]]) -> list[Step]:
 
 
 def read(words: list[str], said: str) -> dict[str, Any]:
-    """Read output as scripts do: of a table the columns by their places, of sentences the words."""
+    """Parse output as a script would: tables by column position, sentences by word."""
     if ("--json" in words or words[0] == "txn") and said:
         return {"json": json.loads(said)}
     if words[0] in TABLES:

@@ -1,4 +1,4 @@
-"""The released versions that later ones have to be good for, and how to get at their sources."""
+"""The releases that this version must stay compatible with, and access to their sources."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ CACHE = ROOT / ".cache"
 
 
 class Released(NamedTuple):
-    """The last commit of a format, of data or of what members say to each other."""
+    """A release: the last commit with a given data format or peer protocol."""
 
     commit: str
-    protocol: int  # the newest that it speaks
+    protocol: int  # the newest protocol that it supports
 
     def __str__(self) -> str:
         return self.commit[:7]
@@ -32,11 +32,11 @@ RELEASED = (
 
 
 class NoHistoryError(Exception):
-    """A commit cannot be had here; one line says why, and what to do."""
+    """A commit is not in this checkout. The message says why and what to do."""
 
 
 def sources_of(commit: str) -> Path:
-    """Give the directory with the package ``anchor`` of a commit, made if it is not there yet."""
+    """Return a directory with the commit's ``anchor`` package, extracting it if necessary."""
     try:
         whole = _git("rev-parse", "--verify", f"{commit}^{{commit}}").decode().strip()
         directory = CACHE / f"anchor-{whole[:12]}"
@@ -45,8 +45,8 @@ def sources_of(commit: str) -> Path:
     except (FileNotFoundError, subprocess.CalledProcessError) as error:
         said = getattr(error, "stderr", b"").decode(errors="replace").strip() or str(error)
         raise NoHistoryError(
-            f"there is no version {commit[:12]} here ({said.splitlines()[0]}); it comes from the "
-            "history: take a whole clone, or `git fetch --unshallow`"
+            f"commit {commit[:12]} is not available ({said.splitlines()[0]}); it comes from the Git "
+            "history: use a full clone, or run `git fetch --unshallow`"
         ) from None
     return directory
 
@@ -56,7 +56,7 @@ def _git(*arguments: str) -> bytes:
 
 
 def _unpack(packed: bytes, directory: Path) -> None:
-    """Have it there whole or not at all; others may be at it too."""
+    """Extract atomically, because parallel tests may extract the same commit."""
     CACHE.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=CACHE) as temporary:
         unpacked = Path(temporary) / "unpacked"
@@ -65,5 +65,5 @@ def _unpack(packed: bytes, directory: Path) -> None:
         try:
             unpacked.rename(directory)
         except OSError:
-            if not directory.exists():  # else somebody was faster
+            if not directory.exists():  # otherwise another process finished first
                 raise
