@@ -1,22 +1,22 @@
-"""Backups that a node makes by itself, in a folder that all nodes share or each has its own of.
+"""Scheduled backups, written to a directory that is either shared by all nodes or local to each.
 
-Nobody has to agree on anything: each node looks into its folder, and at who is up. The first voter
-by name makes them (``assignment.py``), so that folders of their own have one series, not shreds of one;
-whether it leads does not matter, for a backup costs next to nothing. What is due is known from the
-files, so restarts make no difference. If two nodes ever make one at a time there is one more.
+The nodes need no agreement: each one checks its directory and which peers are up. The first voter
+in name order takes the backups, so that local directories hold one complete series and not
+fragments. It need not be the leader, because a backup costs very little. The schedule is derived
+from the existing files, so restarts do not affect it. If two nodes ever take a backup at the same
+time, the only result is an extra file.
 
-A backup is made by a process of its own, of the lowest priority, from a snapshot: hard links. So
-neither a million keys nor a folder that does not answer hold the node up, and a node that stops
-waits for neither.
+A separate process with the lowest priority writes the backup from a snapshot (hard links). Neither
+a large data set nor a hung directory can therefore block the node or delay its shutdown.
 
-=================  =================================================================================
-``options.py``     what the settings say
-``scheduler.py``   the greenlet: looks, decides, has it done
-``assignment.py``       whose turn it is
-``directory.py``      what is in the folder, and whose
-``launcher.py``       has one made, and hears how it goes
-``worker.py``      the program that makes it; nothing else of ``anchor.node`` is loaded there
-``subprocess_io.py``     how a program runs beside a node
-``failures.py``    what goes wrong, said once
-=================  =================================================================================
+====================  ==============================================================================
+``options.py``        the backup settings
+``scheduler.py``      the greenlet that decides when to take a backup, and starts it
+``assignment.py``     which node takes the next backup
+``directory.py``      file names, directory listing and retention
+``launcher.py``       starts the worker process and reads its progress reports
+``worker.py``         the worker process; it imports nothing else from ``anchor.node``
+``subprocess_io.py``  runs a Python script as a child process, with a line protocol
+``failures.py``       the current failures, each logged once
+====================  ==============================================================================
 """

@@ -1,10 +1,12 @@
-"""Whose turn it is to make a backup: decided by each node for itself, from what it sees.
+"""Decides which node takes the next backup. Each node decides locally, without coordination.
 
-It is the turn of the first voter by name. Others come after it, in order, once those before them
-have not been heard of for a while: one that restarts has its turn back. Where all put theirs into
-one folder, they also see that none comes, whatever keeps the others from it: then the second makes
-one when two are due, the third when three are. But not while a first attempt is seen to get on:
-where a backup takes longer than the interval, all would make them at once.
+The first voter in name order is responsible. A later voter takes over only after all earlier ones
+have been silent for a while, so a restart does not move the responsibility.
+
+In a shared directory the nodes also see when backups stop arriving for any other reason. The second
+voter then takes one after two intervals, and the third after three. They wait while another node's
+first attempt is making progress; otherwise all nodes would start at once whenever a backup takes
+longer than the interval.
 """
 
 from __future__ import annotations
@@ -21,23 +23,24 @@ if TYPE_CHECKING:
     from anchor.transport import Transport
 
 PATIENCE_SECONDS = 600.0
-"""A node that is away for less is being restarted; a backup that rests for less is only slow."""
+"""A shorter absence is treated as a restart, and a shorter pause in a backup as slowness."""
 
 _NEEDED = {"membership", "leader", "caught_up"}
 
 
 class Signs:
-    """Signs of life in the folder: that files change. Their times are of another clock."""
+    """Detects progress from file changes. File times come from another clock and cannot be used."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._changed_at = clock()
         self._whole: list[Path] = []
-        # By node, its first attempt since these changed. Who fails begins anew, and may for ever.
+        # Each node's first attempt since the finished backups changed. Retries do not count,
+        # because a failing node may retry forever.
         self._attempts: dict[str, BackupFile] = {}
 
     def still_seconds(self, contents: Contents) -> float:
-        """Take in what is there, and say for how long no backup has come, gone, or got on."""
+        """Record a listing; return the seconds since a backup appeared, vanished or grew."""
         whole = [file.path for file in contents.files]
         if whole != self._whole:
             self._whole, self._attempts, self._changed_at = whole, {}, self._clock()
@@ -49,7 +52,7 @@ class Signs:
 
 
 class Turns:
-    """Knows the others."""
+    """Tracks this node's rank among the voters that are alive."""
 
     def __init__(
         self,
@@ -63,12 +66,12 @@ class Turns:
         self._every_seconds = every_seconds
         self._patience_seconds = min(PATIENCE_SECONDS, every_seconds)
         self._clock = clock
-        self._missed_since: dict[str, float] = {}  # who was never heard of, maybe yet
+        self._missed_since: dict[str, float] = {}  # for members that have sent nothing yet
         self._signs = Signs(clock)
-        self._is_shared = False  # it stays so when the last file of another node has gone
+        self._is_shared = False  # stays True after the other nodes' files are deleted
 
     def is_due(self, contents: Contents, now: float) -> bool:
-        """Whether this node shall make one, at this time since 1970. Ask now and then."""
+        """Return whether this node should take a backup at Unix time ``now``. Call periodically."""
         self._is_shared |= contents.is_shared(self._node.raft.id)
         still_seconds, turn = self._signs.still_seconds(contents), self._turn()
         if turn is None or still_seconds < (turn - 1) * self._patience_seconds:
@@ -77,18 +80,18 @@ class Turns:
         return newest is None or now - newest.made_at >= turn * self._every_seconds
 
     def _turn(self) -> int | None:
-        """Give after how many intervals without any it is this node's turn; None: it is not."""
+        """Return after how many intervals without a backup this node takes one; None for never."""
         if not self._is_up_to_date():
             return None
         before = self._before()
         return 1 + before if not before or self._is_shared else None
 
     def _is_up_to_date(self) -> bool:
-        """Whether it has what all others have: not while it is cut off, or has just started."""
+        """Return False while this node is partitioned or still catching up after a start."""
         return all(check.passed for check in self._node.health() if check.name in _NEEDED)
 
     def _before(self) -> int:
-        """Count who comes before this node and is there."""
+        """Count the live voters that precede this node in name order."""
         raft = self._node.raft
         return sum(
             map(self._is_there, (each for each in raft.configuration.voters if each < raft.id))

@@ -1,16 +1,16 @@
-"""The folder of backups: which are there, and what is ours to remove.
+"""The backup directory: file names, listing and retention.
 
-``anchor-<cluster>-<time>-<node>.backup`` is a whole one, checked and durable: nothing has that name
-before it is. Names sort by time. Of the cluster there are the first letters of its id, so that two
-clusters may have the same folder; what has any other name is not ours.
+``anchor-<cluster>-<time>-<node>.backup`` is a finished backup. A file gets this name only after it
+has been verified and synced. Names sort by time. ``<cluster>`` is a prefix of the cluster id, so
+two clusters can share a directory. Files with any other name are left alone.
 
-Beside it lies ``.<name>.then`` as long as the command that is to be run after it has not been.
+The marker ``.<name>.then`` exists until the post-backup command has succeeded.
 
 A wrong clock can date a backup in the future. Such a backup is older than the next one to be made,
 whatever its name says, so it is deleted first. It does not count as the newest backup, not even
 after its date has come: a series of them would otherwise suspend the schedule.
 
-All here blocks, for as long as the file system likes.
+File access here blocks without a timeout.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 CLUSTER_LETTERS = 8
-ABANDONED_SECONDS = 86_400.0  # what another node began, and has not gone on with for so long
+ABANDONED_SECONDS = 86_400.0  # another node's partial file is deleted after this long unchanged
 REMOVED_AT_ONCE = 100
 
 _TIME = "%Y%m%dT%H%M%SZ"
@@ -40,11 +40,11 @@ _UNFINISHED = re.compile(rf"\.(?P<backup>{_NAME.pattern})\.(then|\d+\.part)")
 
 @frozen
 class BackupFile:
-    """A backup: begun at ``made_at``, and last written to at ``written_at``, since 1970."""
+    """A backup file. ``started_at`` and ``modified_at`` are Unix times."""
 
     path: Path
     made_at: float
-    written_at: float  # by the clock of whoever keeps the folder
+    written_at: float  # by the file server's clock
     node_id: str
     size_bytes: int
     awaits_command: bool
@@ -52,11 +52,11 @@ class BackupFile:
 
 @frozen
 class Contents:
-    """What is in the folder, of this cluster: whole backups from the oldest to the newest."""
+    """This cluster's files in the directory. ``files`` are the finished backups, oldest first."""
 
     files: tuple[BackupFile, ...] = ()
-    begun: tuple[BackupFile, ...] = ()  # by other nodes, which may still be at them
-    unfinished: tuple[str, ...] = ()  # names of what a crash has left
+    begun: tuple[BackupFile, ...] = ()  # partial files that other nodes may still be writing
+    unfinished: tuple[str, ...] = ()  # names of files left behind by a crash
     misdated: frozenset[Path] = frozenset()  # of ``files``: seen with a date in the future
 
     def with_misdated(self, earlier: Contents, latest: float) -> Contents:
@@ -65,16 +65,19 @@ class Contents:
         return replace(self, misdated=frozenset(paths))
 
     def newest(self, now: float) -> BackupFile | None:
-        """Give the newest; one that is yet to be made has been made by a clock that was wrong."""
+        """Return the newest backup, ignoring those that are dated in the future."""
         files = (file for file in reversed(self.files) if file.path not in self.misdated)
         return next((file for file in files if file.made_at <= now), None)
 
     def is_shared(self, node_id: str) -> bool:
-        """Whether other nodes have put theirs here too."""
+        """Return whether the directory holds backups of other nodes."""
         return any(file.node_id != node_id for file in self.files)
 
     def superfluous(self, kept: int) -> tuple[str, ...]:
-        """Name what goes once there is one more, so that ``kept`` are left; not all at once."""
+        """Return the names to delete after the next backup so that ``keep`` backups remain.
+
+        At most ``MAX_DELETIONS`` backups are returned.
+        """
         by_age = sorted(self.files, key=lambda file: file.path not in self.misdated)
         files = by_age[: max(0, len(self.files) + 1 - kept)][:REMOVED_AT_ONCE]
         marks = [mark_of(file.path.name) for file in files if file.awaits_command]
@@ -82,22 +85,22 @@ class Contents:
 
 
 def name_of(cluster_id: str, node_id: str, made_at: datetime) -> str:
-    """Name a backup."""
+    """Return the file name of a backup."""
     return f"anchor-{cluster_id[:CLUSTER_LETTERS]}-{made_at.strftime(_TIME)}-{node_id}.backup"
 
 
 def mark_of(name: str) -> str:
-    """Name the file that says that a command is to be run after this backup."""
+    """Return the name of the marker file for a backup whose command has not succeeded yet."""
     return f".{name}.then"
 
 
 def look_into(folder: Path, cluster_id: str, node_id: str, now: float) -> Contents:
-    """See what is there, and that more can be put there; raises OSError."""
+    """List this cluster's files. Raises OSError if the directory is unreadable or read-only."""
     names = {path.name for path in folder.iterdir()}
     if os.statvfs(folder).f_flag & os.ST_RDONLY:
-        raise OSError(errno.EROFS, "it is read-only here", str(folder))
+        raise OSError(errno.EROFS, "the file system is read-only", str(folder))
     if not os.access(folder, os.W_OK | os.X_OK):
-        raise PermissionError(errno.EACCES, "this user may not write to it", str(folder))
+        raise PermissionError(errno.EACCES, "this user has no write permission", str(folder))
     files, begun, unfinished = [], [], []
     for name in sorted(names):
         found = _NAME.fullmatch(name) or _UNFINISHED.fullmatch(name)
@@ -106,7 +109,7 @@ def look_into(folder: Path, cluster_id: str, node_id: str, now: float) -> Conten
         try:
             made_at = datetime.strptime(found["time"], _TIME).replace(tzinfo=UTC).timestamp()
             status = (folder / name).stat()
-        except (FileNotFoundError, ValueError):  # another node has removed it; no such time
+        except (FileNotFoundError, ValueError):  # deleted by another node, or an invalid date
             continue
         file = BackupFile(
             folder / name,

@@ -1,4 +1,4 @@
-"""What goes wrong with backups: said once when it begins, and kept until it works again."""
+"""Tracks backup failures. Each is logged once and stays on record until its step succeeds."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ if TYPE_CHECKING:
     from anchor.node.events import Events
 
 _WORDS = {
-    "folder": "cannot keep backups in {folder}: {why}",
-    "backup": "a backup went wrong: {why}",
-    "command": "made a backup, but the command after it failed: {why}",
+    "folder": "cannot use the backup directory {directory}: {reason}",
+    "backup": "backup failed: {reason}",
+    "command": "the backup succeeded, but the post-backup command failed: {reason}",
 }
 STEPS = tuple(_WORDS)
-"""What can go wrong: to see the folder, to make a backup, and what is to be run after it."""
+"""The steps that can fail: listing the directory, the backup, and the post-backup command."""
 
 
 class Troubles:
-    """Those of one node."""
+    """The current backup failures of one node."""
 
     def __init__(
         self, events: Events, folder: object, clock: Callable[[], float] = time.time
@@ -29,29 +29,29 @@ class Troubles:
         self._events = events
         self._folder = folder
         self._clock = clock
-        self.present: dict[str, str] = {}  # by step: what was said of it
+        self.present: dict[str, str] = {}  # the logged message, by step
         self._why: dict[str, str] = {}
-        self.failed_at = dict.fromkeys(STEPS, 0.0)  # last, since 1970
+        self.failed_at = dict.fromkeys(STEPS, 0.0)  # Unix time of each step's last failure
 
     def failed(self, step: str, why: str, said: str = "") -> None:
-        """It did. Nobody has to hear the same twice; ``said`` may differ each time."""
+        """Record a failure. It is logged again only if ``reason`` changes; ``output`` may vary."""
         self.failed_at[step] = self._clock()
         if step not in self.present or self._why[step] != why:
             self._why[step] = why
             details = f"{why}: {said}" if said else why
-            words = _WORDS[step].format(folder=self._folder, why=details)
+            words = _WORDS[step].format(directory=self._folder, reason=details)
             self.present[step] = words
             self._events.say("snapshot", words, logging.WARNING, backup_step=step)
 
     def worked(self, step: str) -> bool:
-        """It did; gives whether it had not."""
+        """Clear the step's failure; return whether there was one."""
         return self.present.pop(step, None) is not None
 
     def are_over(self) -> None:
-        """Nothing is to be done any more, or not by this node."""
+        """Clear backup and command failures, because this node has nothing left to retry."""
         for step in ("backup", "command"):
             self.present.pop(step, None)
 
     def __str__(self) -> str:
-        """All of them in one line; nothing if there is none."""
+        """Return all current failures on one line, or an empty string."""
         return "; ".join(self.present.values())

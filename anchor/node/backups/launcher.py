@@ -1,4 +1,4 @@
-"""Has a backup made by ``worker.py``, in a process of its own, and hears how that goes."""
+"""Runs ``worker.py`` in a child process and reads its progress reports."""
 
 from __future__ import annotations
 
@@ -17,31 +17,31 @@ if TYPE_CHECKING:
     from anchor.node.backups.worker import Task
 
 SILENCE_SECONDS = 300.0
-"""Who gets nothing done for so long waits for a folder that does not answer."""
+"""A worker that reports no progress for this long is blocked on a hung directory."""
 
-_END_SECONDS = 10.0  # for the last one, which was told to end
+_END_SECONDS = 10.0  # how long to wait for the previous worker to exit
 
 
 class MakingError(Exception):
-    """It was not done; ``step`` says which part of it."""
+    """A backup task failed in ``step``."""
 
     def __init__(self, step: str, why: str, said: str = "") -> None:
         super().__init__(why)
         self.step = step
-        self.said = said  # by a program, as its last words
+        self.said = said  # the last output of the failed process
 
 
 class Maker:
-    """Has one task done at a time."""
+    """Runs one backup task at a time."""
 
     def __init__(self) -> None:
         self._last: Program | None = None
 
     def do(self, task: Task, hear: Callable[[dict[str, Any]], None]) -> None:
-        """Have it done; ``hear`` is called with what is told meanwhile. Raises MakingError."""
+        """Run the task and pass each progress report to ``on_report``. Raises BackupError."""
         step = "backup" if task.state else "command"
         if self._last is not None and not self._last.has_ended(_END_SECONDS):
-            raise MakingError(step, "the last one still waits for the folder")
+            raise MakingError(step, "the previous backup is still blocked on the directory")
         try:
             program = Program(Path(__file__).with_name("worker.py"), task.encode())
         except OSError as error:
@@ -51,7 +51,7 @@ class Maker:
             _follow(program, step, hear)
         except gevent.Timeout:
             program.end(signal.SIGKILL)
-            raise MakingError(step, "gets no further: the folder does not answer") from None
+            raise MakingError(step, "no progress: the directory does not respond") from None
         except BaseException:
             program.end()
             raise
@@ -63,13 +63,13 @@ def _follow(program: Program, step: str, hear: Callable[[dict[str, Any]], None])
     for line in program.lines(SILENCE_SECONDS):
         try:
             facts = json.loads(line)
-        except ValueError:  # it was not to say that
+        except ValueError:  # unexpected output, such as a traceback
             said = line.decode(errors="replace").strip() or said
             continue
         if "failed" in facts:
-            raise MakingError(facts["failed"], facts["why"], facts["said"])
+            raise MakingError(facts["failed"], facts["reason"], facts["output"])
         if "done" in facts:
             return
         step = "command" if "made" in facts else step
         hear(facts)
-    raise MakingError(step, "its process ended by itself", said)
+    raise MakingError(step, "the backup process exited unexpectedly", said)

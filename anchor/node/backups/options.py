@@ -1,4 +1,4 @@
-"""What a node is told about its backups."""
+"""The settings for scheduled backups."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 @frozen
 class BackupOptions:
-    """Without a ``folder`` there are none."""
+    """Scheduled backups are off if ``directory`` is None."""
 
     folder: Path | None = None
     every_seconds: float = 21_600.0
@@ -23,6 +23,6 @@ class BackupOptions:
 
     @classmethod
     def of(cls, settings: Settings) -> BackupOptions:
-        """Take them from the node's settings."""
+        """Build the options from the node's settings."""
         every_seconds = settings.backup_every_ms / 1000
         return cls(settings.backup_to, every_seconds, settings.backup_keep, settings.backup_then)

@@ -1,4 +1,4 @@
-"""The greenlet that looks after the folder of backups: when one is made, and what is said of it."""
+"""The backup schedule: polls the backup directory, starts due backups and reports the results."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ if TYPE_CHECKING:
     from anchor.node.dependencies import Parts
     from anchor.node.node import Node
 
-CHECK_SECONDS = 1.0  # how often it is asked whether anything is due
-LOOK_SECONDS = 60.0  # how often the folder is looked into
-ANSWER_SECONDS = 30.0  # that it has for that
+CHECK_SECONDS = 1.0  # interval between checks for a due backup
+LOOK_SECONDS = 60.0  # interval between directory listings
+ANSWER_SECONDS = 30.0  # timeout of one listing
 RETRY_SECONDS, RETRY_SECONDS_MAX = 60.0, 900.0
 COMMAND_SECONDS = 3600.0
 MAX_CLOCK_SKEW_SECONDS = 600.0  # between nodes that share a directory
 
 
 class Archivist:
-    """Has backups made, if the options say where to. ``run`` is for a greenlet of its own."""
+    """Takes scheduled backups if a directory is configured. Start ``run`` in its own greenlet."""
 
     def __init__(self, node: Node, parts: Parts) -> None:
         self.options = options = parts.backups
@@ -44,18 +44,18 @@ class Archivist:
         self._parts = parts
         self._turns = Turns(node, parts.transport, options.every_seconds)
         self._maker = Maker()
-        self._looking: Any = None  # what the native thread does
+        self._looking: Any = None  # the listing that is running in a native thread
         self._contents = Contents()
         self._look_at = self._again_at = 0.0
         self._pause_seconds = RETRY_SECONDS
 
     @property
     def newest(self) -> BackupFile | None:
-        """The newest good one in the folder, as it was seen last."""
+        """The newest finished backup in the last directory listing."""
         return self._contents.newest(time.time())
 
     def run(self) -> None:
-        """Look after the folder for ever; without one there is nothing to do."""
+        """Run the schedule forever. Returns at once if no directory is configured."""
         while self.options.folder is not None:
             gevent.sleep(aligned_timers.until(CHECK_SECONDS))
             if self._node.cluster_id:
@@ -69,7 +69,7 @@ class Archivist:
             return
         if time.monotonic() < self._again_at:
             return
-        if not self._look():  # another node may have been faster
+        if not self._look():  # another node may have taken the backup meanwhile
             return
         task = self._find_due()
         if task is None:
@@ -85,7 +85,7 @@ class Archivist:
         self._look()
 
     def _find_due(self) -> Callable[[], None] | None:
-        """Give what is to be done now, if it is this node that shall do it."""
+        """Return the job that this node should run now, if any."""
         newest = self.newest
         if self._turns.is_due(self._contents, time.time()):
             return self._make
@@ -94,28 +94,28 @@ class Archivist:
             return partial(self._run_command, newest) if is_own else None
         return None
 
-    # ----------------------------------------------------------------- the folder
+    # ----------------------------------------------------------------- listing the directory
 
     def _look(self) -> bool:
-        """See what is there; False if that cannot be seen, or nothing can be put there."""
+        """List the directory; return False if it is unreadable or read-only."""
         node, folder = self._node, self.options.folder
-        assert folder is not None  # noqa: S101 - then nothing runs
+        assert folder is not None  # noqa: S101 - ``run`` has checked it
         if self._looking is None:
             call = partial(_outcome, look_into, folder, node.cluster_id, node.member_id)
             self._looking = gevent.get_hub().threadpool.spawn(call)
         self._looking.wait(ANSWER_SECONDS)
         self._look_at = time.monotonic() + min(LOOK_SECONDS, self.options.every_seconds)
         if not self._looking.ready():
-            self.troubles.failed("folder", "it does not answer")
+            self.troubles.failed("folder", "it does not respond")
             return False
         found, self._looking = self._looking.get(), None
         if isinstance(found, OSError):
-            cure = "; make it, or mount it" if isinstance(found, FileNotFoundError) else ""
+            cure = "; create or mount it" if isinstance(found, FileNotFoundError) else ""
             self.troubles.failed("folder", f"{found.strerror or found}{cure}")
             return False
         self._note_contents(found)
         if self.troubles.worked("folder"):
-            self._parts.events.say("snapshot", f"can keep backups in {folder} again")
+            self._parts.events.say("snapshot", f"the backup directory {folder} is usable again")
         return True
 
     def _note_contents(self, found: Contents) -> None:
@@ -130,10 +130,10 @@ class Archivist:
             )
             self._parts.events.say("snapshot", warning, logging.WARNING)
 
-    # ----------------------------------------------------------------- the work
+    # ----------------------------------------------------------------- running tasks
 
     def _make(self) -> None:
-        """Make a backup, and do what comes after it. Raises MakingError."""
+        """Take a backup, apply retention and run the post-backup command. Raises BackupError."""
         options, node = self.options, self._node
         began, now = time.monotonic(), datetime.now(UTC)
         try:
@@ -179,7 +179,7 @@ class Archivist:
         self._parts.events.say("snapshot", what, backup=str(task.path), size_bytes=size_bytes)
 
     def _run_command(self, newest: BackupFile) -> None:
-        """Do what could not be done after the newest one. Raises MakingError."""
+        """Retry the post-backup command for the newest backup. Raises BackupError."""
         name = newest.path.name
         options = self.options
         task = Task(str(options.folder), name, mark_of(name), options.command, COMMAND_SECONDS)
@@ -189,7 +189,7 @@ class Archivist:
 
 
 def _outcome(look: Callable[..., Contents], *arguments: Any) -> Contents | OSError:  # noqa: ANN401
-    """Give what was raised too: raised in a thread of gevent's, it would be printed as well."""
+    """Return an OSError instead of raising it, because gevent's thread pool would print it."""
     try:
         return look(*arguments, time.time())
     except OSError as error:

@@ -1,7 +1,7 @@
-"""A program of ours in a process of its own, beside a node: it reads a line, and writes lines.
+"""Runs a Python script as a low-priority child process that reads one line and writes lines.
 
-The usual ways are closed here. gevent has taken the place of ``subprocess``, and forks: a node may
-be large and has threads. ``posix_spawn`` copies nothing, and takes a ms.
+``subprocess`` is not used because gevent's replacement forks, and a node may be large and has
+threads. ``posix_spawn`` copies nothing and takes about 1 ms.
 """
 
 from __future__ import annotations
@@ -21,15 +21,15 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 PRIORITY = 19
-"""The lowest."""
+"""The lowest scheduling priority."""
 
 _POLL_SECONDS = 0.2
 _PIECE_BYTES = 1 << 16
 
-# It has none of our files and sockets, and finds all that this process does, however it was
-# installed. A module that was imported by its name would bring the package that it is in. In a
-# session of its own a terminal's Ctrl-C does not reach it; and there Linux shares the processor out
-# between sessions first (sched(7), autogroups), so that a low priority among ours would not do.
+# The child closes our descriptors and inherits ``sys.path``, so it works with any kind of
+# installation. It runs the script by path, because an import would load the enclosing package. Its
+# own session keeps a terminal's Ctrl-C away. Linux divides CPU time between sessions first
+# (autogroups, sched(7)), so the session needs a low priority too.
 _BEGINNING = """
 import os, runpy, sys
 priority, path, *sys.path = sys.argv[1:]
@@ -46,9 +46,11 @@ runpy.run_path(path, run_name="__main__")
 
 
 class Program:
-    """One run. ``line`` is all it gets to read; its input ends with ``end``, or with this process.
+    """One run of a script, with ``line`` as its only input.
 
-    Raises OSError if it cannot be started. Greenlets block here, the hub does not.
+    The child's stdin stays open until ``terminate`` is called or this process exits. The
+    constructor raises OSError if the child cannot start. Methods block the calling greenlet, not
+    the hub.
     """
 
     def __init__(self, path: Path, line: bytes) -> None:
@@ -73,14 +75,14 @@ class Program:
             os.close(its_input)
             os.close(its_output)
         self._burial = gevent.spawn(self._bury)
-        make_nonblocking(self._input)  # it may be long until somebody reads there
+        make_nonblocking(self._input)  # the child may be slow to start reading
         make_nonblocking(self._output)
-        with suppress(BrokenPipeError):  # its last words say why
+        with suppress(BrokenPipeError):  # the child's output explains why it exited
             while line:
                 line = line[nb_write(self._input, line) :]
 
     def lines(self, silence_seconds: float) -> Iterator[bytes]:
-        """Give what it writes, line by line; raises gevent.Timeout after so long a silence."""
+        """Yield the child's output lines. Raises gevent.Timeout after that long without output."""
         rest = b""
         while True:
             with gevent.Timeout(silence_seconds):
@@ -91,14 +93,17 @@ class Program:
             yield from lines
 
     def end(self, how: signal.Signals = signal.SIGTERM) -> None:
-        """Tell it to end, and do not wait for that."""
+        """Close the pipes and signal the child, without waiting for it to exit."""
         self._close()
         if not self._burial.ready():
             with suppress(ProcessLookupError):
                 os.kill(self._pid, how)
 
     def has_ended(self, seconds: float) -> bool:
-        """Wait so long for its end, and say whether it came: the kernel may not let it."""
+        """Wait up to ``seconds`` for the exit.
+
+        A child that is blocked in the kernel may not exit.
+        """
         self._burial.join(seconds)
         return self._burial.ready()
 
@@ -107,7 +112,7 @@ class Program:
             os.close(end)
 
     def _bury(self) -> None:
-        """Take note of its end, or it would stay a zombie."""
+        """Reap the child so that it does not remain a zombie."""
         wait = get_original("os", "waitpid")
         with suppress(ChildProcessError):
             while not wait(self._pid, os.WNOHANG)[0]:

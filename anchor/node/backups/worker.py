@@ -1,7 +1,7 @@
-"""Makes one backup, and runs a command after it: a program, started by ``launcher.py``.
+"""The process that writes one backup and runs the post-backup command. ``launcher.py`` starts it.
 
-It is given a :class:`Task` in JSON, one line, and tells how it goes in such lines, some each second
-while it gets on. It ends with its input: whoever started it has ended then, however that happened.
+It reads a :class:`Task` as one line of JSON and writes reports as JSON lines, about one per second
+while it makes progress. It exits when its stdin closes, so it never outlives the node.
 """
 
 from __future__ import annotations
@@ -34,22 +34,28 @@ if TYPE_CHECKING:
     from anchor.storage.backup_format import BackupHeader
 
 PORTION_BYTES = 1 << 20
-"""Goes to the disk at a time. Much at once would hold up who syncs the log there; so would a sync
-of ours after each, for one waits for the other."""
+"""Bytes per writeback.
+
+Larger bursts would delay log syncs on the same disk. So would an fsync after each one, because
+fsyncs wait for each other.
+"""
 PROCESSOR_SHARE = 0.05
-"""Of one core, and no more even where it is idle: what a container may use is counted together, at
-any priority, and the node needs it. A million keys take a minute or two."""
+"""The limit as a fraction of one core, even if the core is idle.
+
+A container's CPU quota counts all priorities together, and the node needs that quota. A million
+keys take a minute or two.
+"""
 TELL_SECONDS = 1.0
-OUTPUT_BYTES = 4096  # of a command, from its end
+OUTPUT_BYTES = 4096  # how much of the end of the command's output is kept
 
 
 @frozen
 class Task:
-    """What to do. Without a ``state`` the backup is there, and only the command is to be run."""
+    """The worker's input. If ``state`` is empty, the backup exists and only the command is run."""
 
     folder: str
     name: str
-    mark: str  # a file that is there while the command has not been run
+    mark: str  # a file that exists until the command has succeeded
     command: tuple[str, ...] = ()
     command_seconds: float = 3600.0
     state: str = ""
@@ -57,24 +63,24 @@ class Task:
     node_id: str = ""
     created: str = ""
     version: str = ""
-    # On the disk of this directory so much stays free: the node needs it.
+    # ``reserve_bytes`` must stay free on the file system of the data directory.
     data: str = ""
     reserve_bytes: int = 0
-    unfinished: tuple[str, ...] = ()  # names that are removed before
-    superfluous: tuple[str, ...] = ()  # and after
+    unfinished: tuple[str, ...] = ()  # file names to delete before the backup
+    superfluous: tuple[str, ...] = ()  # file names to delete after it
 
     @property
     def path(self) -> Path:
-        """The backup."""
+        """The absolute path of the backup file."""
         return Path(self.folder, self.name).absolute()
 
     def encode(self) -> bytes:
-        """Write it as a line."""
+        """Return the task as one line of JSON."""
         return json.dumps(asdict(self)).encode() + b"\n"
 
 
-class Failed(Exception):  # noqa: N818 - it says what has
-    """It could not be done: why, in words that are the same each time, and what else is known."""
+class Failed(Exception):
+    """A step failed. ``reason`` is the same on each attempt; ``output`` holds details that vary."""
 
     def __init__(self, why: str, said: str = "") -> None:
         super().__init__(why)
@@ -82,21 +88,21 @@ class Failed(Exception):  # noqa: N818 - it says what has
 
 
 class Progress:
-    """Tells that there is some, now and then."""
+    """Calls ``report`` at most once every ``REPORT_SECONDS``."""
 
     def __init__(self, tell: Callable[..., None]) -> None:
         self.tell = tell
         self._next = 0.0
 
     def __call__(self) -> None:
-        """Something was done."""
+        """Record that some work was done."""
         if time.monotonic() >= self._next:
             self._next = time.monotonic() + TELL_SECONDS
             self.tell()
 
 
 class Pace:
-    """Has this process take no more than its share of a core."""
+    """Limits this process to ``MAX_CPU_SHARE`` of one core."""
 
     def __init__(self) -> None:
         self._go_on()
@@ -105,7 +111,7 @@ class Pace:
         self._began, self._used = time.monotonic(), time.process_time()
 
     def __call__(self) -> None:
-        """Wait as long as it takes; whoever waited for the processor has waited already."""
+        """Sleep long enough to stay within the limit. Time spent waiting for the CPU counts."""
         used = time.process_time() - self._used
         pause_seconds = self._began + used / PROCESSOR_SHARE - time.monotonic()
         if pause_seconds > 0:
@@ -114,7 +120,7 @@ class Pace:
 
 
 def do(task: Task, tell: Callable[..., None]) -> None:
-    """Do all of it, and tell how it went; raises nothing that is about files or the command."""
+    """Run the task and report the result. File and command errors are reported, not raised."""
     progress = Progress(tell)
     step, left_behind = "backup", None
     try:
@@ -130,22 +136,22 @@ def do(task: Task, tell: Callable[..., None]) -> None:
             raise left_behind
         tell(done=True)
     except OSError as error:
-        tell(failed=step, why=error.strerror or str(error), said=str(error.filename or ""))
+        tell(failed=step, reason=error.strerror or str(error), output=str(error.filename or ""))
     except StorageError as error:
-        tell(failed=step, why="the data cannot be read, or not as it was written", said=str(error))
+        tell(failed=step, reason="the data is unreadable or corrupt", output=str(error))
     except Failed as error:
-        tell(failed=step, why=str(error), said=error.said)
+        tell(failed=step, reason=str(error), output=error.said)
 
 
 # --------------------------------------------------------------------- the backup
 
 
 def make(task: Task, progress: Progress) -> dict[str, int]:
-    """Write a backup, read it again, give it its name."""
+    """Write the backup, verify it and rename it into place; return its size and log index."""
     remove(task.folder, task.unfinished)
     with whole_file(task.path) as file:
         header, written = write(task, file, progress)
-        progress.tell(read=True)  # the snapshot may go
+        progress.tell(read=True)  # the node can release the snapshot
         check(Path(file.name), written, progress)
         if task.command:
             Path(task.folder, task.mark).touch()
@@ -153,7 +159,7 @@ def make(task: Task, progress: Progress) -> dict[str, int]:
 
 
 def remove_old(task: Task) -> Failed | None:
-    """Let older ones go; where that cannot be, the new one is there all the same."""
+    """Delete expired backups. A failure is returned, because the new backup is still valid."""
     try:
         remove(task.folder, task.superfluous)
     except OSError as error:
@@ -162,13 +168,13 @@ def remove_old(task: Task) -> Failed | None:
 
 
 def remove(folder: str, names: Iterable[str]) -> None:
-    """Remove these; somebody else may have been faster."""
+    """Delete the files, ignoring those that another node has already deleted."""
     for name in names:
         Path(folder, name).unlink(missing_ok=True)
 
 
 def write(task: Task, file: BinaryIO, progress: Progress) -> tuple[BackupHeader, bytes]:
-    """Write all of the state to the file, durably; give what it is of, and its SHA-256."""
+    """Write the state to the file and sync it; return the header and the file's SHA-256."""
     path = Path(task.state)
     state = RocksState(path, read_only=True)
     identity = Identity(task.node_id, 0, task.cluster_id)
@@ -180,7 +186,7 @@ def write(task: Task, file: BinaryIO, progress: Progress) -> tuple[BackupHeader,
             backup.close()
     finally:
         state.close()
-        for notes in path.glob("LOG*"):  # RocksDB's own
+        for notes in path.glob("LOG*"):  # RocksDB's info logs
             notes.unlink(missing_ok=True)
     return backup.header, written
 
@@ -211,17 +217,20 @@ def _copy(backup: Backup, file: BinaryIO, task: Task, progress: Progress) -> byt
 def _check_room(file: BinaryIO, needed: int) -> None:
     disk = os.fstatvfs(file.fileno())
     if disk.f_blocks and disk.f_bavail * disk.f_frsize < needed:
-        raise Failed("there is no room for it on the disk that has the node's own data, too")
+        raise Failed("not enough free space on the disk that also holds the node's data")
 
 
 def _pass_on(file: IO[bytes]) -> None:
-    """Have the system write to the disk what it has not yet, and forget what it has (Linux)."""
+    """Start writeback of dirty pages and drop clean ones from the page cache (Linux only)."""
     if hasattr(os, "posix_fadvise"):
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def check(path: Path, written: bytes, progress: Progress) -> None:
-    """Read all of it, from the disk, and compare; its time shows other nodes that this goes on."""
+    """Read the file back from disk and compare its hash. Raises TaskError on a mismatch.
+
+    The file's modification time is updated meanwhile, to show other nodes that there is progress.
+    """
     found, pace, show = sha256(), Pace(), Progress(lambda: _touch(path))
     with path.open("rb") as file:
         while piece := file.read(PORTION_BYTES):
@@ -231,11 +240,11 @@ def check(path: Path, written: bytes, progress: Progress) -> None:
             pace()
         _pass_on(file)
     if found.digest() != written:
-        raise Failed("it is damaged: the file is not what was written")
+        raise Failed("verification failed: the file differs from what was written")
 
 
 def _touch(path: Path) -> None:
-    with contextlib.suppress(OSError):  # not each file system lets us
+    with contextlib.suppress(OSError):  # some file systems do not allow it
         os.utime(path)
 
 
@@ -243,10 +252,10 @@ def _touch(path: Path) -> None:
 
 
 def run(task: Task, progress: Progress) -> None:
-    """Run the command, with the file as its last word; raises Failed or OSError."""
+    """Run the command with the backup's path as its last argument. Raises TaskError or OSError."""
     name = task.command[0]
     try:
-        process = subprocess.Popen(  # noqa: S603 - what the user wants to be run
+        process = subprocess.Popen(  # noqa: S603 - the command that the operator configured
             [*task.command, str(task.path)],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
@@ -256,7 +265,8 @@ def run(task: Task, progress: Progress) -> None:
     except OSError as error:
         raise Failed(f"{name} cannot be started: {error.strerror or error}") from None
     said = _Tail(process.stdout)
-    # Until now a signal could end this process even while it waited for a file system.
+    # From here on, SIGTERM must also kill the command. Until now it kept its default action, which
+    # works even while the process is blocked on a file system.
     before = signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
     try:
         code = _await_end(process, task.command_seconds, progress)
@@ -283,7 +293,7 @@ def _await_end(process: subprocess.Popen[bytes], seconds: float, progress: Progr
 
 
 class _Tail:
-    """The end of what a command says, however much that is."""
+    """Keeps the last ``OUTPUT_BYTES`` of a command's output."""
 
     def __init__(self, output: IO[bytes] | None) -> None:
         self._output = output
@@ -292,13 +302,13 @@ class _Tail:
         self._thread.start()
 
     def _read(self) -> None:
-        assert self._output is not None  # noqa: S101 - a pipe was asked for
+        assert self._output is not None  # noqa: S101 - the command was started with a pipe
         with self._output as output:
             while piece := os.read(output.fileno(), OUTPUT_BYTES):
                 self._end = (self._end + piece)[-OUTPUT_BYTES:]
 
     def text(self) -> str:
-        """Give it in one line; what it has started may go on to speak, unheard."""
+        """Return the output as one line, without waiting for children that keep the pipe open."""
         self._thread.join(TELL_SECONDS)
         return " ".join(self._end.decode(errors="replace").split())
 
@@ -307,13 +317,13 @@ class _Tail:
 
 
 def main() -> None:
-    """Do the task that is asked for."""
+    """Read a task from stdin and run it."""
     gc_tuning.look_less_often()
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     fields = json.loads(sys.stdin.buffer.readline())
     threading.Thread(target=_end_with_input, daemon=True).start()
     go_first()
-    os.umask(0o077)  # a backup has all there is to know, as a data directory has
+    os.umask(0o077)  # a backup is as sensitive as the data directory
 
     def tell(**facts: Any) -> None:  # noqa: ANN401 - JSON
         sys.stdout.write(f"{json.dumps(facts)}\n")
@@ -323,7 +333,7 @@ def main() -> None:
 
 
 def go_first() -> None:
-    """If memory runs out, the kernel shall end this and not the node."""
+    """Make the OOM killer choose this process before the node."""
     with contextlib.suppress(OSError):  # only Linux has it
         Path("/proc/self/oom_score_adj").write_text("1000")
 

@@ -1,38 +1,38 @@
-"""``--bootstrap-expect N``: nodes that were started alike found one cluster, never two.
+"""``--bootstrap-expect N``: identically started nodes bootstrap exactly one cluster.
 
 The protocol
 ============
 
-Every node is given the others' addresses, or a name that resolves to all. While it is in no
-cluster it asks all of them, again and again, who they are (``Identify``).
+Every node is given the others' addresses, or a name that resolves to all of them. Until it is in a
+cluster, it repeatedly sends ``Identify`` to every address.
 
-1. If any of them is in a cluster, there is one: join it, and found nothing.
-2. If every address has answered, none of them is in a cluster, and with itself they are at least N
-   nodes of different names, then these are its *view*: the sorted names. Otherwise it has none.
-   What a node's view is, is part of its own answer.
-3. The node whose name is the first of its view founds the cluster, once every other node of the
-   view reports exactly the same view and answers at its advertised address. It writes log entry 1,
+1. If any peer is in a cluster, the node joins that cluster and does not bootstrap.
+2. If every address has responded, no peer is in a cluster, and there are at least N distinct node
+   ids including its own, the sorted ids are the node's *view*. Otherwise it has no view. A node
+   includes its view in its own ``Identify`` responses.
+3. The node whose id comes first in its view is the *initiator*. It bootstraps once every other node
+   in the view reports the same view and responds at its advertised address. It writes log entry 1,
    the initial configuration, in which every node of the view is a voter.
 4. The other nodes find that configuration in the response of any node that has it, and write the
-   same entry 1. The founder has no special role from then on.
+   same entry 1. The initiator has no special role from then on.
 
 No configuration with fewer than N voters ever exists, so the first leader and the first write need
-a majority of N, like all later ones. There are as many clusters as founders.
+a majority of N, like all later ones. There are as many clusters as initiators.
 
-Why there is one
-================
+Why there is only one initiator
+===============================
 
-Take two founders F and G with the views V and W, F having founded first.
+Suppose that F with view V bootstraps first, and G with view W later.
 
-* If N nodes exist, both views are all of them, and both F and G are the first name: F is G. If it
-  founded twice, its disk was wiped in between, and all others told it afterwards that they are in
-  no cluster: the first one had no member but that lost disk.
-* If more than N exist, or their lists differ: V and W share a node M (if they do not, nobody knows
-  anybody of the other side, and no protocol can help). M told F the view V and later G the view W,
-  so it heard F's answer for V. Had it F's address still when it made W, F would have answered with
-  its cluster, or not at all, and either way W would not be a view. So M's addresses have changed
-  between: different command lines, or a name that resolves to some of the nodes only, among more
-  than N. Do not do that.
+* If exactly N nodes exist, both views contain all of them and have the same first id, so F is G. If
+  F bootstrapped twice, its disk was wiped in between and all other nodes then reported no cluster.
+  The first cluster therefore had no member but the lost disk.
+* If more than N nodes exist, or their peer lists differ, V and W share a node M. (If they do not,
+  the two groups do not know of each other, and no protocol can help.) M reported V to F and later W
+  to G, so it had F's response when it formed V. Had M still known F's address when it formed W, F
+  would have reported its cluster or not responded, and either way W would not be a view. So M's
+  peer addresses changed in between: through a different command line, or a name that resolves to
+  only some of more than N nodes. Operators must avoid both.
 
 Crashes and lost disks
 ======================
@@ -41,11 +41,11 @@ Every node first makes entry 1 durable and then the cluster id. The id is a hash
 node that crashes between the two steps computes the same id at its next start. Until it has the id,
 a node neither votes nor passes the entry on.
 
-If the founder loses its disk before another node has entry 1, the bootstrap starts over. If any
+If the initiator loses its disk before another node has entry 1, the bootstrap starts over. If any
 node loses its disk later, the others copy the entry from each other and elect a leader, provided
 they are a majority. The lost disk is then replaced as in any running cluster.
 
-It takes all N at once to begin. Afterwards any majority does.
+Bootstrap needs all N nodes at the same time. Afterwards any majority is enough.
 """
 
 from __future__ import annotations
@@ -72,24 +72,24 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.membership")
 
 CALL_SECONDS = 1.0
-LASTING_SECONDS = 5.0  # who starts together is there by then
-PERSISTED_SECONDS = 0.01  # between two looks at whether the first entry is durable
+LASTING_SECONDS = 5.0  # nodes that are started together are up within this time
+PERSISTED_SECONDS = 0.01  # poll interval while entry 1 is being synced
 JOINED_POLL_SECONDS = 0.02
 
 
 @frozen
 class Outlook:
-    """What one round of asking all addresses has shown."""
+    """The result of sending ``Identify`` to all peer addresses once."""
 
     view: tuple[str, ...] = ()
-    others: tuple[str, ...] = ()  # the addresses that are not our own
-    in_cluster: tuple[str, ...] = ()  # those of them that are in a cluster
+    others: tuple[str, ...] = ()  # the addresses that are not this node's
+    in_cluster: tuple[str, ...] = ()  # those of ``others`` that are in a cluster
     founds: bool = False
     missing: str = ""  # why there is no view
 
 
 def look(itself: Member, expect: int, answers: Mapping[str, Identification | None]) -> Outlook:
-    """Judge one round: each address, and who answered there."""
+    """Evaluate one round of responses, by address. None stands for no response."""
     own = (itself.id, itself.incarnation)
     others = {
         address: answer
@@ -106,12 +106,12 @@ def look(itself: Member, expect: int, answers: Mapping[str, Identification | Non
     if clustered:
         missing = f"{', '.join(clustered)} is in a cluster"
     elif silent:
-        missing = f"no answer from {', '.join(silent)}"
+        missing = f"no response from {', '.join(silent)}"
     elif itself.id in names or doubles:
         name = itself.id if itself.id in names else doubles[0].member_id
-        missing = f"two nodes are named {name}; give each an --id of its own"
+        missing = f"two nodes are named {name}; give each a unique --id"
     elif len(names) + 1 < expect:
-        missing = f"{len(names) + 1} nodes of {expect} are there"
+        missing = f"only {len(names) + 1} of {expect} nodes are up"
     if missing:
         return Outlook((), addresses, clustered, missing=missing)
     view = tuple(sorted({*names, itself.id}))
@@ -120,7 +120,7 @@ def look(itself: Member, expect: int, answers: Mapping[str, Identification | Non
 
 
 class Founding:
-    """Finds the others, and founds the cluster if that is this node's part."""
+    """Discovers the peers, and bootstraps the cluster if this node is the initiator."""
 
     def __init__(
         self,
@@ -139,11 +139,11 @@ class Founding:
 
     @property
     def reason(self) -> str:
-        """Why there is no cluster yet, as of the last look."""
-        return f"waits for {self._expect} nodes to found a cluster: {self._missing}"
+        """Why there is no cluster yet, as of the last discovery round."""
+        return f"waiting for {self._expect} nodes to bootstrap a cluster: {self._missing}"
 
     def look_around(self) -> bool:
-        """Ask everybody once. True if there is a cluster to join, or this node has founded it."""
+        """Run one discovery round; return True if a cluster exists now."""
         resolved = {peer: self._resolve(peer) for peer in self._parts.peers}
         answers = self._ask(list(resolved.values()))
         outlook = look(self._parts.itself, self._expect, answers)
@@ -168,7 +168,7 @@ class Founding:
             found = answers[other.address]
             if found is None or found.incarnation != other.incarnation:
                 return (
-                    f"{other.member_id} does not answer at its advertised address {other.address}; "
+                    f"{other.member_id} is unreachable at its advertised address {other.address}; "
                     "check its --host and --advertise"
                 )
         return ""
@@ -186,7 +186,7 @@ class Founding:
         initial = Configuration(members, frozenset(members), protocol_version=protocol)
         cluster_id = write_initial_configuration(parts, initial)
         voters = ", ".join(sorted(members))
-        parts.events.say("membership", f"founded cluster {cluster_id}; its voters are {voters}")
+        parts.events.say("membership", f"bootstrapped cluster {cluster_id} with voters {voters}")
         # Nodes reject vote requests until they have the cluster id. If one takes longer than this,
         # the election timers take over.
         deadline = self._clock() + parts.election_timeout_seconds
@@ -210,7 +210,7 @@ class Founding:
                 return
 
     def _wait_for(self, missing: str) -> None:
-        """Say what is missing: at once at first, and later on only what lasts, and once each."""
+        """Log each obstacle once: the first one immediately, later ones only if they persist."""
         now = self._clock()
         if missing != self._missing:
             self._missing, self._missing_since = missing, now
@@ -220,7 +220,7 @@ class Founding:
             _log.info("%s", self.reason)
 
     def _ask(self, resolved: Sequence[Sequence[Sequence[str]]]) -> dict[str, Identification | None]:
-        """Ask at all addresses, and leave out those of a family that a name's nodes do not use."""
+        """Send ``Identify`` to all addresses; keep one address family's responses per peer name."""
         addresses = {each for families in resolved for family in families for each in family}
         asking = {each: gevent.spawn(self._identify, each) for each in sorted(addresses)}
         gevent.joinall(list(asking.values()))
@@ -235,7 +235,7 @@ class Founding:
 
 
 def found(parts: Parts, how: str) -> None:
-    """Become the only member of a new cluster."""
+    """Bootstrap a cluster with this node as its only member. ``detail`` is added to the event."""
     itself = parts.itself
     only = Configuration(
         members={itself.id: itself},
@@ -244,7 +244,7 @@ def found(parts: Parts, how: str) -> None:
     )
     cluster_id = write_initial_configuration(parts, only)
     parts.raft.campaign()
-    parts.events.say("membership", f"founded cluster {cluster_id}; {how}")
+    parts.events.say("membership", f"bootstrapped cluster {cluster_id}; {how}")
 
 
 def write_initial_configuration(parts: Parts, initial: Configuration) -> str:
@@ -279,10 +279,10 @@ def used(
     resolved: Sequence[Sequence[Sequence[str]]],
     answers: Mapping[str, Identification | None],
 ) -> dict[str, Identification | None]:
-    """The answers that count: for each name those of one family of addresses.
+    """Keep the responses of one address family for each peer name.
 
-    ``localhost`` has addresses of IPv4 and IPv6, and nodes mostly listen at one of them. The first
-    family of which all answer is meant; if there is none, the first one.
+    ``localhost`` has IPv4 and IPv6 addresses, and nodes usually listen on only one of them. The
+    first family whose addresses all responded is chosen, or else the first family.
     """
     counted: dict[str, Identification | None] = {}
     for families in resolved:
@@ -293,19 +293,19 @@ def used(
 
 
 def nameless(resolved: Mapping[str, Sequence[Sequence[str]]]) -> str:
-    """Say which peers have names that lead nowhere yet; empty if there are none."""
+    """Describe the peer names that do not resolve yet; return "" if all do."""
     hosts = [split_address(peer)[0] for peer, found in resolved.items() if found == [[peer]]]
     names = [host for host in hosts if ":" not in host and not host.replace(".", "").isdigit()]
-    return f"no address is known yet of {' and '.join(names)}" if names else ""
+    return f"cannot resolve {' and '.join(names)} yet" if names else ""
 
 
 def addresses_of(peer: str) -> list[list[str]]:
-    """All the addresses a ``host:port`` means now, IPv4 and IPv6 apart."""
+    """Resolve ``host:port`` to one list of addresses per family (IPv4, IPv6)."""
     host, port = split_address(peer)
     try:
         found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError:
-        return [[peer]]  # nobody will answer there, and that is what is to be seen
+        return [[peer]]  # the call to it will fail, and that failure is reported
     families = [
         sorted({join_address(str(where[0]), port) for kind, *_, where in found if kind == family})
         for family in (socket.AF_INET, socket.AF_INET6)

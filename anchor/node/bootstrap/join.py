@@ -1,4 +1,4 @@
-"""A new node asks its peers to add it, until it sees that it is a member."""
+"""Joins an existing cluster: a new node sends join requests until it is a committed member."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.membership")
 
 BACKOFF_SECONDS = (0.1, 2.0)
-LOOK_AROUND_SECONDS = (0.02, 0.2)  # soon again after the view has changed: the last one is there
+LOOK_AROUND_SECONDS = (0.02, 0.2)  # the interval is reset when the view changes
 PATIENCE_SECONDS = 2.0
 CALL_SECONDS = 5.0
 
 
 @frozen
 class JoinOptions:
-    """How a node without data gets into a cluster."""
+    """How a node without data enters a cluster."""
 
-    learner: bool = False  # for good: without a vote
-    replace: bool = False  # take the place of the member of its id, whose disk is lost
-    bootstrap_expect: int = 0  # found a cluster together with others; 0: only join one
-    replace_lost: bool = False  # take that place only where nothing is lost by it
+    learner: bool = False  # stay a non-voting member permanently
+    replace: bool = False  # replace the member with the same id, whose disk is lost
+    bootstrap_expect: int = 0  # bootstrap together with this many nodes; 0 only joins
+    replace_lost: bool = False  # like ``replace``, but only if no data can be lost
 
 
 class Joiner:
-    """Asks to be let in. A peer that does not lead passes the question on."""
+    """Sends join requests to the peers. A peer that is not the leader forwards them."""
 
     def __init__(self, parts: Parts) -> None:
-        self.reason = ""  # why this node is not let in yet
+        self.reason = ""  # why this node has not been added yet
         self._parts = parts
         self._raft = parts.raft
         self._transport = parts.transport
@@ -58,28 +58,29 @@ class Joiner:
 
     @property
     def is_needed(self) -> bool:
-        """Whether this node has somebody to ask, and a reason to.
+        """Whether this node has peers and is not a member.
 
-        Not if its log knows any members: then it is one of them, or was removed and must not
-        let itself in again. Unless the log is an older copy of a member's, which is none itself.
+        A node whose log lists any members is either one of them or was removed, and a removed node
+        must not rejoin automatically. The exception is a rolled-back directory, which has lost its
+        membership.
         """
         is_nobody = not self._raft.configuration.members or self._directory.identity.forgotten
         return bool(self._peers and is_nobody)
 
     @property
     def view(self) -> tuple[str, ...]:
-        """The names of the nodes with which this one would found a cluster."""
+        """The ids of the nodes with which this node would bootstrap a cluster."""
         return self._founding.view if self._founding is not None else ()
 
     @property
     def _is_member(self) -> bool:
-        # In its own committed configuration: any other could still be overruled.
+        # An uncommitted configuration could still be overwritten.
         return self._raft.is_in(self._raft.committed_configuration)
 
     def run(self) -> None:
-        """Ask, with back-off, until this node sees that it is a member."""
+        """Send join requests with backoff until this node is a member or has been removed."""
         if self._founding is None:
-            _log.info("asks to be let in: %s", ", ".join(self._peers))
+            _log.info("joining the cluster through %s", ", ".join(self._peers))
         backoff_seconds, most = BACKOFF_SECONDS
         said: set[str] = set()
         began = time.monotonic()
@@ -93,7 +94,7 @@ class Joiner:
                 began = time.monotonic()
                 continue
             reasons = self._ask()
-            # Nodes that are started together find each other soon: no need to worry anybody.
+            # Nodes that are started together need a moment, so early failures are not logged.
             if time.monotonic() - began > PATIENCE_SECONDS:
                 for detail in sorted(reasons.keys() - said):
                     _log.warning("%s", reasons[detail])
@@ -104,7 +105,7 @@ class Joiner:
             self._directory.be_let_in()
 
     def _is_cluster_there(self) -> bool:
-        """Whether there is somebody to ask; founds the cluster if that is this node's part."""
+        """Return whether a cluster exists, bootstrapping it if this node is the initiator."""
         if self._founding is None or self._directory.identity.cluster_id:
             return True
         is_there = self._founding.look_around()
@@ -112,9 +113,9 @@ class Joiner:
         return is_there
 
     def _ask(self) -> dict[str, str]:
-        """Return what keeps this node out, and a line about each of that; nothing once let in.
+        """Try each peer; return log lines by error detail, or an empty dict once accepted.
 
-        All peers pass the question on to one leader: what that says is one thing, not several.
+        All peers forward to the same leader, so identical rejections are reported once.
         """
         refusals: dict[str, str] = {}
         failures: dict[str, str] = {}
@@ -122,7 +123,7 @@ class Joiner:
             try:
                 response = self._transport.join(peer, self._request, CALL_SECONDS)
             except TransportError as error:
-                failures[str(error)] = f"cannot ask to be let in: {error}"
+                failures[str(error)] = f"cannot send the join request: {error}"
                 continue
             if not response.error_code:
                 if not self._directory.identity.cluster_id:
@@ -130,13 +131,13 @@ class Joiner:
                 self.reason = ""
                 return {}
             detail = response.error_detail
-            refusals.setdefault(detail, f"{peer} does not let this node in: {detail}")
+            refusals.setdefault(detail, f"{peer} rejected the join request: {detail}")
         self.reason = next(iter([*refusals.values(), *failures.values()]), "")
         return refusals | failures
 
 
 def enter(parts: Parts, cluster_id: str, by: str) -> None:
-    """Belong, durably, to the cluster that has let this node in."""
+    """Persist the id of the cluster that has accepted this node."""
     gevent.get_hub().threadpool.apply(parts.directory.set_cluster_id, (cluster_id,))
     parts.transport.set_cluster_id(cluster_id)
-    parts.events.say("membership", f"let into cluster {cluster_id} by {by}")
+    parts.events.say("membership", f"joined cluster {cluster_id} through {by}")

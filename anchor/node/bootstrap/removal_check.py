@@ -1,27 +1,26 @@
-"""How a node finds out that it was removed while it was down.
+"""Detects that this node was removed from the cluster while it was down.
 
-Whoever is there while it is removed gets the entry that does it. Whoever was down does not: nobody
-speaks to it any more, and left to itself it would ask for pre-votes for ever. So a member that
-hears no leader for a while asks the others what they go by (``Identify`` tells the configuration
-in force, its index, and whether it is committed), and those that a newer configuration names too.
+A running member receives the entry that removes it. A member that was down does not: no leader
+contacts it again, and it would request pre-votes forever. A member without a leader therefore sends
+``Identify`` to the members that it knows, and to those named in their responses. Each response
+carries the sender's current configuration, its index, and whether it is committed.
 
-It concludes that it is out only if, for one configuration C at one index,
+The node concludes that it was removed only if, for one configuration C at one index,
 
-* it is no member of C, or C has its id with another incarnation;
-* a quorum of C's voters (of both majorities if C is joint), each in the incarnation that C names,
-  say that C at that index is what they go by now;
-* at least one of them says that C is committed.
+* C does not contain it, or contains its id with another incarnation;
+* a quorum of C's voters (of both majorities if C is joint), each with the incarnation that C
+  records, report C at that index as their current configuration;
+* at least one of them reports C as committed.
 
-Why that is safe: C is committed, so it is part of the log for good. Had any later configuration
-been committed before the first answer, its entry would be in the logs of a quorum of its own,
-which shares a voter with every quorum of C (thesis §4.1, §4.3); that voter would go by the later
-one and not by C. So when it asked, no committed configuration later than C was there, and C has it
-not: it was out. One peer that lags behind, or many that are no quorum, prove nothing, and neither
-does what they say of an index that others have gone past: no majority then goes by C.
+This is safe. C is committed, so it stays in the log. Had a later configuration been committed
+before the first response, a quorum of it would hold its entry. That quorum shares a voter with
+every quorum of C (thesis §4.1, §4.3), and this voter would have reported the later configuration.
+So C was the latest committed configuration when the node sent its requests, and the node is not in
+C. Lagging peers prove nothing, because no quorum reports an outdated configuration.
 
-It may be let in again a moment later, with the data it has. Then a leader speaks to it, and the
-conclusion, which is kept in memory only, is dropped (``Raft.told_removed``). A conclusion costs
-nobody else anything: a member that does not campaign still votes and still follows.
+The node may be added again a moment later with its existing data. A leader then contacts it, and
+the conclusion, which is held only in memory, is dropped (``Raft.told_removed``). An outdated
+conclusion harms no other node: a member that does not campaign still votes and follows.
 """
 
 from __future__ import annotations
@@ -47,18 +46,18 @@ if TYPE_CHECKING:
 
 LOOK_SECONDS = 0.2
 CALL_SECONDS = 1.0
-PATIENCE_TIMEOUTS = 3.0  # election timeouts without a leader, then it asks
+PATIENCE_TIMEOUTS = 3.0  # election timeouts without a leader before the first check
 PAUSE_SECONDS_MAX = 10.0
-HOPS_MAX = 4  # from configuration to configuration
+HOPS_MAX = 4  # rounds of following the members named in responses
 REMOVED = (
-    "this node was removed from its cluster: it takes part no more, and answers 410. Stop it; to "
-    "let it back in, start it with an empty --dir, or join it again"
+    "this node was removed from its cluster and now responds with 410. Stop it; to add it back, "
+    "start it with an empty --dir, or join it again"
 )
 
 
 @frozen
 class Report:
-    """The configuration that a node says it goes by."""
+    """The current configuration as reported by one node."""
 
     member_id: str
     incarnation: int
@@ -68,9 +67,9 @@ class Report:
 
 
 class Departure:
-    """Finds out whether this node was removed while it was down, and says so once."""
+    """Checks whether this node was removed while it was down, and logs a removal once."""
 
-    def __init__(  # noqa: PLR0913, PLR0917 - what it looks at, whom it asks and tells, and when
+    def __init__(  # noqa: PLR0913, PLR0917 - one argument per dependency
         self,
         raft: Raft,
         transport: Transport,
@@ -85,11 +84,11 @@ class Departure:
         self._itself = itself
         self._cluster_id = cluster_id
         self._events = events
-        self._peers = peers  # the others may have moved while it was away
+        self._peers = peers  # the members' addresses may have changed while it was down
         self._patience_seconds = PATIENCE_TIMEOUTS * election_timeout_seconds
 
     def run(self) -> None:
-        """Look at it for as long as the node runs."""
+        """Run the check for the lifetime of the node."""
         said = suspected = False
         pause_seconds = self._patience_seconds
         ask_at = time.monotonic() + pause_seconds
@@ -104,7 +103,7 @@ class Departure:
                 pause_seconds = self._patience_seconds
                 ask_at = time.monotonic() + pause_seconds
             elif self._itself.id not in self._raft.configuration.members and not suspected:
-                suspected = True  # its log says so, though not that it is committed
+                suspected = True  # its log holds the removal, which may be uncommitted
                 ask_at = time.monotonic()
             elif time.monotonic() >= ask_at:
                 self._find_out()
@@ -112,7 +111,7 @@ class Departure:
                 ask_at = time.monotonic() + pause_seconds
 
     def _others(self) -> set[str]:
-        """Where this node knows members, if it knows any."""
+        """Return the addresses of the other members and the peers; empty if no member is known."""
         known: set[str] = set()
         for configuration in (self._raft.committed_configuration, self._raft.configuration):
             known |= {member.address for member in configuration.members.values()}
@@ -123,16 +122,16 @@ class Departure:
         raft = self._raft
         before = (raft.term, raft.configuration_index)
         reports = self._ask()
-        # Asking takes seconds, in which it may have been let in again.
+        # The requests take seconds, during which this node may have been added again.
         unchanged = raft.leader_id is None and before == (raft.term, raft.configuration_index)
         if unchanged and proves_departure(self._itself, reports):
             self._raft.told_removed()
             says = ", ".join(sorted(report.member_id for report in reports))
-            what = f"was removed while it was away, as {says} say"
+            what = f"this node was removed while it was down, according to {says}"
             self._events.say("membership", what, logging.WARNING)
 
     def _ask(self) -> list[Report]:
-        """Ask all members this node knows of, and all that they know of."""
+        """Query all known members, and the members named in their responses."""
         asked: set[str] = {self._itself.address}
         reports: list[Report] = []
         known = self._others()
@@ -157,7 +156,7 @@ class Departure:
 
 
 def report_of(found: Identification, cluster_id: str) -> Report | None:
-    """Read an answer; None if it says nothing about our cluster."""
+    """Convert a response; return None if it has no configuration of this cluster."""
     if found.cluster_id != cluster_id or not found.configuration:
         return None
     try:
@@ -174,7 +173,7 @@ def report_of(found: Identification, cluster_id: str) -> Report | None:
 
 
 def proves_departure(itself: Member, reports: Sequence[Report]) -> bool:
-    """Whether these prove that a node is no member; see the top of this file."""
+    """Return whether the reports prove that the node was removed (see the module docstring)."""
     for witness in reports:
         configuration = witness.configuration
         agreeing = {

@@ -1,27 +1,26 @@
-"""A node without peers: it founds a cluster, unless it is missed in another one.
+"""Bootstraps a node without peers, and guards against creating a second cluster by accident.
 
-Who starts on an empty disk without ``--peers`` founds a cluster. The very first node of a cluster
-shall do that; but it looks just the same when that node comes back with a new disk, and then a
-second cluster at its address is the worst that can be: clients write to it what is lost later, and
-hear of keys that are not there.
+A node that starts on an empty disk without ``--peers`` bootstraps a cluster. That is right for the
+first node of a new cluster. But the same node returning with a replaced disk looks identical, and a
+second cluster at its address is very harmful: clients lose their writes and see keys as missing.
 
-Nobody was named whom it could ask. But others dial it: members go on speaking to one that they
-miss, a leader every two seconds at most, candidates with every campaign, and each message says of
-which cluster it is and whom it is meant for (``Transport.claim``). So
+The node has no peers to query, but an existing cluster keeps contacting a missing member: a leader
+at least every two seconds, and candidates in every election. Each message names the cluster and the
+intended recipient (``Transport.claim``). Therefore:
 
-1. such a node listens first, and founds nothing once it was taken for a member. If they fall
-   silent, they have removed it, or cannot reach it: which of the two, only a person can know, who
-   starts it again then;
-2. those who miss it may have been away just then. So while it is alone in its cluster and they
-   speak to it, it serves nothing but stale reads, and says why;
-3. the same holds while its ``--peers`` are in another cluster: it was started once without them.
-   But if it holds data, and the others may be such a mistake themselves, it only says so; and if
-   it is not alone, who is wrong is not for it to judge.
+1. The node waits briefly, and never bootstraps once a cluster has contacted it as a member. If the
+   contact stops, the node was either removed or is unreachable. Only an operator can tell which,
+   and must restart it.
+2. The other members may have been down during that wait. While the node is its cluster's only
+   member and another cluster contacts it, it serves only stale reads and reports why.
+3. The same applies while its ``--peers`` are in another cluster, which happens if it was once
+   started without them. It only logs a warning if it holds keys and the other cluster also has a
+   single member, or if its own cluster has other members.
 
-Which of two clusters stays is for people to decide: both may have what clients wrote, and one may
-only have got an address that was the other one's. So each message names both ways out. One that
-was restored or recovered was made in another one's place, knows which that was
-(``Identity.succeeds``), and does not mind its members.
+An operator must decide which of two clusters to keep: both may hold client data, and one may merely
+have been given the other's old address. Each message therefore describes both options. A restored
+or recovered cluster records its predecessor (``Identity.succeeds``) and ignores that cluster's
+members.
 """
 
 from __future__ import annotations
@@ -53,7 +52,7 @@ LOOK_SECONDS = 0.05
 
 
 class Step(Enum):
-    """What a node does next that has no past, and was told of nobody."""
+    """The next action of a node that has no data and no peers."""
 
     LISTEN = "listen"
     FOUND = "found"
@@ -61,24 +60,25 @@ class Step(Enum):
 
 
 def next_step(claim: Claim | None, incarnation: int, *, has_listened: bool) -> Step:
-    """Decide it, by who took it for a member last; ``incarnation`` is that of its disk."""
+    """Choose the next step from the latest contact. ``incarnation`` is this disk's."""
     if claim is None:
         return Step.FOUND if has_listened else Step.LISTEN
-    # Who names another disk misses that one. This one was let in by a cluster that names it.
+    # A claim for another incarnation is meant for a lost disk. A claim for this one means that the
+    # cluster has added this node.
     return Step.ENTER if claim.incarnation == incarnation else Step.LISTEN
 
 
 class Doubt(NamedTuple):
-    """The cluster that this node may be a member of, and what to say about it."""
+    """Another cluster that this node may belong to, and the warning about it."""
 
     cluster_id: str
     why: str
     serves: bool = False
-    is_silent: bool = False  # its members speak to this node no more
+    is_silent: bool = False  # that cluster has stopped contacting this node
 
 
 class Alone:
-    """Watches over a node that has no others, and founds a cluster for it if that is right."""
+    """Bootstraps a node without peers, and detects conflicts with another cluster."""
 
     def __init__(self, parts: Parts, clock: Callable[[], float] = time.monotonic) -> None:
         self._parts = parts
@@ -87,21 +87,24 @@ class Alone:
         self._directory = parts.directory
         self._clock = clock
         self._fresh_seconds = max(FRESH_SECONDS, FRESH_TIMEOUTS * parts.election_timeout_seconds)
-        self._apart: Doubt | None = None  # because of a peer that is in another cluster
-        self._said = ("", False)  # of which cluster, and whether it was silent
-        self.reason = ""  # why it must not serve clients; as of the last look
+        self._apart: Doubt | None = None  # set while a peer is in another cluster
+        self._said = ("", False)  # the cluster id and ``is_silent`` of the last warning
+        self.reason = ""  # why this node must not serve clients, as of the last poll
 
     # ----------------------------------------------------------------- before there is a cluster
 
     @property
     def may_found(self) -> bool:
-        """Whether this node has no past, and knows nobody who could let it in."""
+        """Whether this node has neither data nor peers."""
         has_past = self._directory.identity.cluster_id or self._raft.last_log_index
         return not (self._parts.peers or has_past)
 
     def run(self) -> None:
-        """Found a cluster, unless this node is missed in one; then wait for that to let it in."""
-        _log.info("knows no others: founds a cluster in a moment, unless it is missed in one")
+        """Bootstrap, unless an existing cluster makes contact; then wait to be added to that one."""
+        _log.info(
+            "no peers configured; bootstrapping a new cluster unless an existing one contacts "
+            "this node"
+        )
         parts, until = self._parts, self._clock() + LISTEN_SECONDS
         while True:
             claim, has_listened = self._transport.claim, self._clock() >= until
@@ -114,13 +117,13 @@ class Alone:
                 return
             gevent.sleep(LOOK_SECONDS)
 
-    # ----------------------------------------------------------------- and ever after
+    # ----------------------------------------------------------------- conflict detection
 
     def heard(self, answers: Iterable[Identification]) -> None:
-        """Take in what those said whom this node knows: if it is alone, these are its peers."""
+        """Check the peers' ``Identify`` responses for a different cluster id."""
         identity, told = self._directory.identity, list(answers)
         if not identity.cluster_id:
-            return  # it is about to join them
+            return  # this node is about to join them
         ours = {"", identity.cluster_id, identity.succeeds}
         stranger = next((each for each in told if each.cluster_id not in ours), None)
         if stranger is not None:
@@ -140,14 +143,14 @@ class Alone:
         return next(list_keys(self._directory.state, KeyRange()), None) is not None
 
     def look(self) -> None:
-        """See whether it may serve clients; say it once if not, and when that is over."""
+        """Update ``reason``, and log once when a conflict begins or ends."""
         doubt = self._judge()
         self.reason = "" if doubt is None or doubt.serves else doubt.why
         about = ("", False) if doubt is None else (doubt.cluster_id, doubt.is_silent)
         if doubt is not None and about != self._said:
             self._parts.events.say("membership", doubt.why, logging.WARNING)
         elif self._said[0] not in {about[0], self._directory.identity.cluster_id}:
-            over = f"serves clients: nothing speaks for cluster {self._said[0]} any more"
+            over = f"serving clients: the conflict with cluster {self._said[0]} has ended"
             self._parts.events.say("membership", over)
         self._said = about
 
@@ -157,7 +160,7 @@ class Alone:
         identity, claim = self._directory.identity, self._transport.claim
         if not identity.cluster_id:
             if claim is None or self._parts.peers or claim.incarnation == identity.incarnation:
-                return None  # they may be about to let it in
+                return None  # the cluster may be about to add this node
             is_silent = not self._is_fresh(claim)
             why = self._why_no_cluster(claim, is_silent=is_silent)
             return Doubt(claim.cluster_id, why, is_silent=is_silent)
@@ -172,42 +175,42 @@ class Alone:
     def _is_fresh(self, claim: Claim) -> bool:
         return self._clock() - claim.at < self._fresh_seconds
 
-    # ----------------------------------------------------------------- what to say
+    # ----------------------------------------------------------------- messages
 
     def _why_no_cluster(self, claim: Claim, *, is_silent: bool) -> str:
         node_id, path = self._raft.id, self._directory.path
         if is_silent:
             return (
                 f"{claim.sender} of cluster {claim.cluster_id} expected {node_id} here with "
-                f"another disk, and nobody there speaks to it any more; {path} is empty: founds no "
-                f"cluster by itself. If {node_id} was removed there, start this node again: with "
-                "--peers to join them, without to found another cluster"
+                f"another disk and has stopped contacting it; {path} is empty, but this node will "
+                f"not bootstrap automatically. If {node_id} was removed from that cluster, restart "
+                "this node: with --peers to join it, or without to bootstrap a new cluster"
             )
         return (
             f"{claim.sender} of cluster {claim.cluster_id} expects {node_id} here with another "
-            f"disk, and {path} is empty: founds no cluster. If the other disk is lost, start this "
-            f"node once with --replace --peers and the address of {claim.sender}; to found a "
-            "cluster of its own, give it another --port"
+            f"disk, and {path} is empty: not bootstrapping. If the other disk is lost, start this "
+            f"node once with --replace --peers and the address of {claim.sender}; to bootstrap a "
+            "separate cluster, use another --port"
         )
 
     def _why_missed(self, claim: Claim) -> str:
         return (
             f"{claim.sender} of cluster {claim.cluster_id} expects {self._raft.id} here, and "
-            f"{self._whose()}: serves only stale reads. To keep this cluster, start this node with "
-            f"another --port, or `member remove {self._raft.id}` there; to go back to the others, "
-            "move that directory away and start this node once with --replace --peers and the "
-            f"address of {claim.sender}"
+            f"{self._whose()}: serving only stale reads. To keep this cluster, start this node "
+            f"with another --port, or run `member remove {self._raft.id}` in the other cluster; to "
+            "rejoin the other cluster, move that directory away and start this node once with "
+            f"--replace --peers and the address of {claim.sender}"
         )
 
     def _why_apart(self, stranger: Identification, *, serves: bool) -> str:
         begin = (
-            f"{stranger.member_id} at {stranger.address}, one of its --peers, is in cluster "
+            f"{stranger.member_id} at {stranger.address}, listed in --peers, is in cluster "
             f"{stranger.cluster_id}, and "
         )
         if self._has_others:
             path, cluster_id = self._directory.path, self._directory.identity.cluster_id
-            return f"{begin}{path} is of cluster {cluster_id}: one of the two is in the wrong one"
-        only = "" if serves else ": serves only stale reads"
+            return f"{begin}{path} belongs to cluster {cluster_id}: one is in the wrong cluster"
+        only = "" if serves else ": serving only stale reads"
         return (
             f"{begin}{self._whose()}{only}. To join the others, move that directory away and start "
             "this node again; to keep this cluster, start it without those --peers"
@@ -215,11 +218,12 @@ class Alone:
 
     def _whose(self) -> str:
         cluster_id = self._directory.identity.cluster_id
-        return f"{self._directory.path} is of cluster {cluster_id}, which has no other member"
+        path = self._directory.path
+        return f"{path} belongs to cluster {cluster_id}, which has no other member"
 
 
 def _is_alone(found: Identification) -> bool:
-    """Whether the cluster of whoever answered has no other member either."""
+    """Return whether the responding node's cluster has only one member."""
     try:
         return len(Configuration.decode(found.configuration).members) <= 1
     except ValueError:

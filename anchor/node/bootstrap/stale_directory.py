@@ -1,27 +1,26 @@
-"""An older copy of a data directory that was put back: how it is noticed, and what becomes of it.
+"""Detects a stale data directory: one that was rolled back to an older copy.
 
-A machine's snapshot, or a backup of the files of ``--dir``, is a disk that has forgotten what it
-promised since: acknowledged writes, votes. It could help to elect a leader that lacks the former,
-and nobody would see it. But the others remember (:mod:`anchor.raft.peer_acks`), each what it was
-promised since its own start; and whoever leads tells the others whose disks have what
-(:mod:`anchor.node.membership.corruption_check`), since it may be gone when that is needed. So
+A restored VM snapshot or file backup of ``--dir`` lacks the votes and acknowledgements given since
+the copy was made. Such a node could silently help to elect a leader that lacks acknowledged writes.
+But each peer records the votes and acknowledgements that it has received since it started
+(:mod:`anchor.raft.peer_acks`). The leader also tells the followers which disks hold which entries
+(:mod:`anchor.node.membership.corruption_check`), in case it is gone when that is needed. So:
 
-1. whoever starts asks all others before it takes part, and waits for their answers for about an
-   election timeout at most;
-2. then it goes on asking, ever more seldom, since one that remembers may have been away, and since
-   a machine that was put back as it ran does not start;
-3. a directory that has forgotten anything gets another incarnation, durably, and the node stops.
-   From then on it is a lost disk to everybody, older versions included: no member listens to it,
-   and its vote counts nowhere;
-4. ``--replace`` lets it in again as the newcomer that it is, with what it holds. That is a log as a
-   member has it that was away: what of it is committed stays, the rest is overruled. As a newcomer
-   it has no vote until it has all there is.
+1. A starting node queries all peers before it participates, and waits about one election timeout at
+   most for their responses.
+2. It keeps querying at growing intervals, because a peer with newer knowledge may have been down,
+   and because a VM that is restored while running does not restart.
+3. A stale directory durably gets a new incarnation, and the node stops. All members, including
+   older versions, then treat the old incarnation as a lost disk and ignore its messages and votes.
+4. ``--replace`` adds it back as a new member with its existing data. Its log is treated like that
+   of any lagging member: committed entries stay and the rest is overwritten. It does not vote until
+   it has caught up.
 
-Nobody finds out where nobody remembers: a cluster of one, all members put back at once, or those
-who remember lost or restarted since.
+A rollback goes undetected in a single-node cluster, if all members are rolled back together, or if
+all peers that knew the newer state were lost or restarted since.
 
-A copy that is started while the directory itself is in use is found out even if it has forgotten
-nothing: somebody answers for its disk before it answers itself.
+A copy that is started while the original is running is detected even if it is not stale, because
+another node responds with its id and incarnation.
 """
 
 from __future__ import annotations
@@ -44,19 +43,19 @@ if TYPE_CHECKING:
     from anchor.settings import Settings
     from anchor.storage import DataDirectory
 
-    Identify = Callable[[str, float], Identification]  # at an address, within so many seconds
+    Identify = Callable[[str, float], Identification]  # arguments: address, timeout in seconds
 
 FIRST_PAUSE_SECONDS = 0.5
 PAUSE_SECONDS_MAX = 10.0
 CALL_SECONDS = 1.0
-START_SECONDS_MAX = 3.0  # of a start that waits for who is gone, however slow the links may be
+START_SECONDS_MAX = 3.0  # longest start-up delay for unreachable peers, even on slow links
 
 
 def check(directory: DataDirectory, settings: Settings, identify: Identify) -> list[Identification]:
-    """Let nobody start on an older copy as the member that it is a copy of. Blocking.
+    """Check at start-up that the directory is not stale; return the peers' responses. Blocks.
 
-    Raises StorageError, unless the settings say that it shall take that member's place. Gives what
-    the others said of themselves.
+    Raises StorageError if it is stale and ``--replace`` is not set, or if the member is already
+    running elsewhere.
     """
     answers: list[Identification] = []
     node_id, log = settings.node_id, directory.log
@@ -64,9 +63,9 @@ def check(directory: DataDirectory, settings: Settings, identify: Identify) -> l
     others = others_of(configuration, settings.address, settings.peers)
     identity = directory.identity
     if identity.forgotten and configuration.has_disk(node_id, identity.incarnation):
-        directory.be_let_in()  # it was already, and stopped before it could say so
+        directory.be_let_in()  # it had rejoined, but stopped before recording that
     if not directory.identity.forgotten:
-        # The hub's time is that of before the directory was opened: all timeouts would be over.
+        # The hub's cached time predates opening the directory, so timeouts would expire at once.
         gevent.get_hub().loop.update_now()
         seconds = max(CALL_SECONDS, settings.election_timeout_ms / 1000)
         answers = ask(identify, others, min(seconds, START_SECONDS_MAX))
@@ -81,7 +80,7 @@ def check(directory: DataDirectory, settings: Settings, identify: Identify) -> l
 
 
 class OldCopy:
-    """Goes on asking the others while the node runs."""
+    """Repeats the stale-directory check while the node runs."""
 
     def __init__(
         self,
@@ -89,7 +88,7 @@ class OldCopy:
         die: Callable[[str], None],
         heard: Callable[[list[Identification]], None] = lambda _answers: None,
     ) -> None:
-        """``heard`` gets what the others say of themselves, each time."""
+        """``on_responses`` receives the peers' responses of each round."""
         self._raft = parts.raft
         self._transport = parts.transport
         self._directory = parts.directory
@@ -99,7 +98,7 @@ class OldCopy:
         self._heard = heard
 
     def run(self) -> None:
-        """Ask until the node ends, or has to."""
+        """Query the peers periodically, and stop the node if its directory is stale."""
         pause_seconds = FIRST_PAUSE_SECONDS
         while True:
             gevent.sleep(pause_seconds)
@@ -108,37 +107,38 @@ class OldCopy:
             others = others_of(raft.configuration, self._itself.address, self._peers)
             answers = ask(self._transport.identify, others, CALL_SECONDS)
             self._heard(answers)
-            # Its values of now: the answers may count what it has promised since it asked.
+            # Use the current term and index: the responses may reflect newer acknowledgements.
             forgotten = what_is_forgotten(answers, raft.id, raft.term, raft.last_log_index)
             if forgotten:
-                self._directory.disown(forgotten)  # on the hub: nothing is promised meanwhile
+                # blocks the hub, so nothing is acknowledged meanwhile
+                self._directory.disown(forgotten)
                 self._die(complaint(self._directory, self._peers or others))
                 return
 
 
 def say_who_denies(raft: Raft, events: Events) -> None:
-    """As leader: say whose disk has forgotten something while its node was running.
+    """As leader, warn about followers that have lost entries which they had acknowledged.
 
-    Or while it was of an older version, which does not ask.
+    This catches a rollback under a running node, or under an older version without the check.
     """
     for member_id, index in raft.take_denied().items():
         events.say(
             "membership",
-            f"{member_id} has lost entry {index}, which it had confirmed: an older copy of its "
-            "disk was put back. It gets what it lacks again, but may have forgotten a vote: start "
-            "it with an empty --dir and --replace",
+            f"{member_id} has lost entry {index}, which it had acknowledged: its disk was rolled "
+            "back to an older copy. The entries are replicated again, but it may have lost a vote: "
+            "start it with an empty --dir and --replace",
             logging.WARNING,
         )
 
 
 def others_of(configuration: Configuration, own: str, peers: Iterable[str]) -> list[str]:
-    """Give the addresses of all others that are known; of peers too, for an empty copy."""
+    """Return the other members' addresses, plus the peers in case the copy is empty."""
     members = {member.address for member in configuration.members.values()}
     return sorted({*members, *peers} - {own, ""})
 
 
 def ask(identify: Identify, addresses: Iterable[str], seconds: float) -> list[Identification]:
-    """Ask all at once; gives the answers that come in time."""
+    """Send ``Identify`` to all addresses concurrently; return the responses that arrive in time."""
 
     def ask_one(address: str) -> Identification | None:
         try:
@@ -155,7 +155,7 @@ def ask(identify: Identify, addresses: Iterable[str], seconds: float) -> list[Id
 def what_is_forgotten(
     answers: Iterable[Identification], node_id: str, term: int, last_index: int
 ) -> str:
-    """Say which promise of a node with this term and log another remembers; empty: it kept all."""
+    """Describe a term or entry that a peer recorded and this node lacks; "" if there is none."""
     for answer in answers:
         remembered = answer.remembered
         if not remembered.is_forgotten_by(term, last_index):
@@ -163,25 +163,25 @@ def what_is_forgotten(
         index = max(remembered.match_index, remembered.committed_index)
         if last_index < index:
             return (
-                f"{answer.member_id} remembers that {node_id} had entry {index}, "
-                f"and its log ends at {last_index}"
+                f"{answer.member_id} recorded that {node_id} had entry {index}, "
+                f"but its log ends at {last_index}"
             )
         return (
-            f"{answer.member_id} remembers {node_id} in term {remembered.term}, "
-            f"and its disk knows of none after {term}"
+            f"{answer.member_id} recorded {node_id} in term {remembered.term}, "
+            f"but the last term on its disk is {term}"
         )
     return ""
 
 
 def complaint(directory: DataDirectory, addresses: Iterable[str]) -> str:
-    """Say what is wrong with the directory, and what to do.
+    """Return the error message for a stale directory.
 
-    ``addresses`` are its peers as they were given, if they were: the members are the same nodes,
-    maybe under other names.
+    Pass the configured peers as ``addresses`` if there are any. The members are the same nodes, but
+    possibly under other host names.
     """
     return (
-        f"{directory.identity.forgotten}: {directory.path} is an older copy that was put back, or "
-        "its disk has lost what it synced. Start it once with --replace --peers "
+        f"{directory.identity.forgotten}: {directory.path} was rolled back to an older copy, or "
+        "its disk has lost synced data. Start it once with --replace --peers "
         f"{','.join(addresses)}"
     )
 
@@ -189,15 +189,15 @@ def complaint(directory: DataDirectory, addresses: Iterable[str]) -> str:
 def twin_among(
     answers: Iterable[Identification], node_id: str, incarnation: int
 ) -> Identification | None:
-    """Find who answers for a disk."""
+    """Return the response that has this id and incarnation, if any."""
     own = (node_id, incarnation)
     return next((each for each in answers if (each.member_id, each.incarnation) == own), None)
 
 
 def runs_twice(twin: Identification, address: str) -> str:
-    """Say what is wrong if there is one, and what to do."""
+    """Return the error message for a member that is running twice."""
     return (
-        f"{twin.member_id} runs at {twin.address} already, on the data directory that this is a "
-        f"copy of, and no member may run twice: stop that one first, or start {address} on an "
-        "empty --dir, under another --id"
+        f"{twin.member_id} is already running at {twin.address}, and this data directory is a "
+        f"copy of that node's. A member must not run twice: stop that node first, or start "
+        f"{address} with an empty --dir and another --id"
     )

@@ -1,9 +1,10 @@
-"""Compacts the state while writes are refused for want of space.
+"""Runs RocksDB compactions of the state to free disk space.
 
-RocksDB gives the space of a deletion back when it merges the tables that hold the value and the
-deletion, in its own time. Where nothing but deletions is let through, that time may never come, so
-the state is compacted now and then: a slice at a time, for which there has to be room. Where there
-is not even so much, all of it is, once so little is left that it fits beside what it was.
+RocksDB frees the space of a deleted value only when it merges the tables that hold the value and
+its tombstone. While only deletions are accepted, that may never happen automatically. The state is
+therefore compacted periodically, one key range (*slice*) at a time, and each slice needs temporary
+space. If not even a slice fits, the whole state is compacted as soon as its live data fits into the
+remaining space.
 """
 
 from __future__ import annotations
@@ -22,13 +23,13 @@ if TYPE_CHECKING:
     from anchor.node.snapshots.snapshots import Snapshots
     from anchor.storage import DataDirectory
 
-PAUSE_SECONDS = 2.0  # the least between two times
+PAUSE_SECONDS = 2.0  # minimum interval between compactions
 FORGOTTEN_BYTES = 32 << 20
-"""So much of the past may be forgotten before its space is given back."""
+"""The history's key range is compacted after this many bytes were removed from it."""
 
 
 class Tidying:
-    """Compacts the state when that may free space, and not too often."""
+    """Compacts the state when that may free space, at a limited rate."""
 
     def __init__(
         self,
@@ -46,12 +47,12 @@ class Tidying:
         self._is_under_way = False
         self._due_at = float("-inf")
         self._done_index = -1
-        self._too_much = -1, 0  # was left as of an entry, for so much room
+        self._too_much = -1, 0  # applied index and spare bytes when the live data did not fit
         self._past_due_at = float("-inf")
         self._given_back_bytes = machine.forgotten()[0]
 
     def is_due(self, applied_index: int) -> bool:
-        """Whether to compact now. Hub-safe."""
+        """Return whether a compaction should run because writes are being rejected. Hub-safe."""
         return (
             self._space.refuses
             and not self._is_under_way
@@ -64,28 +65,32 @@ class Tidying:
         return self._directory.slice_bytes() > 0 and not self._directory.state.has_given_up()
 
     def _may_do_all(self, applied_index: int) -> bool:
-        """Whether less may be left of the state, or more room beside it, than when it was too much.
+        """Return whether a full compaction might fit now although the last attempt did not.
 
-        To find out takes up to a second, so it is not done for nothing again and again.
+        The exact check takes up to a second, so it is repeated only after the state has changed or
+        the spare space has doubled.
         """
         index, before_bytes = self._too_much
         spare_bytes = self._directory.spare_for_all_bytes()
         return spare_bytes > 0 and (applied_index != index or spare_bytes > 2 * before_bytes)
 
     def tidy(self, applied_index: int) -> None:
-        """Compact the state. Blocks this greenlet, maybe for minutes."""
+        """Compact the state to make writes possible again.
+
+        Blocks this greenlet, maybe for minutes.
+        """
         self._is_under_way, began = True, self._clock()
         try:
-            self._machine.write_out()  # or nobody may ever find out about the last deletions
+            self._machine.write_out()  # otherwise RocksDB may never see the last deletions
             if self._compact() or self._compact_all(applied_index):
                 self._done_index = applied_index
         finally:
             self._is_under_way, ended = False, self._clock()
-            # Half of the time, and not a tenth: whoever has deleted something waits to write again.
+            # Compact up to half of the time, not a tenth: clients are waiting to write again.
             self._due_at = ended + min(max(PAUSE_SECONDS, ended - began), REST_SECONDS_MAX)
 
     def is_past_due(self) -> bool:
-        """Whether to give back what the past took. Some µs, every two seconds."""
+        """Return whether enough history was removed to compact its range. Checks every 2 s."""
         if self._is_under_way or self._clock() < self._past_due_at:
             return False
         self._past_due_at = self._clock() + PAUSE_SECONDS
@@ -93,7 +98,7 @@ class Tidying:
         return forgotten_bytes >= self._given_back_bytes + FORGOTTEN_BYTES
 
     def tidy_past(self) -> None:
-        """Compact what holds nothing but what was forgotten. Blocks this greenlet."""
+        """Compact the key range of the removed history. Blocks this greenlet."""
         self._is_under_way = True
         try:
             self._machine.write_out()
@@ -117,7 +122,7 @@ class Tidying:
             self._is_under_way = False
 
     def _compact_all(self, applied_index: int) -> bool:
-        """Compact all in one go if next to nothing is left: no slice has room; True if done."""
+        """Compact the whole state at once if no slice fits but the live data does; True if done."""
         state, spare_bytes = self._directory.state, self._directory.spare_for_all_bytes()
         if not spare_bytes or self._may_do_slices():
             return False
@@ -137,7 +142,7 @@ class Tidying:
         return not state.has_given_up()
 
     def _compact(self) -> bool:
-        """Compact a slice at a time, and let others have the files between them; True if all."""
+        """Compact slice by slice, releasing the file lock in between; return True if complete."""
         state = self._directory.state
         self._snapshots.alone(state.flush)
         start = None

@@ -1,7 +1,7 @@
-"""Gives the past up before the disk runs short: whoever writes meets no limit earlier for it.
+"""Compacts the MVCC history when disk space is low, so that history never blocks writes.
 
-Each node looks at its own disk. What is forgotten is decided in the log all the same, so that all
-members have the same past: that of the one with the least room.
+Each node checks its own disk, but the compaction goes through the Raft log. All members therefore
+keep the same history: as much as fits on the member with the least free space.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ if TYPE_CHECKING:
     from anchor.replica.writes import WriteQueue
 
 LOOK_SECONDS = 1.0
-PATIENCE_SECONDS = 5.0  # for a command of ours: then there is another
-SHARE = 2  # the past may take one in so many of the bytes that are free beside the reserve
+PATIENCE_SECONDS = 5.0  # timeout of a proposed compaction, which is then retried
+SHARE = 2  # the history may use 1/N of the free space above the reserve
 
 
 class Thrift:
-    """The bounds that one disk sets to the past."""
+    """Limits the size of the history according to this node's free disk space."""
 
     def __init__(
         self,
@@ -40,10 +40,10 @@ class Thrift:
         self._clock = clock
         self._looks_at = float("-inf")
         self._is_asked = False
-        self.deadline = 0.0  # as a replica.writes.Pending
+        self.deadline = 0.0  # for the ``replica.writes.Pending`` protocol
 
     def look(self) -> None:
-        """Have the past forgotten that there is no room for. Some µs, once a second."""
+        """Propose a compaction if the history is too large. Checks once a second, in a few µs."""
         if not self._machine.revision or self._clock() < self._looks_at or self._is_asked:
             return
         self._looks_at = self._clock() + LOOK_SECONDS
@@ -59,6 +59,6 @@ class Thrift:
                 self._is_asked = False
 
     def resolve(self, _outcome: object) -> None:
-        """The command is done, or was not; if there is more to forget, say so again at once."""
+        """Handle the proposal's result: check again at once, in case more must be compacted."""
         self._is_asked = False
         self._looks_at = float("-inf")

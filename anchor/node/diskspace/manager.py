@@ -1,7 +1,7 @@
-"""What a node does about the space on its disk: before it runs short, and when it has.
+"""Acts on the disk space measurements.
 
-It keeps the past small, refuses writes that it has no room for, lets a member lead that has more,
-and gives back what deletions have freed.
+The manager trims the history, rejects queued writes that no longer fit, transfers leadership to a
+member with more free space, and starts compactions that reclaim the space of deleted data.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Shortage:
-    """Looks at the space, and acts."""
+    """Owns the disk space components and starts their background work."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class Shortage:
         leadership: Leadership,
         spawn: Callable[[Callable[[], None]], object],
     ) -> None:
-        """``spawn`` runs what takes its time in a greenlet of its own."""
+        """``spawn`` runs a slow function in a new greenlet."""
         machine = parts.machine
         self.space = Space(
             parts.directory, parts.quota_bytes, parts.events, past_bytes=machine.history_bytes
@@ -55,7 +55,7 @@ class Shortage:
         self._snapshots = snapshots
 
     def look(self) -> None:
-        """See how much space there is, and do what has to be done. Hub-safe; now and then."""
+        """Measure the disk space and start whatever work is due. Hub-safe; call periodically."""
         space, raft = self.space, self._raft
         space.look()
         raft.set_room(space.room)
@@ -78,7 +78,7 @@ class Shortage:
 
     def _make_way(self) -> None:
         try:
-            with suppress(DiskFullError):  # next time
+            with suppress(DiskFullError):  # a later poll tries again
                 self._snapshots.make_way()
         finally:
             self._making_way = False

@@ -1,20 +1,21 @@
-"""What a node does about its disk filling up, and about its quota.
+"""Monitors free disk space and the quota, and rejects writes that do not fit.
 
-Looked at ten times a second. The disk is *full* while less than the reserve is free
-(:mod:`anchor.storage.disk_space`): the node takes no values from its clients, and hands over if it leads
-and another has more room. Deletions go through while there is real room: they are what makes more.
-Then it takes no commands at all, and goes on voting. It is *exhausted* when even terms and votes
-might not fit any more: the node takes no part. All of it ends by itself, when somebody makes room.
+The node polls ten times a second. The disk is *full* while free space is below the reserve
+(:mod:`anchor.storage.disk_space`). The node then rejects writes that add data, and a leader
+transfers leadership to a member with more space. Deletions are accepted as long as they fit,
+because they free space. Below that level the node rejects all commands but still votes. The disk is
+*exhausted* when even terms and votes might not fit, and the node stops participating. Each state
+ends automatically when space is freed.
 
-A disk may be short only because the node is *behind* with its own tidying: snapshots hold tables
-that a compaction has just replaced, or the log waits to be cut. Whoever writes a value then waits
-for that, which holds him back to what this machine can do. It is no more than a while: what has not
-become free by then is taken by others, and the disk is full.
+Space may be low only because the node's own *cleanup* is pending: snapshots still link tables that
+a compaction has replaced, or the log has not been truncated yet. Writes that add data then wait,
+which throttles clients to what the machine can sustain. If the cleanup does not free enough space
+within ``CLEANUP_TIMEOUT_SECONDS``, the disk counts as full.
 
-The quota is about what the data takes, as RocksDB estimates it: tables and buffers, less what was
-overwritten or deleted, and less what is kept of the past. Over it, a write is refused and a
-deletion goes through. Each node asks its own disk, at its own front door: it is about admission,
-not part of the state machine. How the space of deletions comes back: :mod:`anchor.node.diskspace.compactor`.
+The quota applies to RocksDB's estimate of the live data: tables and memtables, minus overwritten
+and deleted values and the history. Over the quota, writes are rejected and deletions accepted. Each
+node checks its own data when it admits a request; the quota is not part of the state machine.
+:mod:`anchor.node.diskspace.compactor` frees the space of deleted data.
 """
 
 from __future__ import annotations
@@ -36,15 +37,15 @@ if TYPE_CHECKING:
     from anchor.node.events import Events
     from anchor.storage import DataDirectory
 
-MEASURE_SECONDS = 0.5  # how often RocksDB is asked
-HOLD_PAUSE_SECONDS = 10.0  # after a ballast that could not be taken on: a quota may forbid it
-TIDYING_SECONDS = 10.0  # for which a disk may be short without being full
-WAITING_SHARE = 0.8  # of the time that a write has: the rest is for the write
-LIFTS_AT = 0.95  # of the quota, so that it is not lifted and imposed with each write
+MEASURE_SECONDS = 0.5  # interval between queries of RocksDB's size estimates
+HOLD_PAUSE_SECONDS = 10.0  # after failing to refill the ballast, e.g. under a user quota
+TIDYING_SECONDS = 10.0  # how long pending cleanup can keep a disk from counting as full
+WAITING_SHARE = 0.8  # the part of a write's timeout that it may spend waiting for cleanup
+LIFTS_AT = 0.95  # fraction of the quota at which writes resume (hysteresis)
 
 
 class Space:
-    """Free space and quota of one node. ``look`` before anything else, and often."""
+    """The free space and quota of one node. Call ``poll`` first, and then frequently."""
 
     def __init__(
         self,
@@ -54,7 +55,7 @@ class Space:
         clock: Callable[[], float] = time.monotonic,
         past_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
-        """``past_bytes`` gives what the past takes, before it is compressed."""
+        """``history_bytes`` returns the uncompressed size of the history."""
         self._directory = directory
         self._events = events
         self._past_bytes = past_bytes
@@ -63,8 +64,8 @@ class Space:
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
         self.room = Room.PLENTY
         self.is_over_quota = False
-        self.refuses = False  # some writes; looked at with each
-        self.is_behind = False  # with its tidying: values wait for that
+        self.refuses = False  # whether any writes are rejected; read for every write
+        self.is_behind = False  # writes that add data wait while this is set
         self._behind_since: float | None = None
         self._has_tidied = Event()
         self._measured_at = float("-inf")
@@ -74,23 +75,23 @@ class Space:
 
     @property
     def is_full(self) -> bool:
-        """Whether values are refused for want of room."""
+        """Whether writes that add data are rejected for lack of disk space."""
         return self.room < Room.PLENTY
 
     @property
     def takes_deletions(self) -> bool:
-        """Whether there is room for deletions, which free more than they take."""
+        """Whether there is space for deletions, which free more than they use."""
         return self.room > Room.VOTES
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether there is room for nothing at all."""
+        """Whether there is no space even for terms and votes."""
         return self.room is Room.NOTHING
 
     def hold_back(self, commands: Iterable[bytes], timeout_seconds: float) -> None:
-        """Have values wait until this node is not behind any more, or its disk is full.
+        """Block writes that add data until the cleanup has finished or the disk is full.
 
-        Raises DiskFull if that takes more than a share of the time that there is.
+        Raises DiskFull after ``WAITING_SHARE`` of the timeout.
         """
         if (
             any(map(takes_space, commands))
@@ -100,39 +101,40 @@ class Space:
             raise self._disk_full()
 
     def let_go(self) -> None:
-        """Have nobody wait any more: the node stops."""
+        """Wake all writes that wait for cleanup, because the node is stopping."""
         self._has_tidied.set()
 
     def check(self, command: bytes) -> None:
-        """Raise the error for a write that is refused."""
+        """Raise DiskFull or QuotaExceeded if the command must be rejected."""
         refusal = self.refusal(command)
         if refusal is not None:
             try:
                 raise refusal
             finally:
-                # Or it and this frame would hold each other, and what was to be written.
+                # Break the reference cycle between the error and this frame, which holds the
+                # command.
                 del refusal
 
     def refusal(self, command: bytes) -> NodeError | None:
-        """The error for a write that is refused; None for one that is not."""
+        """Return the error with which to reject the command, or None to accept it."""
         if self.is_full and (not self.takes_deletions or takes_space(command)):
             return self._disk_full()
         if self.is_over_quota and takes_space(command):
             return QuotaExceeded(
-                f"the data takes {_mib(self.used_bytes)}, and the quota is "
-                f"{_mib(self.quota_bytes)}; delete something; nothing was done"
+                f"the data uses {_mib(self.used_bytes)}, and the quota is "
+                f"{_mib(self.quota_bytes)}; delete some keys; nothing was done"
             )
         return None
 
     def _disk_full(self) -> DiskFull:
-        cure = "delete something, or make room" if self.takes_deletions else "make room"
+        cure = "delete keys or free disk space" if self.takes_deletions else "free disk space"
         return DiskFull(
             f"the disk of this node is full: {_mib(self.free_bytes)} are free, and "
-            f"{_mib(self.reserve_bytes)} have to stay free: {cure}; nothing was done"
+            f"{_mib(self.reserve_bytes)} must stay free; {cure}; nothing was done"
         )
 
     def look(self) -> None:
-        """Measure free space and data, and judge both. Hub-safe."""
+        """Measure free space and data size, and update the state. Hub-safe."""
         room = self._directory.room
         if self._clock() - self._measured_at >= MEASURE_SECONDS:
             self._measured_at = self._clock()
@@ -161,14 +163,14 @@ class Space:
             self._holding = gevent.spawn(self._hold_ballast)
 
     def _hold_ballast(self) -> None:
-        """Fill the ballast file again, in a native thread: a slow disk takes its time."""
+        """Refill the ballast file, in a native thread because the disk may be slow."""
         room = self._directory.room
         gevent.get_hub().threadpool.apply(room.hold)
         if room.ballast_left < room.ballast_bytes:
             self._hold_at = self._clock() + HOLD_PAUSE_SECONDS
 
     def _has_plenty(self) -> bool:
-        """Whether the ballast would not fill the disk again."""
+        """Return whether the ballast can be refilled without making the disk full again."""
         return self.free_bytes > self.reserve_bytes * 5 // 4 + self._directory.room.ballast_bytes
 
     def _judge_room(self) -> None:
@@ -177,24 +179,22 @@ class Space:
             return
         free = f"{_mib(self.free_bytes)} are free"
         if self.room is Room.PLENTY:
-            self._say(f"there is room on the disk again: {free}")
+            self._say(f"the disk has enough free space again: {free}")
         elif self.room is Room.LITTLE:
             enough = _mib(self._enough_for(Room.PLENTY))
-            what = f"the disk is full: {free}; takes deletions only until {enough} are"
+            what = f"the disk is full: {free}; accepting only deletions until {enough} are free"
             self._say(what, logging.WARNING)
         elif self.room is Room.VOTES:
             enough = _mib(self._enough_for(Room.LITTLE))
-            what = (
-                f"next to nothing is left on the disk: {free}; takes no writes until {enough} are"
-            )
+            what = f"the disk is critically full: {free}; rejecting writes until {enough} are free"
             self._say(what, logging.WARNING)
         else:
-            what = "no room is left even for a vote: takes no part until there is"
+            what = "no disk space is left even for a vote; not participating until space is freed"
             self._say(what, logging.ERROR)
 
     def _find_room(self) -> Room:
         enough = self._enough_for(Room.PLENTY)
-        # A compaction that takes what the reserve is for is no reason to refuse anything.
+        # The reserve exists for compactions, so their temporary files do not count as used.
         if (
             self.free_bytes >= enough
             or self.free_bytes + self._directory.unfinished_bytes() >= enough
@@ -210,7 +210,7 @@ class Space:
         return Room.NOTHING
 
     def _may_tidy_up(self, enough: int) -> bool:
-        """Whether there is time, and still some room, to make as much of it as is enough."""
+        """Return whether pending cleanup can still free ``required_bytes`` in time."""
         if self._behind_since is None:
             self._behind_since = self._clock()
         directory = self._directory
@@ -222,7 +222,7 @@ class Space:
         )
 
     def _enough_for(self, room: Room) -> int:
-        """How much has to be free for that; an eighth more, to get back to it."""
+        """Return the free bytes required for a level; returning to it takes an eighth more."""
         directory_room = self._directory.room
         enough = {
             Room.PLENTY: self.reserve_bytes,
@@ -240,12 +240,12 @@ class Space:
         if self.is_over_quota and not was_over:
             lifts_at = _mib(int(self.quota_bytes * LIFTS_AT))
             self._say(
-                f"the data takes {_mib(self.used_bytes)}: over quota; "
-                f"takes deletions only until it is less than {lifts_at}",
+                f"the data uses {_mib(self.used_bytes)}: over quota; "
+                f"accepting only deletions until it is below {lifts_at}",
                 logging.WARNING,
             )
         elif was_over and not self.is_over_quota:
-            self._say(f"the data takes {_mib(self.used_bytes)}: within quota again")
+            self._say(f"the data uses {_mib(self.used_bytes)}: within quota again")
 
     def _say(self, what: str, level: int = logging.INFO) -> None:
         self._events.say(

@@ -1,24 +1,19 @@
-"""Who belongs to the cluster, who leads it, and every change of either.
+"""Cluster membership and leadership transfer. :mod:`anchor.node.bootstrap` covers joining.
 
-==================  ================================================================================
-``membership.py``   where requests arrive, from operators and from other nodes
-``coordinator.py``       one change at a time: finds the leader, and sees the change through
-``probe.py``    which members answer at this moment
-``add.py``    adds a member; also one that lost its disk
-``auto_replace.py``    ``--replace-lost``: when a lost disk's place can be taken without a person
-``remove.py``      removes a member, if the others are a quorum
-``dead_members.py`` ``--remove-dead-after``: removes members that nobody has heard of for long
-``joint_change.py``  makes a given list the members, in one change (joint consensus)
-``promotion.py``    gives learners their vote once they have caught up
-``leader_transfer.py``   hands leadership over
-``anchor/node/bootstrap/join.py``      a new node asks its peers to be added
-``anchor/node/bootstrap/expect.py``     ``--bootstrap-expect``: nodes that were started alike found one cluster
-``anchor/node/bootstrap/initial_voters.py``    what a new cluster waits for; a restored node waits for all expected voters
-``anchor/node/bootstrap/single_node.py``        a node without peers founds a cluster, unless it is missed in another one
-``anchor/node/bootstrap/removal_check.py``    a node finds out that it was removed while it was down
-``addresses.py``    members whose address is not what the configuration says
-``anchor/node/bootstrap/stale_directory.py``     a node finds out that an older copy of its disk was put back
-``protocol_version.py``     which protocol all members speak
-``views.py``      the answers to ``GET /members`` and ``GET /leader``
-==================  ================================================================================
+=======================  ===========================================================================
+``membership.py``        entry point for requests from operators and peers
+``coordinator.py``       finds the leader and commits one configuration change at a time
+``add.py``               adds a member, or replaces one that lost its disk
+``auto_replace.py``      ``--replace-lost``: when a lost disk can be replaced without an operator
+``promotion.py``         promotes learners that have caught up
+``remove.py``            removes a member if the rest keep a quorum
+``dead_members.py``      ``--remove-dead-after``: removes members that have long been unreachable
+``joint_change.py``      replaces the whole member list in one change (joint consensus)
+``leader_transfer.py``   transfers leadership
+``addresses.py``         members whose address has changed
+``protocol_version.py``  negotiates the cluster's protocol version
+``corruption_check.py``  compares state digests; a member that has diverged stops
+``probe.py``             checks which members are reachable right now
+``views.py``             the bodies of ``GET /members`` and ``GET /leader``
+=======================  ===========================================================================
 """

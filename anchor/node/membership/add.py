@@ -1,27 +1,26 @@
-"""Adds members: dials first, then adds a learner, which gets a vote once it has caught up.
+"""Adds members, first as learners that are promoted once they have caught up.
 
-The leader dials the new address first, so a wrong one costs nothing; then it adds a learner, which
-has no vote, so the quorum stays what it was. What a learner shall become stands in the
-configuration itself (``Member.promote``), so a new leader goes on where the old one stopped.
+The leader first verifies the new address, so a wrong one does no harm. It then adds a learner,
+which leaves the quorum unchanged. The pending promotion is stored in the configuration
+(``Member.promote``), so a new leader continues where the old one stopped.
 
 A wiped node
 ============
 
-Whoever comes under a member's id with another incarnation has not the disk that member made its
-promises on: it could vote twice in a term, or deny what it acknowledged. It is refused, unless it
-asks to take the old one's place (``--replace``; what ``--replace-lost`` waits for is in
-``auto_replace.py``). Then one change of the configuration makes the old voter a learner with the new
-incarnation: the voters differ by one, so all majorities before and after share a member (thesis
-§4.1), and the newcomer votes only once it has all there is. The transport lets no message of the
-old incarnation through from then on. The old one must not answer any more, and the others must be a
-quorum without it.
+A node with a member's id but another incarnation lacks that member's votes and log. It could vote
+twice in a term or lose acknowledged entries, so it is rejected unless it asks to replace the member
+(``--replace``, or ``--replace-lost``; see ``auto_replace.py``). One configuration change then turns
+the old voter into a learner with the new incarnation. The voter sets differ by one, so all old and
+new majorities overlap (thesis §4.1), and the new node votes only after catching up. From then on
+the transport drops messages from the old incarnation. The old node must be unreachable, and the
+other voters must form a quorum without it.
 
 A removed node
 ==============
 
-It must not let itself in again. Who has a log knows from there that it was a member; who has not
-got one yet goes on asking. So whoever saw the removal refuses that incarnation, until an operator
-lets it in.
+A removed node must not rejoin automatically. If it has a log, the log shows that it was a member.
+If it has none yet, it keeps sending join requests. Every node that saw the removal therefore
+rejects that incarnation until an operator adds it.
 """
 
 from __future__ import annotations
@@ -65,12 +64,12 @@ class Admission:
         self._removed: set[int] = set()  # incarnations
 
     def configuration_changed(self, before: Configuration, after: Configuration) -> None:
-        """Remember who was removed."""
+        """Record the incarnations of removed members."""
         self._removed |= {member.incarnation for member in before.members.values()} - {0}
         self._removed -= {member.incarnation for member in after.members.values()}
 
     def admit(self, request: JoinRequest, deadline: float) -> Member:
-        """Make it a member, or ask the leader to; it need not wait to be promoted."""
+        """Add the node as a learner, through the leader. Does not wait for its promotion."""
         return self._changes.through_leader(
             lambda: self._admit_as_leader(request, deadline),
             lambda leader, seconds: self._ask_leader(leader, request, seconds),
@@ -79,21 +78,21 @@ class Admission:
         )
 
     def await_part(self, request: JoinRequest, deadline: float) -> None:
-        """Return once a member is what it was let in as: a learner for good, or a voter."""
+        """Wait until the member has its requested role: permanent learner or voter."""
         member_id = request.member_id
         while True:
             configuration = self._raft.committed_configuration
             member = configuration.members.get(member_id)
             if member is not None and not member.promote:
                 break
-            self._changes.pause(deadline, f"{member_id} was let in, but has not caught up yet")
+            self._changes.pause(deadline, f"{member_id} was added, but has not caught up yet")
         if request.voter and member_id in configuration.learners:
             raise MembershipError(
-                f"{member_id} is a member without a vote: POST /members/{member_id}/promote gives "
-                "it one"
+                f"{member_id} is already a learner: promote it with "
+                f"POST /members/{member_id}/promote"
             )
         if not request.voter and member_id in configuration.voters:
-            raise MembershipError(f"{member_id} is a member with a vote already")
+            raise MembershipError(f"{member_id} is already a voter")
 
     def _ask_leader(self, leader: Member, request: JoinRequest, seconds: float) -> Member:
         passed_on = replace(request, forwarded=True)
@@ -107,7 +106,7 @@ class Admission:
         member = self._known_as(request, self._raft.configuration)
         found: Identification | None = None
         if member is None:
-            # A member is answered all the same: it may wait for nothing else to take part.
+            # Only new members are blocked. An existing one may need the response to participate.
             self._changes.check_free()
             found = self.dial(request)
             self._check_old_is_gone(request, deadline)
@@ -125,7 +124,7 @@ class Admission:
         def with_learner(configuration: Configuration) -> Configuration:
             if dialled is not None:
                 check_joiner(dialled, configuration)
-            # Asked again of the configuration that is changed: there may have been another.
+            # Check again, because the configuration may have changed meanwhile.
             if self._known_as(request, configuration) is not None:
                 return configuration
             if joining.id in configuration.members:
@@ -145,7 +144,10 @@ class Admission:
         return self._raft.committed_configuration.members.get(joining.id, joining)
 
     def _known_as(self, request: JoinRequest, configuration: Configuration) -> Member | None:
-        """The member that it is already; raises MembershipError if the id is another node's."""
+        """Return the member that the request refers to, or None if the node is new.
+
+        Raises MembershipError if the id or address is taken, or if the node was removed.
+        """
         members = configuration.members
         for other in members.values():
             if other.address == request.address and other.id != request.member_id:
@@ -154,20 +156,20 @@ class Admission:
         if known is None:
             if request.incarnation in self._removed:
                 raise MembershipError(
-                    f"{request.member_id} was removed from the cluster: to let it back in, start "
+                    f"{request.member_id} was removed from the cluster: to add it back, start "
                     "it with an empty --dir, or join it again"
                 )
             return None
         if request.incarnation and known.incarnation not in {0, request.incarnation}:
             if request.replace or request.replace_lost:
-                return None  # the newcomer takes its place
+                return None  # the new node replaces it
             raise wiped(known)
         if known.address != request.address:
-            raise MembershipError(f"{known.id} is a member already, at {known.address}")
+            raise MembershipError(f"{known.id} is already a member, at {known.address}")
         return known
 
     def dial(self, request: JoinRequest) -> Identification:
-        """Ask who runs at the address; raises MembershipError unless it is the node that was named.
+        """Identify the node at the request's address. Raises MembershipError unless it matches.
 
         A wrong address must never become part of a quorum.
         """
@@ -175,7 +177,7 @@ class Admission:
             found = self._transport.identify(request.address, DIAL_SECONDS)
         except TransportError as error:
             raise MembershipError(
-                f"nobody answers at {request.address}: {error}", UNREACHABLE
+                f"no node responds at {request.address}: {error}", UNREACHABLE
             ) from None
         if found.member_id != request.member_id:
             raise MembershipError(
@@ -189,27 +191,27 @@ class Admission:
         check_joiner(found, self._raft.configuration)
         if request.incarnation and found.incarnation != request.incarnation:
             raise MembershipError(
-                f"the node at {request.address} is not the one that asks", WRONG_NODE
+                f"the node at {request.address} did not send this request", WRONG_NODE
             )
         return found
 
     def _check_not_wiped(self, member: Member) -> None:
-        """Refuse an operator's word that this is the member, if another data directory answers."""
+        """Reject an operator's add request if the member now runs on another data directory."""
         if member.id == self._raft.id or self._transport.connected(member.id):
             return
         try:
             found = self._transport.identify(member.address, DIAL_SECONDS)
         except TransportError:
-            return  # a member that is down stays one
+            return  # a member that is down remains a member
         if found.member_id == member.id and member.incarnation not in {0, found.incarnation}:
             raise wiped(member)
 
     def _check_old_is_gone(self, request: JoinRequest, deadline: float) -> None:
-        """Refuse a replacement while the member it shall replace still answers, or is needed."""
+        """Reject a replacement while the old member is still running or still needed."""
         old = self._raft.configuration.members.get(request.member_id)
         if old is None:
             return
-        if old.address != request.address:  # at its own address somebody else answered
+        if old.address != request.address:  # otherwise the new node has just responded there
             self._check_silent(old)
         if not request.replace:
             self._lost_disk.check(old.id, deadline)
@@ -221,15 +223,15 @@ class Admission:
             return
         if (found.member_id, found.incarnation) == (old.id, old.incarnation):
             raise MembershipError(
-                f"{old.id} still runs, at {old.address}: stop it before another takes its place",
+                f"{old.id} is still running at {old.address}: stop it before replacing it",
                 INCARNATION_CONFLICT,
             )
 
 
 def wiped(member: Member) -> MembershipError:
-    """The error for a node that comes under a member's id with another disk."""
+    """Return the error for a node that has a member's id but another data directory."""
     return MembershipError(
-        f"{member.id} is a member already, at {member.address}, with another data directory: a "
+        f"{member.id} is already a member, at {member.address}, with another data directory: a "
         f"wiped voter could vote twice. If that directory is lost, remove {member.id}, or start "
         "the new node with --replace",
         INCARNATION_CONFLICT,

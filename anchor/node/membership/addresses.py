@@ -1,27 +1,27 @@
-"""Members whose address has changed: how all find each other again.
+"""Lets members find each other again after their addresses have changed.
 
-The address of a member stands in the log, and a host may get another one; all of them, even, and
-then nobody could tell anybody. So
+Member addresses are stored in the log, but a host's address can change. All of them can change at
+once, and then no leader exists to record it. So:
 
-1. who starts at another address than its log says of it tells all it can find: those at the
-   addresses of the log, and at its ``--peers``;
-2. who is told dials that address. If the member's own disk answers there, it speaks to it there
-   from now on, whatever the configuration says;
-3. so members that have all moved find each other, and elect a leader. That writes down where they
-   are, one change of the configuration for each, itself included: it hears of that from another.
+1. A node that starts at an address other than the one in its log announces it to the addresses in
+   the log and to its ``--peers``.
+2. The receiver connects to the announced address. If the member responds there with the right
+   incarnation, the receiver uses that address from then on, overriding the configuration.
+3. Members that have all moved can thus elect a leader. The leader records each new address in a
+   separate configuration change. Another member forwards the leader's own announcement to it.
 
-Until it was reached, a member leaves it to others to lead (duty 10 of :mod:`anchor.raft`): a wrong
-``--advertise`` harms only who gives it. Who hears no leader for long tells the others too, although
-its log agrees: theirs may be newer.
+A moved member does not campaign until a peer has reached it (duty 10 of :mod:`anchor.raft`), so a
+wrong ``--advertise`` affects only that node. A node that has long had no leader also announces its
+address even if its own log agrees, because the peers' logs may be newer.
 
-The address for clients stands there as well, and is told and written down the same way.
+The client address is announced and recorded in the same way.
 
-One disk, one place
-===================
+Copies of a directory
+=====================
 
-A copy of a directory that is started somewhere else, while the first one runs, could vote twice.
-So who starts asks at its old address, and who is told of a new one asks at the old one, too. If the
-same disk answers there as somebody else, the one that moved stops.
+A copy of a data directory that runs alongside the original could vote twice. Both the starting node
+and the receivers of its announcement therefore query the old address. If another process responds
+there with the same incarnation, the moved node stops.
 """
 
 from __future__ import annotations
@@ -64,16 +64,16 @@ if TYPE_CHECKING:
 CALL_SECONDS = 5.0
 DIAL_SECONDS = 1.0
 PAUSE_SECONDS = (0.2, 10.0)
-PATIENCE_TIMEOUTS = 3.0  # election timeouts without a leader, then it tells where it is anyway
-WORRY_SECONDS = 3.0  # who has moved together with others need not worry anybody at once
+PATIENCE_TIMEOUTS = 3.0  # election timeouts without a leader before announcing anyway
+WORRY_SECONDS = 3.0  # members that moved together need a moment to find each other
 
-# What is answered by who has reached the member, but could not have it written down yet.
+# Response codes meaning that the peer reached this node, even if the address is not committed yet.
 _REACHED = {"", NoLeader.code, RequestTimeout.code, CHANGE_IN_PROGRESS}
-_OLDER = "bad_request"  # from a version that knows no such order
+_OLDER = "bad_request"  # from a version that does not support address changes
 
 
 class Outcome(NamedTuple):
-    """What one address answered to being told: whether the node there has reached this one."""
+    """A peer's response to an announcement. ``reached`` means it could connect to this node."""
 
     reached: bool
     code: str = ""
@@ -81,24 +81,27 @@ class Outcome(NamedTuple):
 
 
 class Whereabouts:
-    """Where members are that are not where the configuration says."""
+    """The actual addresses of members that are not at their configured address."""
 
     def __init__(self) -> None:
-        self._found: dict[str, tuple[Member, str]] = {}  # as they were known then, and where
+        self._found: dict[str, tuple[Member, str]] = {}  # by id: configured member, actual address
 
     def note(self, known: Member, address: str) -> None:
-        """This member was reached there."""
+        """Record that the member was reached at this address."""
         self._found[known.id] = (known, address)
 
     def of(self, member: Member) -> Member:
-        """Give a member as it has to be dialled; what the configuration says later is newer."""
+        """Return the member with the address to dial.
+
+        A later configuration change takes priority.
+        """
         known, address = self._found.get(member.id, (member, member.address))
         is_same = (known.address, known.incarnation) == (member.address, member.incarnation)
         return replace(member, address=address) if is_same else member
 
 
 class Addresses:
-    """Tells the others where this node is, and hears where they are."""
+    """Announces this node's address, and handles the announcements of other members."""
 
     def __init__(
         self,
@@ -108,9 +111,9 @@ class Addresses:
         found: Callable[[], None],
         die: Callable[[str], None],
     ) -> None:
-        """``found`` is called when a member was found somewhere else."""
+        """``on_override`` is called when a member was reached at a new address."""
         self.whereabouts = Whereabouts()
-        self.reason = ""  # why nobody has reached this node yet, if that is so
+        self.reason = ""  # why no peer has reached this node yet, if none has
         self._parts = parts
         self._raft = parts.raft
         self._transport = parts.transport
@@ -121,13 +124,13 @@ class Addresses:
         self._die = die
         self._said: set[str] = set()
 
-    # ----------------------------------------------------------------- telling the others
+    # ----------------------------------------------------------------- sending announcements
 
     def run(self) -> None:
-        """Tell them until the configuration is right, and a leader has been heard."""
+        """Announce the address until it is committed and a leader is known."""
         raft = self._raft
         if not raft.is_in(raft.configuration):
-            return  # it joins, and says then where it is
+            return  # the join request carries the address
         raft.set_reachable(not self._needs_others)
         patience_seconds = PATIENCE_TIMEOUTS * self._parts.election_timeout_seconds
         began = time.monotonic()
@@ -143,7 +146,7 @@ class Addresses:
 
     @property
     def _needs_others(self) -> bool:
-        """Whether others have a vote, and have to find it where it is."""
+        """Whether this node has moved and there are other voters that must find it."""
         configuration, itself = self._raft.configuration, self._itself
         known = configuration.members.get(itself.id)
         others = (configuration.voters | configuration.voters_outgoing) - {itself.id}
@@ -159,7 +162,7 @@ class Addresses:
             itself.id, itself.incarnation, itself.address, itself.http_address
         )
         if raft.role is Role.LEADER and not self._needs_others:
-            with suppress(NodeError):  # the next time, then
+            with suppress(NodeError):  # the next round tries again
                 self.told(move, time.monotonic() + CALL_SECONDS, forwarded=True)
             return
         telling = {each: gevent.spawn(self._tell_one, each, move) for each in self._addresses()}
@@ -177,7 +180,7 @@ class Addresses:
                 self._parts.events.say("membership", self.reason, logging.WARNING)
 
     def _is_heard(self) -> bool:
-        """Whether a leader reaches this node."""
+        """Return whether another node is the leader and reaches this node."""
         return self._raft.leader_id not in {None, self._itself.id}
 
     def _addresses(self) -> list[str]:
@@ -199,46 +202,46 @@ class Addresses:
         except TransportError:
             return None
         code = response.error_code
-        if code == ITSELF:  # one of its peers is this node, by another name
+        if code == ITSELF:  # the peer is this node under another name
             return None
         return Outcome(code in _REACHED, code, response.error_detail)
 
     def _why_not(self, outcomes: dict[str, Outcome]) -> str:
-        """Say in a line what is missing."""
+        """Explain why no peer has reached this node."""
         itself = self._itself
         known = self._raft.configuration.members[itself.id].address
-        begin = f"its cluster knows {itself.id} at {known}, not at {itself.address}, and "
+        begin = f"the cluster knows {itself.id} at {known}, not at {itself.address}, and "
         if not outcomes:
             return (
-                f"{begin}nobody answers at {', '.join(self._addresses())}: start this node with "
-                "--peers, the addresses at which the others are now"
+                f"{begin}no node responds at {', '.join(self._addresses())}: start this node with "
+                "--peers set to the members' current addresses"
             )
         if any(outcome.code == _OLDER for outcome in outcomes.values()):
             return (
-                f"{begin}a version that cannot change that answers at {', '.join(outcomes)}: bring "
-                f"the others up to date first, or start this node at {known}"
+                f"{begin}the version running at {', '.join(outcomes)} cannot change addresses: "
+                f"upgrade the other members first, or start this node at {known}"
             )
         address, outcome = next(iter(outcomes.items()))
-        cure = ". Give --host and --advertise an address at which the others reach this node"
+        cure = ". Set --host and --advertise to an address that the other members can reach"
         cannot_dial = outcome.code in {UNREACHABLE, WRONG_NODE}
-        return f"{begin}{address} says: {outcome.why}{cure if cannot_dial else ''}"
+        return f"{begin}{address} reports: {outcome.why}{cure if cannot_dial else ''}"
 
-    # ----------------------------------------------------------------- being told
+    # ----------------------------------------------------------------- receiving announcements
 
     def told(self, move: admin_requests.Move, deadline: float, *, forwarded: bool) -> None:
-        """Take in another member's new address; returns once the configuration has it."""
+        """Handle a member's new address; return once it is committed. Raises a NodeError."""
         raft = self._raft
         known = raft.configuration.members.get(move.member_id)
         if known is None or known.incarnation != move.incarnation:
             raise MembershipError(
-                f"{move.member_id} is no member here, or not on that disk", NOT_A_MEMBER
+                f"{move.member_id} is not a member, or has another data directory", NOT_A_MEMBER
             )
         if known.id != raft.id:
             self._find(known, move)
         elif not forwarded:
-            raise MembershipError(f"{known.id} asks itself", ITSELF)
+            raise MembershipError(f"{known.id} sent the request to itself", ITSELF)
         if raft.leader_id is None:
-            raise NoLeader("no leader is known that could write it down")
+            raise NoLeader("there is no leader to record the new address")
         self._changes.through_leader(
             lambda: self._write_down(move, deadline),
             lambda leader, seconds: self._ask_leader(leader, move, seconds),
@@ -247,7 +250,7 @@ class Addresses:
         )
 
     def _find(self, known: Member, move: admin_requests.Move) -> None:
-        """Speak to the member where it says it is, if it is there, and nowhere else."""
+        """Use the announced address, after checking that the member runs there and only there."""
         if self.whereabouts.of(known).address == move.address:
             return
         request = JoinRequest(known.id, move.address, move.http_address, move.incarnation)
@@ -262,7 +265,7 @@ class Addresses:
         answer_of(leader, lambda: self._transport.order(address, request, seconds))
 
     def _write_down(self, move: admin_requests.Move, deadline: float) -> None:
-        """As leader: put the new address of a member into the configuration."""
+        """As leader, commit the member's new address to the configuration."""
         self._changes.check_free()
 
         def is_there(configuration: Configuration) -> bool:
@@ -287,13 +290,13 @@ class Addresses:
 def check_moved(
     identify: Callable[[str, float], Identification], known: Member, address: str
 ) -> None:
-    """Raise MembershipError if the member runs where it was, too: one of them is a copy."""
+    """Raise MembershipError if the member is also running at its old address."""
     try:
         found = identify(known.address, DIAL_SECONDS)
     except TransportError:
         return
     is_its_disk = (found.member_id, found.incarnation) == (known.id, known.incarnation)
-    if is_its_disk and found.address != address:  # else it is the same process, by another way
+    if is_its_disk and found.address != address:  # otherwise one process has two addresses
         raise MembershipError(runs_twice(found, address), RUNS_TWICE)
 
 

@@ -1,40 +1,42 @@
-"""``--replace-lost``: who has lost its disk gets its place back by itself, where nothing is lost.
+"""``--replace-lost``: replaces a member's lost disk automatically when no data can be lost.
 
-With ``--replace`` a person says that the old disk is gone for good. This flag stays in what starts
-a node every day, so the leader has to find out. It lets the newcomer in once
+With ``--replace``, an operator asserts that the old disk is gone for good. ``--replace-lost`` stays
+in the node's permanent configuration, so the leader has to verify that replacing is safe. It adds
+the new node once
 
-1. it has committed an entry of its own term: only then does it know all that is committed (§5.4.2);
-2. each other voter answers, on the disk that the configuration names, and has acknowledged all that
-   is committed, and all that the lost disk ever acknowledged to this leader;
-3. none of them has heard the old disk for some time, and it does not answer where it was. Else two
-   nodes of one name were started, and the second one has no business here.
+1. it has committed an entry of its own term, and so knows the full commit index (§5.4.2);
+2. every other voter responds with its configured incarnation, and has acknowledged all committed
+   entries and all entries that the lost disk acknowledged to this leader;
+3. none of them has recently received a message from the old disk, and it does not respond at its
+   address. Otherwise two nodes were started with one id, and the second must be rejected.
 
-The change itself is that of ``--replace`` (:mod:`anchor.node.membership.add`).
+The change itself is the same as for ``--replace`` (:mod:`anchor.node.membership.add`).
 
-Why nothing is lost
+Why no data is lost
 ===================
 
-To Raft the old member is a voter that crashed and is removed, and the new one a stranger without a
-vote. Both are safe at any time: the voters differ by one, so each majority after the change shares
-a member with each one before it (thesis §4.1), and that is never the lost disk, which is not among
-the voters any more. What it promised binds nobody: its incarnation is heard nowhere from then on.
+To Raft, the old member is a crashed voter that is removed, and the new one is a new learner. Both
+changes are safe at any time. The voter sets differ by one, so every new majority overlaps every old
+one (thesis §4.1), and never in the lost disk, which is no longer a voter. Its votes and
+acknowledgements no longer matter, because all members ignore its incarnation.
 
-Say an entry was committed by the lost disk and one other of three. The third cannot lead without
-it: it needs the vote of the one that has it (§5.4.1). So that one leads, and the change of members
-itself, which the third has to acknowledge, puts the entry there. If it is lost before, neither
-configuration has a majority left: nobody leads, so nobody is replaced, and a person has to decide.
+Suppose that the lost disk and one other of three members committed an entry. The third member
+cannot become leader without the entry, because it needs the vote of the member that has it
+(§5.4.1). So that member leads, and replicates the entry to the third along with the configuration
+change, which the third must acknowledge. If the leader is lost before then, neither configuration
+has a majority: there is no leader and no replacement, and an operator must decide.
 
-Then why 1. and 2.? Because the leader cannot know that a disk is gone: a volume that was not
-mounted looks the same. While others are away the old disk may be what a majority needs, or the one
-that a person would go on from (``recover``), and to write it off cannot be undone. Once all others
-are there, and each has whatever it helped to commit, it has nothing that any one of them has not.
-What the leader has counted of it is in that, since by this count it may still commit entries.
+Conditions 1 and 2 are needed because the leader cannot know that a disk is gone: an unmounted
+volume looks the same. While other members are down, the old disk may be needed for a majority or
+for ``recover``, and replacing it cannot be undone. Once all others are up and hold every entry that
+it helped to commit, it has nothing that they lack. Its match index is included because the leader
+may still count it to commit entries.
 
-So of two disks that are lost at once neither is replaced: each waits for the other, and a person
-decides (``--replace``). Of two members none is: one is no majority, and nobody leads.
+If two disks are lost at once, each waits for the other, and an operator must use ``--replace``. In
+a cluster of two, the remaining member is not a majority, so nothing is replaced.
 
-A disk that was only away, like a volume that was not mounted, may come back. Nobody listens to it,
-and it finds out that it was replaced as any removed member does.
+If the old disk comes back, the members ignore it, and it detects its removal like any other removed
+member.
 """
 
 from __future__ import annotations
@@ -52,11 +54,11 @@ if TYPE_CHECKING:
     from anchor.raft import Configuration, Raft
     from anchor.transport import Identification
 
-QUIET_TIMEOUTS = 2.0  # election timeouts: who lives is heard several times in one
+QUIET_TIMEOUTS = 2.0  # election timeouts; a live member sends several messages in each
 
 
 class LostDisk:
-    """The leader's judgement on a newcomer that says its disk is lost."""
+    """The leader's safety check for a join request with ``--replace-lost``."""
 
     def __init__(self, changes: Changes, election_timeout_seconds: float) -> None:
         self._changes = changes
@@ -65,9 +67,9 @@ class LostDisk:
         self._quiet_seconds = QUIET_TIMEOUTS * election_timeout_seconds
 
     def check(self, member_id: str, deadline: float) -> None:
-        """Return once nothing is lost if another disk takes this member's place.
+        """Return once replacing this member's disk cannot lose data.
 
-        Raises MembershipError, which says what that waits for, NotLeader, or another NodeError.
+        Raises MembershipError naming the unmet condition, NotLeader, or another NodeError.
         """
         raft = self._raft
         self._await(
@@ -80,28 +82,28 @@ class LostDisk:
         found = who_answers(self._transport, [members[i] for i in sorted(others)])
         if missing := sorted(others - found.keys()):
             raise MembershipError(
-                f"the disk of {member_id} is lost, and an empty one takes its place once all "
-                "others answer, with their data: until then it may be needed. Missing: "
-                f"{', '.join(missing)}. If that disk is gone for good, start this node once with "
-                "--replace",
+                f"the disk of {member_id} is lost, and is replaced only when all other voters "
+                "respond with their data; until then it may be needed. Missing: "
+                f"{', '.join(missing)}. If that disk is permanently lost, start this node once "
+                "with --replace",
                 UNREACHABLE,
             )
         if self._is_alive(member_id, found.values()):
             raise MembershipError(
-                f"{member_id} was heard of a moment ago, with another data directory: if two nodes "
-                "of that name run, stop one of them",
+                f"{member_id} was active a moment ago with another data directory: if two nodes "
+                "have that id, stop one of them",
                 INCARNATION_CONFLICT,
             )
         needed_index = needed_of_others(raft, member_id)
         self._await(
             lambda: not who_lacks(raft, others, needed_index),
-            f"the disk of {member_id} is lost, and an empty one takes its place as soon as all "
-            "others have caught up",
+            f"the disk of {member_id} is lost, and is replaced as soon as all other voters have "
+            "caught up",
             deadline,
         )
 
     def _await(self, condition: Callable[[], bool], why_not: str, deadline: float) -> None:
-        """Wait for something while this node leads."""
+        """Wait for the condition. Raises NotLeader if this node loses leadership."""
         while True:
             if self._raft.role is not Role.LEADER:
                 raise NotLeader(self._raft.leader_id)
@@ -110,7 +112,7 @@ class LostDisk:
             self._changes.pause(deadline, why_not)
 
     def _is_alive(self, member_id: str, witnesses: Iterable[Identification]) -> bool:
-        """Whether the old disk speaks to this node, or to any of those."""
+        """Return whether this node or a witness recently received a message from the old disk."""
         own = self._transport.unmet_seconds(member_id)
         heard = [] if own is None else [own]
         heard += [ago / 1000 for each in witnesses for i, ago in each.heard if i == member_id]
@@ -118,17 +120,17 @@ class LostDisk:
 
 
 def other_voters(configuration: Configuration, member_id: str) -> frozenset[str]:
-    """Give all who have a vote, in either majority, but for this one."""
+    """Return all voters, including outgoing ones, except this member."""
     return (configuration.voters | configuration.voters_outgoing) - {member_id}
 
 
 def needed_of_others(raft: Raft, member_id: str) -> int:
-    """As leader: up to where a member has helped to commit entries, or may still count for it."""
+    """As leader, return the last index that is committed or that this member has acknowledged."""
     progress = raft.progress.get(member_id)
     return max(raft.commit_index, 0 if progress is None else progress.match_index)
 
 
 def who_lacks(raft: Raft, voters: Iterable[str], index: int) -> list[str]:
-    """As leader: which of these have not acknowledged the log up to there."""
+    """As leader, return the voters that have not acknowledged the log up to ``index``."""
     progress = raft.progress
     return sorted(i for i in voters if i not in progress or progress[i].match_index < index)

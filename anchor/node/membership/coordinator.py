@@ -1,8 +1,8 @@
-"""One change of membership at a time: finds the leader, and sees the change through.
+"""Commits configuration changes one at a time, through the leader.
 
-Every change is made by the leader and is done once a *committed* configuration is as wished: what
-is in force may still be overruled, and so may a proposal. Whoever is asked instead of the leader
-passes the question on, one hop.
+A change is complete only when a *committed* configuration contains it, because both a proposal and
+an uncommitted configuration can be overwritten. A follower forwards the request to the leader, at
+most one hop.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-RETRY_SECONDS = 0.02  # while a change is under way
+RETRY_SECONDS = 0.02  # poll interval while a change is in progress
 
 
 class Changes:
-    """Makes a change as leader, or asks the leader to; waits until it is committed."""
+    """Makes a change as leader or forwards it to the leader, and waits until it is committed."""
 
     def __init__(self, node: Node, parts: Parts) -> None:
         self._node = node
@@ -53,9 +53,9 @@ class Changes:
         self.raft = parts.raft
         self.transport = parts.transport
         self.events = parts.events
-        self._exclusive = ""  # the one change that lets no other begin
+        self._exclusive = ""  # describes the running change that excludes all others
 
-    # ----------------------------------------------------------------- who leads?
+    # ----------------------------------------------------------------- finding the leader
 
     def through_leader(
         self,
@@ -65,15 +65,15 @@ class Changes:
         *,
         forwarded: bool,
     ) -> T:
-        """Do it as leader, or ask whoever leads; again, until it is done or time is up.
+        """Call ``as_leader`` if this node leads, or else ``forward``; retry until the deadline.
 
-        ``ask`` gets the leader and how many seconds there are. What was ``forwarded`` goes no
-        further: who sent it looks for the leader anew. Raises a NodeError.
+        ``forward`` receives the leader and the remaining seconds. A request that was already
+        ``forwarded`` is not forwarded again: its sender looks up the leader. Raises a NodeError.
         """
         raft = self.raft
         self._node.check_cluster()
         if not self._directory.identity.cluster_id:
-            raise NoLeader(f"{raft.id} is in no cluster itself yet")
+            raise NoLeader(f"{raft.id} is not in a cluster yet")
         while True:
             if raft.is_removed:
                 raise Removed("this node was removed from its cluster")
@@ -85,30 +85,30 @@ class Changes:
                 if leader is not None and not forwarded:
                     return ask(leader, max(0.1, deadline - time.monotonic()))
             except NotLeader:
-                pass  # not any more: whoever follows is asked
+                pass  # leadership changed; retry with the new leader
             except NoLeader as error:
                 self.pause(deadline, str(error), NoLeader)
             if forwarded and raft.role is not Role.LEADER:
-                raise NoLeader(f"{raft.id} does not lead; {leader_id or 'nobody'} may")
+                raise NoLeader(f"{raft.id} is not the leader (leader: {leader_id or 'unknown'})")
             if leader is None:
                 self.pause(deadline, "no leader is known", NoLeader)
 
     def pause(self, deadline: float, why: str, error: type[NodeError] = RequestTimeout) -> None:
-        """Let others go on for a moment; raises the error once time is up."""
+        """Sleep before a retry, or raise ``error`` with the message if the deadline has passed."""
         if time.monotonic() >= deadline:
             raise error(why)
         self._node.wake()
         gevent.sleep(RETRY_SECONDS)
 
     def wake(self) -> None:
-        """Have the node send what was proposed at once."""
+        """Wake the node so that it sends new proposals immediately."""
         self._node.wake()
 
     # ----------------------------------------------------------------- as leader
 
     @contextmanager
     def exclusively(self, what: str) -> Iterator[None]:
-        """Let no other change begin meanwhile; raises MembershipError if another has."""
+        """Block other changes within the context. Raises MembershipError if one already does."""
         self.check_free()
         self._exclusive = what
         try:
@@ -117,9 +117,9 @@ class Changes:
             self._exclusive = ""
 
     def check_free(self) -> None:
-        """Raise MembershipError while a change is under way that tolerates no other."""
+        """Raise MembershipError while an exclusive change is in progress."""
         if self._exclusive:
-            raise MembershipError(f"{self._exclusive} is under way", CHANGE_IN_PROGRESS)
+            raise MembershipError(f"{self._exclusive} is in progress", CHANGE_IN_PROGRESS)
 
     def change(
         self,
@@ -127,9 +127,9 @@ class Changes:
         is_done: Callable[[Configuration], bool],
         deadline: float,
     ) -> None:
-        """Change the configuration until a committed one is as wished.
+        """Propose ``change`` of the current configuration until a committed one is ``is_done``.
 
-        Raises NotLeader, for the next leader to be asked, or a NodeError.
+        Raises NotLeader, so that the caller can try the next leader, or a NodeError.
         """
         raft = self.raft
         while not is_done(raft.committed_configuration) or raft.committed_configuration.is_joint:
@@ -140,21 +140,21 @@ class Changes:
                 elif raft.role is not Role.LEADER:
                     raise NotLeader(raft.leader_id)
             except (ChangeInProgress, NotReady, TransferInProgress):
-                pass  # soon
+                pass  # temporary; retry
             except InvalidConfiguration as error:
                 raise MembershipError(str(error)) from None
-            self.pause(deadline, "the change of membership is not committed yet")
+            self.pause(deadline, "the membership change is not committed yet")
 
 
 def answer_of(
     leader: Member, call: Callable[[], JoinResponse | RemoveResponse | OrderResponse]
 ) -> JoinResponse | RemoveResponse | OrderResponse:
-    """Call the leader; raises the error that it answered."""
+    """Call the leader and return its response; an error response is raised as a NodeError."""
     try:
         response = call()
     except TransportError as error:
         raise NoLeader(
-            f"the leader {leader.id} at {leader.address} did not answer: {error}"
+            f"the leader {leader.id} at {leader.address} did not respond: {error}"
         ) from None
     if response.error_code:
         raise _refusal(response.error_code, response.error_detail)

@@ -1,13 +1,13 @@
-"""Compares the members' states by their digests: a member that differs stops.
+"""Compares the members' state digests. A member whose state has diverged stops.
 
-Every state machine keeps a running digest over all it has applied. Now and then the leader asks
-all voters for theirs at one index. With a majority for one digest, every member that has another
-is told so, itself included, and stops: a state machine that went its own way (a flipped bit in
-memory, a bug that depends on the machine) must not answer anybody. If all voters were asked and no
-majority agrees, nobody can tell who is right, and all of them stop.
+Every state machine keeps a running digest of all entries that it has applied. The leader
+periodically requests each voter's digest at one index. If a majority agrees, the leader sends that
+digest to the voters, and each one that differs stops, the leader included. A diverged state machine
+(from a flipped bit, or a platform-dependent bug) must not serve clients. If all voters responded
+and no majority agrees, the correct state is unknown, and all of them stop.
 
-With its question the leader says whose disks have that entry, its own among them: what is applied
-is durable and committed. So the others remember it when the leader is gone
+The request also lists the disks that hold the entry, including the leader's, since an applied entry
+is durable and committed. The followers record this in case the leader is lost
 (:mod:`anchor.node.bootstrap.stale_directory`).
 """
 
@@ -32,13 +32,13 @@ CALL_SECONDS = 1.0
 
 
 def majority_digest(digests: Mapping[str, bytes], voters: int) -> bytes | None:
-    """The digest that more than half of all voters have; None if there is none."""
+    """Return the digest of more than half of all voters, or None."""
     digest, count = Counter(digests.values()).most_common(1)[0]
     return digest if count > voters // 2 else None
 
 
 class Digests:
-    """Compares this node's digest with those of the others."""
+    """Compares this node's digest with those of the other voters."""
 
     def __init__(
         self,
@@ -55,11 +55,12 @@ class Digests:
         self._next_index = 0
 
     def asked(self, question: CompareDigest) -> bytes | None:
-        """The leader asks for the digest at an index, or says what the majority has there."""
+        """Return the digest at the requested index; stop if it differs from the majority's."""
         for incarnation in question.held_by:
             self._raft.memory.promised(incarnation, committed_index=question.applied_index)
         own = self._machine.digest_at(question.applied_index)
-        if question.sender == self._raft.leader_id:  # nobody else has a majority to speak for
+        # only the leader can report the majority's digest
+        if question.sender == self._raft.leader_id:
             self._judge(question.applied_index, own, question.majority_digest)
         return own
 
@@ -67,15 +68,15 @@ class Digests:
         if right and own is not None and own != right:
             self._die(
                 f"what this node applied up to entry {index} differs from the majority "
-                f"(digest {own.hex()} here, {right.hex()} there); it stops rather than answer "
-                "wrongly: wipe its directory and let it join again"
+                f"(digest {own.hex()} here, {right.hex()} there); stopping to avoid serving "
+                "wrong data: wipe its directory and let it join again"
             )
 
     def compare(self, voters: frozenset[str]) -> None:
-        """As leader: ask all voters, and stop whoever differs. Blocks for a call or two.
+        """As leader, compare all voters' digests and stop those that differ. Blocks for the RPCs.
 
-        Compared is what was applied here at the last call, so that the others had time to get
-        there too.
+        The index is the one that was applied here at the previous call, so that the followers have
+        had time to reach it.
         """
         index, self._next_index = self._next_index, self._machine.applied_index
         own = self._machine.digest_at(index)
@@ -89,8 +90,8 @@ class Digests:
         if right is None:
             _log.critical("no majority agrees on what was applied up to entry %d", index)
             if digests.keys() != voters:
-                return  # those who are missing will decide it
-            # A digest nobody has: all stop, since nobody can be vouched for.
+                return  # the missing voters will decide it
+            # No member can be trusted, so send a digest that matches none and stops them all.
             right = bytes(len(own))
         self._ask(frozenset(digests), index, right)
         self._judge(index, own, right)
@@ -103,7 +104,7 @@ class Digests:
             try:
                 digest = self._transport.compare_digest(voter, index, right, held_by, CALL_SECONDS)
             except TransportError:
-                continue  # asked again next time
+                continue  # the next comparison tries again
             if digest is not None:
                 digests[voter] = digest
         return digests

@@ -1,33 +1,31 @@
-"""``--remove-dead-after``: the leader takes out members that nobody has heard of for so long.
+"""``--remove-dead-after``: the leader removes members that have been silent for that long.
 
 When a member is dead
 =====================
 
-Once nobody has heard of it for that time: neither the leader nor any other member, each of which
-says whom it has heard (``Identification.heard``). The leader counts that since it began to lead. It
-cannot know what its predecessor heard, so each new one begins at nothing, and a member is never
-taken out sooner than that time after the newest leader began. It counts by its monotonic clock, and
-for a look that comes late no more than for some: a leader that was stopped, perhaps together with
-everybody else, has not listened meanwhile. A member of a version that does not say whom it hears
-may have heard everybody: as long as there is one, nobody is dead.
+A member is dead once neither the leader nor any other member has received a message from it for
+that time. Members report their last contacts in ``Identification.heard``. A new leader cannot know
+what its predecessor received, so it starts counting from zero. It uses its monotonic clock and caps
+the time that one late poll can add, because a paused leader, or a paused cluster, was not
+listening. An older version does not report its contacts and may have had contact with every member,
+so no member is dead while such a version responds.
 
-When it is taken out
-====================
+When it is removed
+==================
 
-Only in quiet times, which is stricter than what an operator may do:
+The conditions are stricter than for a removal by an operator:
 
-1. Of the voters that would be left, each answers at that moment, on the disk that the configuration
-   names, and has caught up; or it is dead itself. So nobody is taken out while a node restarts, is
-   upgraded, or was lost a minute ago.
-2. Those that answer are a majority even if the dead one is still counted. Without it the cluster
-   bears as many more failures as before, or one more.
-3. The members have been the same for an hour, so no two are taken out in one. Every member sees the
-   changes in its log, and a new leader knows of them; one whose process began later counts from
-   there. Where the log reaches back to the founding of the cluster, and nobody ever left, there
-   is nothing to wait for.
+1. Every remaining voter either responds right now with its configured incarnation and has caught
+   up, or is dead too. So no member is removed while a node is restarting, is being upgraded, or has
+   just failed.
+2. The responding voters are a majority even when the dead member is counted. After the removal, the
+   cluster tolerates as many further failures as before, or one more.
+3. The membership has not changed for an hour, which limits removals to one per hour. Every member
+   sees changes in its log, so a new leader knows of them; a restarted node counts from its start.
+   There is no wait if the log goes back to the bootstrap and shows that no member ever left.
 
-The one that was silent for longest goes first. Learners are no different. Who comes back later
-finds out that it was removed as anybody does (:mod:`anchor.node.bootstrap.removal_check`).
+The member that has been silent longest is removed first, whether voter or learner. If it returns,
+it detects its removal as usual (:mod:`anchor.node.bootstrap.removal_check`).
 """
 
 from __future__ import annotations
@@ -57,25 +55,28 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.membership")
 
 LOOK_SECONDS = (0.2, 10.0)
-LOOKS = 10  # in the time after which a member is dead
-LATE_LOOKS = 3.0  # what a look counts for at most
+LOOKS = 10  # polls per ``--remove-dead-after`` period
+LATE_LOOKS = 3.0  # a late poll adds at most this many poll intervals
 REMOVAL_SECONDS = 5.0
 BETWEEN_SECONDS = 3600.0
 
 
 class Silence:
-    """For how long nobody has heard of each member, by a leader that looks again and again."""
+    """Accumulates how long each member has been silent, as observed by the current leader."""
 
     def __init__(self, most_seconds: float) -> None:
-        """``most_seconds`` is what one look counts for at most."""
+        """``max_step_seconds`` is the most that one update can add."""
         self._most_seconds = most_seconds
-        self._began: tuple[int, float] | None = None  # the term, and when it was looked at last
+        self._began: tuple[int, float] | None = None  # term and time of the last update
         self._seconds: dict[Member, float] = {}
 
     def look(
         self, term: int, now: float, members: Iterable[Member], heard: Mapping[str, float]
     ) -> None:
-        """Count on; ``heard`` says how many seconds ago anybody heard a member, if anybody did."""
+        """Advance the counters.
+
+        ``last_contact`` holds the seconds since any node's last contact.
+        """
         if self._began is None or self._began[0] != term:
             self._seconds, passed = {}, 0.0
         else:
@@ -85,13 +86,13 @@ class Silence:
         self._seconds = {m: min(s, heard.get(m.id, s)) for m, s in silent.items()}
 
     def dead(self, after_seconds: float) -> list[str]:
-        """Who was silent for so long, the longest first."""
+        """Return the members that have been silent for at least this long, longest first."""
         found = [(-s, m.id) for m, s in self._seconds.items() if s >= after_seconds]
         return [member_id for _, member_id in sorted(found)]
 
 
 class DeadMembers:
-    """Looks for them while this node leads, and takes them out, one at a time."""
+    """While this node leads, detects dead members and removes them one at a time."""
 
     def __init__(
         self,
@@ -100,7 +101,7 @@ class DeadMembers:
         where: Callable[[Member], Member],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``where`` gives a member as it has to be dialled."""
+        """``locate`` returns a member with the address to dial."""
         self.removed = 0  # by this node
         self._raft = parts.raft
         self._transport = parts.transport
@@ -113,22 +114,22 @@ class DeadMembers:
         shortest, longest = LOOK_SECONDS
         self._look_seconds = min(longest, max(shortest, self._after_seconds / LOOKS))
         self._silence = Silence(LATE_LOOKS * self._look_seconds)
-        self._same_since = clock()  # what was before is not known
+        self._same_since = clock()  # earlier changes are unknown
         self._said = ""
 
     def configuration_changed(self) -> None:
-        """Note that something about the members has changed."""
+        """Restart the waiting period after a membership change."""
         self._same_since = self._clock()
 
     def run(self) -> None:
-        """Look for as long as the node runs, if it shall."""
+        """Poll for the lifetime of the node. Returns at once if the feature is off."""
         while self._after_seconds:
             gevent.sleep(aligned_timers.until(self._look_seconds))
             if self._raft.role is Role.LEADER:
                 self.look()
 
     def look(self) -> None:
-        """As leader: ask the others, count on, and take out who is dead, if it may go."""
+        """As leader, probe the members, update the counters and remove a dead one if that is safe."""
         raft, term = self._raft, self._raft.term
         configuration = raft.configuration
         others = [m for i, m in sorted(configuration.members.items()) if i != raft.id]
@@ -143,7 +144,7 @@ class DeadMembers:
             return
         why_not = self._why_not(dead, answers.keys())
         if why_not:
-            self._say_once(f"{dead[0]} is gone, and stays a member for now: {why_not}")
+            self._say_once(f"{dead[0]} is dead, but is not removed yet: {why_not}")
             return
         self._remove(dead[0])
 
@@ -154,9 +155,10 @@ class DeadMembers:
     def _heard(
         self, members: Iterable[Member], answers: Mapping[str, Identification]
     ) -> dict[str, float]:
-        """How many seconds ago anybody heard each member, for those that anybody did."""
+        """Return the seconds since any node's last contact with each member, where known."""
         if not all(answer.heard for answer in answers.values()):
-            return {member.id: 0.0 for member in members}  # an older version: it may have heard all
+            # an older version does not report contacts
+            return {member.id: 0.0 for member in members}
         heard = dict.fromkeys(answers, 0.0)
         told = [(i, ms / 1000) for answer in answers.values() for i, ms in answer.heard]
         own = [(m.id, self._transport.unmet_seconds(m.id)) for m in members]
@@ -166,19 +168,19 @@ class DeadMembers:
         return heard
 
     def _why_not(self, dead: list[str], answering: Iterable[str]) -> str:
-        """Why the first of them may not go now; empty if it may."""
+        """Return why the first dead member cannot be removed now, or "" if it can."""
         raft = self._raft
         voters = raft.configuration.voters - {dead[0]}
         well = {i for i in answering if is_caught_up(raft, i)} | {raft.id}
         if raft.configuration.is_joint or raft.configuration_index > raft.commit_index:
-            return "the members are changing"
+            return "a membership change is in progress"
         if away := sorted(voters - well - set(dead)):
-            return f"{' and '.join(away)} would have to be there, and have caught up"
+            return f"{' and '.join(away)} must be reachable and caught up first"
         if len(voters & well) <= len(raft.configuration.voters) // 2:
-            return "too few others are there"
+            return "too few other voters are reachable"
         is_soon = self._clock() - self._same_since < BETWEEN_SECONDS
         if is_soon and not nobody_ever_left(self._directory):
-            return "the members have changed less than an hour ago, or this node has just started"
+            return "the membership changed less than an hour ago, or this node has just started"
         return ""
 
     def _remove(self, member_id: str) -> None:
@@ -186,10 +188,10 @@ class DeadMembers:
             until = time.monotonic() + REMOVAL_SECONDS
             self._removal.remove(member_id, until, forwarded=True)
         except NodeError as error:
-            self._say_once(f"{member_id} is gone, and is not taken out yet: {error}")
+            self._say_once(f"{member_id} is dead, but removing it failed: {error}")
             return
         self.removed += 1
-        what = f"took {member_id} out: nobody has heard of it for {period(self._after_seconds)}"
+        what = f"removed dead member {member_id}: no contact for {period(self._after_seconds)}"
         self._events.say("membership", what, logging.WARNING, removed=member_id)
 
     def _say_once(self, what: str) -> None:
@@ -199,7 +201,7 @@ class DeadMembers:
 
 
 def nobody_ever_left(directory: DataDirectory) -> bool:
-    """Whether the log reaches back to the founding of the cluster, and tells of nobody who left."""
+    """Return whether the log goes back to the bootstrap and contains no removal."""
     log = directory.log
     if log.first_index() > 1:
         return False
@@ -208,6 +210,6 @@ def nobody_ever_left(directory: DataDirectory) -> bool:
 
 
 def period(seconds: float) -> str:
-    """Say for how long something was so: ``24 h``."""
+    """Format a duration, such as ``24 h``."""
     size, unit = next(each for each in ((3600, "h"), (60, "min"), (0, "s")) if seconds >= each[0])
     return f"{seconds / (size or 1):.3g} {unit}"

@@ -1,17 +1,18 @@
-"""Makes a given list the members, by joint consensus (thesis §4.3).
+"""Replaces the member list in one change, by joint consensus (thesis §4.3).
 
-In order, each step only once the one before it is committed, and each found done already when the
-whole is asked for again:
+Each step begins after the previous one is committed. A repeated request skips the steps that are
+already done.
 
-1. Whoever is new is dialled: a wrong address costs nothing.
-2. The resulting voters that are reachable now must be a majority of them, unless forced.
-3. The new ones become learners and get all there is. The voters are the same as ever.
-4. A leader that shall have no vote hands over to one that keeps its own, if there is one. The next
-   leader goes on from here.
-5. One change makes the configuration the target: directly where at most one voter differs, else
-   through a joint configuration. All of it happens or nothing: whatever crashes, the log decides.
+1. The leader verifies each new node's address, so a wrong one does no harm.
+2. A majority of the resulting voters must be reachable, unless the change is forced.
+3. The new nodes are added as learners and catch up. The voters are unchanged so far.
+4. A leader that will lose its vote transfers leadership to a voter that remains, if there is one.
+   The new leader continues from here.
+5. One change sets the target configuration: directly if at most one voter differs, otherwise
+   through a joint configuration. This step is atomic, even across crashes.
 
-If it stops on the way (no time, no leader), those let in stay learners: ask again, or remove them.
+If the request times out or loses its leader, the added nodes remain learners. The operator can
+repeat the request or remove them.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ if TYPE_CHECKING:
 
 
 class Replacement:
-    """Makes the members those of a list."""
+    """Changes the membership to a given list."""
 
     def __init__(
         self, changes: Changes, admission: Admission, removal: Removal, leadership: Leadership
@@ -53,17 +54,17 @@ class Replacement:
     def replace_as_leader(
         self, targets: Sequence[TargetMember], deadline: float, *, force: bool
     ) -> None:
-        """Return once they are the members; raises NotLeader or a NodeError."""
+        """Return once the targets are the committed members. Raises NotLeader or a NodeError."""
         raft = self._raft
         while raft.role is Role.LEADER and raft.log.term(raft.commit_index) < raft.term:
-            # It may have just taken over, and not know yet that the last change is committed.
+            # A new leader may not know yet that the last change is committed.
             self._changes.pause(deadline, "the leader has not committed anything yet")
         if is_as_wished(raft.committed_configuration, targets) and is_as_wished(
             raft.configuration, targets
         ):
             return
         if raft.configuration_index > raft.commit_index or raft.configuration.is_joint:
-            raise MembershipError("another change of the members is under way", CHANGE_IN_PROGRESS)
+            raise MembershipError("another membership change is in progress", CHANGE_IN_PROGRESS)
         with self._changes.exclusively("a change of the whole configuration"):
             self._replace(targets, deadline, force=force)
 
@@ -74,10 +75,10 @@ class Replacement:
 
         def check(configuration: Configuration) -> None:
             if not force and voters != configuration.voters:
-                self._removal.check_quorum(voters, "then", found)
+                self._removal.check_quorum(voters, "after the change", found)
 
         if not force and voters != raft.configuration.voters:
-            self._removal.ask_for_quorum(voters, "then", found)
+            self._removal.ask_for_quorum(voters, "after the change", found)
         newcomers = [_newcomer(t, found[t.id]) for t in targets if t.id in found]
         self._let_in(newcomers, found, deadline)
         self._await_caught_up(voters - raft.configuration.voters, deadline)
@@ -100,7 +101,7 @@ class Replacement:
     def _dial(
         self, targets: Sequence[TargetMember], configuration: Configuration
     ) -> Mapping[str, Identification]:
-        """Who answers at the addresses of those that are no members yet, by id."""
+        """Verify the targets that are not members yet; return their identities by id."""
         staying = {target.id for target in targets}
         newcomers = []
         for target in targets:
@@ -129,7 +130,7 @@ class Replacement:
         try:
             return self._admission.dial(JoinRequest(target.id, target.address, ""))
         except MembershipError as error:
-            return error  # for the greenlet that waits, not for this one's log
+            return error  # raised by the waiting greenlet; gevent would log it here
 
     def _let_in(
         self, newcomers: Sequence[Member], found: Mapping[str, Identification], deadline: float
@@ -157,7 +158,7 @@ class Replacement:
             if not behind:
                 return
             self._changes.pause(
-                deadline, f"let in, but not caught up yet: {', '.join(behind)}; ask again"
+                deadline, f"added, but not caught up yet: {', '.join(behind)}; repeat the request"
             )
 
 
@@ -168,7 +169,7 @@ def _newcomer(target: TargetMember, found: Identification) -> Member:
 
 
 def target_of(configuration: Configuration, targets: Sequence[TargetMember]) -> Configuration:
-    """The configuration that has these members and parts; all of them are members already."""
+    """Return the configuration with these members and roles. All must be members already."""
     known = configuration.members
     members = {
         target.id: replace(
@@ -188,7 +189,7 @@ def target_of(configuration: Configuration, targets: Sequence[TargetMember]) -> 
 
 
 def is_as_wished(configuration: Configuration, targets: Sequence[TargetMember]) -> bool:
-    """Whether these are the members, at these addresses, in these parts."""
+    """Return whether the configuration has exactly these members, addresses and roles."""
     if configuration.is_joint or configuration.members.keys() != {each.id for each in targets}:
         return False
     if any(configuration.members[each.id].address != each.address for each in targets):

@@ -1,4 +1,4 @@
-"""Hands leadership over to another voter (thesis §3.10)."""
+"""Transfers leadership to another voter (thesis §3.10)."""
 
 from __future__ import annotations
 
@@ -35,29 +35,29 @@ class Leadership:
         self._election_timeout_seconds = election_timeout_seconds
 
     def hand_over(self, grace_seconds: float, among: Collection[str] | None = None) -> None:
-        """As leader: let the voter that is furthest take over, and wait until it does.
+        """As leader, transfer leadership to the best voter and wait until it is elected.
 
-        Returns after the grace, or if there is nobody to take over, still as leader.
+        This node is still the leader on return if the grace period ends or there is no candidate.
         """
         raft = self._raft
         if raft.role is not Role.LEADER:
             return
         deadline = time.monotonic() + grace_seconds
         self._let_take_over(deadline, among)
-        # It has to be elected, and may need this node's vote, which is one once it is on the disk:
-        # who left before that could leave the others without a leader for an election or two.
+        # The successor may need this node's vote, which counts only once it is synced. Stopping
+        # earlier could leave the cluster without a leader for an election or two.
         while raft.leader_id is None and self._is_anybody_there() and time.monotonic() < deadline:
             gevent.sleep(LOOK_SECONDS)
 
     def _let_take_over(self, deadline: float, among: Collection[str] | None) -> None:
-        """Ask until this node leads no more; returns at the deadline, or if nobody can."""
+        """Retry the transfer until it succeeds, the deadline passes or no candidate is left."""
         raft = self._raft
         while raft.role is Role.LEADER and time.monotonic() < deadline:
             candidate = self._best(among)
             if candidate is None:
                 return
             if raft.transferring_to is None:
-                self._changes.events.say("election", f"hands over to {candidate}")
+                self._changes.events.say("election", f"transferring leadership to {candidate}")
                 try:
                     raft.transfer_leadership(candidate)
                 except Refused:
@@ -66,10 +66,10 @@ class Leadership:
             gevent.sleep(LOOK_SECONDS)
 
     def hand_over_for_good(self, grace_seconds: float) -> None:
-        """As leader: let a voter with more room take over, by an election if need be.
+        """As leader, yield to a voter with more disk space, stepping down if the transfer fails.
 
-        Where there is none, it leads on: it may still answer reads, and take deletions. So it does
-        while that voter lacks entries: it could not be elected.
+        Without such a voter this node remains the leader, because it can still serve reads and
+        deletions. It also remains the leader while that voter lacks entries and cannot be elected.
         """
         raft = self._raft
         roomier = [voter for voter, each in raft.progress.items() if each.room > raft.room]
@@ -84,21 +84,21 @@ class Leadership:
             self._changes.wake()
 
     def check_successor(self, voters: Collection[str]) -> None:
-        """As leader about to go: raise MembershipError if none of these voters has any room."""
+        """Before the leader leaves, raise MembershipError if all these voters' disks are full."""
         progress = self._raft.progress
         if not any(voter in progress and progress[voter].has_room for voter in voters):
             raise MembershipError(
-                "none of the voters that would be left has room on its disk",
+                "none of the remaining voters has free disk space",
                 QUORUM_WOULD_BE_LOST,
             )
 
     def _is_anybody_there(self) -> bool:
-        """Whether any other voter can be reached."""
+        """Return whether any other voter is reachable."""
         raft = self._raft
         return any(map(self._transport.connected, raft.configuration.voters - {raft.id}))
 
     def _best(self, among: Collection[str] | None = None) -> str | None:
-        """The reachable voter that has most room, and of those the one whose log is furthest."""
+        """Return the reachable voter with the most disk space and, among those, the longest log."""
         raft = self._raft
         candidates = [
             (progress.room, progress.match_index, voter)
@@ -111,9 +111,10 @@ class Leadership:
         return max(candidates)[-1] if candidates else None
 
     def transfer_as_leader(self, member_id: str, deadline: float) -> None:
-        """Make this voter the leader, or any other if it is empty; returns once it is.
+        """Transfer leadership to this voter, or to the best one if ``member_id`` is empty.
 
-        Raises NotLeader if this node led no more before it began, or a NodeError.
+        Returns once the target leads. Raises NotLeader if this node lost leadership before the
+        transfer began, or a NodeError.
         """
         raft = self._raft
         if member_id == raft.id:
@@ -122,19 +123,19 @@ class Leadership:
         if target is None:
             raise MembershipError("no other voter can be reached to take over", UNREACHABLE)
         if target not in raft.configuration.voters:
-            raise MembershipError(f"{target} is no voter of this cluster", NOT_A_VOTER)
+            raise MembershipError(f"{target} is not a voter of this cluster", NOT_A_VOTER)
         if not self._transport.connected(target):
             raise MembershipError(f"{target} cannot be reached", UNREACHABLE)
         if raft.progress[target].room < raft.room:
             raise MembershipError(f"the disk of {target} is full", TRANSFER_FAILED)
         self._begin(target)
-        # The core gives up after an election timeout, and leads on.
+        # The Raft core aborts the transfer after one election timeout and remains the leader.
         until = min(deadline, time.monotonic() + 2 * self._election_timeout_seconds)
         while raft.leader_id != target:
             gave_up = raft.role is Role.LEADER and raft.transferring_to is None
             elected_another = raft.leader_id not in {None, raft.id, target}
             if gave_up or elected_another or time.monotonic() >= until:
-                leads = f"{raft.leader_id} leads" if raft.leader_id else "nobody leads yet"
+                leads = f"{raft.leader_id} is the leader" if raft.leader_id else "no leader yet"
                 raise MembershipError(f"{target} did not take over: {leads}", TRANSFER_FAILED)
             gevent.sleep(LOOK_SECONDS)
 
@@ -142,7 +143,7 @@ class Leadership:
         raft = self._raft
         if raft.transferring_to not in {None, target}:
             raise MembershipError(
-                f"{raft.transferring_to} is taking over already", TRANSFER_IN_PROGRESS
+                f"a transfer to {raft.transferring_to} is in progress", TRANSFER_IN_PROGRESS
             )
         if raft.transferring_to is None:
             try:
@@ -151,5 +152,5 @@ class Leadership:
                 raise
             except Refused as error:
                 raise MembershipError(str(error), TRANSFER_FAILED) from None
-            self._changes.events.say("election", f"hands over to {target}, as asked")
+            self._changes.events.say("election", f"transferring leadership to {target} on request")
             self._changes.wake()

@@ -1,8 +1,4 @@
-"""Who belongs to the cluster, and everything that changes it.
-
-Requests arrive here, from operators (through the API) and from other nodes (through the listener).
-The package says which file deals with which.
-"""
+"""The entry point for membership requests from operators (the API) and from peers."""
 
 from __future__ import annotations
 
@@ -53,12 +49,12 @@ if TYPE_CHECKING:
 
 STEWARD_SECONDS = 0.2
 DIGEST_SECONDS = 1.0
-PASSED_ON_SHARE = 0.9  # of the time that whoever passes a question on will wait
-DEPARTED_SECONDS = 30.0  # how long one who was removed is still told so
+PASSED_ON_SHARE = 0.9  # of the forwarding node's timeout, so that the error still reaches it
+DEPARTED_SECONDS = 30.0  # how long the transport keeps sending to a removed member
 
 
 class Membership:
-    """Answers what is asked about members, and passes changes to the file that makes them."""
+    """Serves membership queries, and delegates each kind of change to its component."""
 
     def __init__(self, node: Node, parts: Parts) -> None:
         self._node = node
@@ -93,19 +89,19 @@ class Membership:
         self.addresses = Addresses(parts, changes, self._admission, self._tell_transport, node.die)
         self.dead = DeadMembers(parts, self._removal, self.addresses.whereabouts.of)
         self._replacement = Replacement(changes, self._admission, self._removal, self.leadership)
-        self._departing: dict[str, tuple[float, Member]] = {}  # and when it left
+        self._departing: dict[str, tuple[float, Member]] = {}  # by id: removal time, member
         self._configuration = Configuration()
         self._encoded: tuple[Configuration, bytes] = (self._configuration, b"")
 
     def belong(self) -> None:
-        """Get into a cluster, if that is still to be done; then watch for the end of it."""
+        """Bootstrap or join a cluster if necessary, then keep checking for this node's removal."""
         if self.alone.may_found:
             self.alone.run()
         elif self.joiner.is_needed:
             self.joiner.run()
         self.departure.run()
 
-    # ----------------------------------------------------------------- who is who
+    # ----------------------------------------------------------------- queries
 
     @property
     def cluster_id(self) -> str:
@@ -113,7 +109,7 @@ class Membership:
         return self._directory.identity.cluster_id
 
     def identification(self, incarnation: int) -> Identification:
-        """Who answers at this node's address, what it goes by, and what it remembers of a disk."""
+        """Build the ``Identify`` response, with what is recorded about the caller's incarnation."""
         raft = self._raft
         return Identification(
             self.itself.id,
@@ -134,7 +130,7 @@ class Membership:
         )
 
     def _heard(self) -> tuple[tuple[str, int], ...]:
-        """Which members have spoken to this node, and how many ms ago."""
+        """Return the milliseconds since the last message from each member that has sent one."""
         unmet = {i: self._transport.unmet_seconds(i) for i in self._raft.configuration.members}
         return tuple((i, round(1000 * each)) for i, each in unmet.items() if each is not None)
 
@@ -145,11 +141,11 @@ class Membership:
         return self._encoded[1]
 
     def members(self) -> dict[str, object]:
-        """A JSON-ready object: the members as this node knows them."""
+        """Return the body of ``GET /members``."""
         return members_of(self._changes, self.cluster_id)
 
     def leader(self) -> dict[str, object]:
-        """A JSON-ready object: who leads; raises NoLeader."""
+        """Return the body of ``GET /leader``. Raises NoLeader."""
         return leader_of(self._raft)
 
     def configuration_changed(self, configuration: Configuration) -> None:
@@ -163,30 +159,33 @@ class Membership:
         self._protocols.configuration_changed(configuration)
         for member_id in sorted(configuration.members.keys() - before.members.keys()):
             if before.members:
-                self._say(f"{member_id} is a member now")
+                self._say(f"{member_id} is now a member")
         for member_id in sorted(configuration.members.keys() & before.members.keys()):
             address = configuration.members[member_id].address
             if before.members[member_id].address != address:
-                self._say(f"{member_id} is at {address} now")
+                self._say(f"{member_id} moved to {address}")
             if (
                 before.members[member_id].incarnation
                 != configuration.members[member_id].incarnation
             ):
-                self._say(f"{member_id} has another disk now")
+                self._say(f"{member_id} has a new data directory")
         for member_id in sorted(gone):
-            self._say(f"{member_id} is no member any more")
+            self._say(f"{member_id} is no longer a member")
         for member_id in sorted(configuration.voters - before.voters):
             if before.members:
-                self._say(f"{member_id} is a voter now")
+                self._say(f"{member_id} is now a voter")
         for member_id in sorted(before.voters & configuration.learners):
-            self._say(f"{member_id} has no vote any more")
+            self._say(f"{member_id} is now a learner")
 
     def _say(self, what: str) -> None:
         voters = sorted(self._configuration.voters)
         self._events.say("membership", what, voters=voters)
 
     def _tell_transport(self) -> None:
-        """Speak to all members, and for a while to those who were removed: they have to hear it."""
+        """Set the transport's peers.
+
+        Removed members stay for a while, to learn of their removal.
+        """
         now = time.monotonic()
         members = self._configuration.members
         self._departing = {
@@ -198,7 +197,7 @@ class Membership:
         where = self.addresses.whereabouts.of
         self._transport.set_members([*map(where, members.values()), *departing])
 
-    # ----------------------------------------------------------------- what operators ask
+    # ----------------------------------------------------------------- operator requests
 
     def admit(
         self,
@@ -209,14 +208,14 @@ class Membership:
         voter: bool,
         timeout_seconds: float,
     ) -> None:
-        """Add a node; returns once it has the part that was asked for. Raises a NodeError."""
+        """Add a node and wait until it has the requested role. Raises a NodeError."""
         deadline = time.monotonic() + timeout_seconds
         request = JoinRequest(member_id, address, http_address, voter=voter)
         self._admission.admit(request, deadline)
         self._admission.await_part(request, deadline)
 
     def expel(self, member_id: str, timeout_seconds: float) -> None:
-        """Remove a member; returns once it is out. Raises a NodeError."""
+        """Remove a member and wait until that is committed. Raises a NodeError."""
         try:
             self._removal.remove(member_id, time.monotonic() + timeout_seconds, forwarded=False)
         except Removed:
@@ -224,7 +223,7 @@ class Membership:
                 raise
 
     def promote(self, member_id: str, timeout_seconds: float) -> None:
-        """Give a learner a vote; returns once it has it. Raises a NodeError."""
+        """Promote a learner and wait until it is a voter. Raises a NodeError."""
         deadline = time.monotonic() + timeout_seconds
         self._order(admin_requests.Promote(member_id), deadline)
         while member_id not in self._raft.committed_configuration.voters:
@@ -233,15 +232,15 @@ class Membership:
     def replace_members(
         self, targets: Sequence[TargetMember], *, force: bool, timeout_seconds: float
     ) -> None:
-        """Make these the members; returns once they are. Raises a NodeError."""
+        """Replace the member list and wait until that is committed. Raises a NodeError."""
         order = admin_requests.Replace(tuple(targets), force=force)
         self._order(order, time.monotonic() + timeout_seconds)
 
     def transfer_leadership(self, member_id: str, timeout_seconds: float) -> None:
-        """Let this voter lead, or any other if it is empty; returns once it does."""
+        """Transfer leadership to this voter, or to any if the id is empty, and wait for it."""
         before = self._raft.leader_id
         self._order(admin_requests.Transfer(member_id), time.monotonic() + timeout_seconds)
-        # The old leader has answered; this node may still have to hear of the new one.
+        # The old leader has responded, but this node may not know the new leader yet.
         until = time.monotonic() + self._election_timeout_seconds
         while time.monotonic() < until:
             leader_id = self._raft.leader_id
@@ -263,7 +262,7 @@ class Membership:
         )
 
     def _obey(self, order: admin_requests.Order, deadline: float) -> None:
-        """Carry out, as leader, what was asked of this node or passed on to it."""
+        """As leader, execute an admin request."""
         match order:
             case admin_requests.Promote(member_id):
                 self._mark_for_promotion(member_id, deadline)
@@ -273,13 +272,13 @@ class Membership:
                 self._replacement.replace_as_leader(targets, deadline, force=force)
 
     def _mark_for_promotion(self, member_id: str, deadline: float) -> None:
-        """Note in the configuration that this learner gets a vote once it has caught up."""
+        """Mark the learner in the configuration for promotion once it has caught up."""
         self._changes.check_free()
 
         def marked(configuration: Configuration) -> Configuration:
             member = configuration.members.get(member_id)
             if member is None:
-                raise MembershipError(f"{member_id} is no member", NOT_A_MEMBER)
+                raise MembershipError(f"{member_id} is not a member", NOT_A_MEMBER)
             if member_id not in configuration.learners:
                 return configuration
             members = {**configuration.members, member_id: replace(member, promote=True)}
@@ -291,11 +290,10 @@ class Membership:
 
         self._changes.change(marked, is_done, deadline)
 
-    # ----------------------------------------------------------------- what other nodes ask
+    # ----------------------------------------------------------------- peer requests
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
-        """Answer a node that wants in, or one that passes that on."""
-        # So that the reason why it was not done in time is still heard.
+        """Handle a join request, sent directly or forwarded by a follower."""
         deadline = time.monotonic() + PASSED_ON_SHARE * timeout_seconds
         try:
             if self._raft.leader_id is None and self._is_voter(request):
@@ -324,7 +322,7 @@ class Membership:
         )
 
     def _see_whether_it_moved(self, request: JoinRequest, deadline: float) -> None:
-        """A member that has not got its log yet does not know that it is one, and asks again."""
+        """Handle a join request from a new address by a member that has no log yet."""
         known = self._raft.configuration.members.get(request.member_id)
         if (
             known is not None
@@ -337,7 +335,7 @@ class Membership:
             self.addresses.told(move, deadline, forwarded=request.forwarded)
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
-        """Answer a node that passes a removal on."""
+        """Handle a forwarded removal request."""
         deadline = time.monotonic() + PASSED_ON_SHARE * timeout_seconds
         try:
             self._removal.remove(request.member_id, deadline, forwarded=True)
@@ -346,7 +344,7 @@ class Membership:
         return RemoveResponse()
 
     def on_order(self, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
-        """Answer a node that passes an operator's order on, or one that has moved."""
+        """Handle a forwarded admin request or an address announcement."""
         deadline = time.monotonic() + PASSED_ON_SHARE * timeout_seconds
         try:
             if isinstance(request.order, admin_requests.Move):
@@ -357,12 +355,13 @@ class Membership:
             return OrderResponse(error.code, str(error))
         return OrderResponse()
 
-    # ----------------------------------------------------------------- the steward
+    # ----------------------------------------------------------------- periodic work
 
     def steward(self) -> None:
-        """As leader: promote who has caught up, agree on a protocol, compare digests, and more.
+        """Run the periodic membership tasks forever.
 
-        In any role: say so if this node seems to belong to another cluster.
+        Every node checks for a conflict with another cluster. The leader also promotes learners,
+        upgrades the protocol version and compares digests.
         """
         compared_at = time.monotonic()
         while True:

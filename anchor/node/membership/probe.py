@@ -1,4 +1,4 @@
-"""Which members answer at this moment: what was heard of late may be gone by now."""
+"""Checks which members are reachable right now. A recent message does not prove that."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ CALL_SECONDS = 1.0
 
 
 def who_answers(transport: Transport, members: Iterable[Member]) -> dict[str, Identification]:
-    """Ask all at once; give, by id, what those say who are there, on the disk they are known by."""
+    """Send ``Identify`` to all members concurrently; return matching responses by id.
+
+    A response matches if it has the member's configured id and incarnation.
+    """
 
     def ask(member: Member) -> Identification | None:
         try:

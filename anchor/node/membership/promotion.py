@@ -1,4 +1,4 @@
-"""Gives learners that have caught up their vote (thesis §4.2.1). Nothing here waits."""
+"""Promotes learners that have caught up (thesis §4.2.1). No function here blocks."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ CAUGHT_UP_ENTRIES = 64  # a learner this close to the commit index can vote
 
 
 def is_caught_up(raft: Raft, member_id: str) -> bool:
-    """As leader: whether a member has room, and has nearly all that is committed.
+    """As leader, return whether a member has disk space and nearly all committed entries.
 
-    One without room would count among the voters and acknowledge nothing.
+    A voter with a full disk would count towards the quorum size but acknowledge nothing.
     """
     progress = raft.progress.get(member_id)
     return (
@@ -31,7 +31,7 @@ def is_caught_up(raft: Raft, member_id: str) -> bool:
 
 
 def promote(raft: Raft) -> bool:
-    """As leader: give one learner its vote that shall have it and has caught up; True if so."""
+    """As leader, propose promoting one eligible learner; return whether a change was proposed."""
     learners = promotable(raft)
     return bool(learners) and promote_together(raft, learners[:1])
 
@@ -61,5 +61,5 @@ def promote_together(raft: Raft, learners: Sequence[str]) -> bool:
     try:
         raft.propose_configuration(promoted)
     except Refused:
-        return False  # tried again soon
+        return False  # the caller retries
     return True

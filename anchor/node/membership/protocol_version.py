@@ -1,15 +1,14 @@
-"""Which protocol the cluster speaks: the newest that all its members do, agreed on in the log.
+"""Negotiates the cluster's protocol version: the newest that all members support.
 
-Every member says what it speaks when it is asked who it is (``Identification``). The leader asks,
-and once all of them speak something newer than the configuration says, it proposes a configuration
-that says so. From the commitment of that entry on, ``Raft.cluster_speaks`` is true for good, on
-every member: whoever speaks only what is older is not let in any more, and stops if it finds
-itself in such a cluster. So a cluster is brought up to date one node at a time, and uses what is
-new once the last one is.
+Every member reports its supported versions in ``Identification``. Once all support a newer version
+than the configuration records, the leader proposes a configuration with that version. When that
+entry commits, ``Raft.cluster_speaks`` becomes permanently true on every member. A node that
+supports only older versions can no longer join, and stops if it is already a member. A cluster is
+therefore upgraded one node at a time, and enables new features after the last one.
 
-Who was told to stay at a protocol says that it speaks no newer one, and so holds all others there:
-until that is over, each node can go back to the version before. A cluster that speaks more already
-cannot be held any more; its members go on with it, and say so.
+A node with ``--stay-at-protocol`` reports no newer version and so pins the whole cluster, which
+keeps a downgrade possible. A cluster that already uses a newer version cannot be pinned; the node
+then uses that version and logs a warning.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ CALL_SECONDS = 1.0
 
 
 class Protocols:
-    """What this node speaks; as leader it finds the newest that all do, and proposes that."""
+    """Reports this node's protocol version and, as leader, upgrades the cluster's."""
 
     def __init__(
         self,
@@ -60,25 +59,25 @@ class Protocols:
 
     @property
     def newest(self) -> int:
-        """The newest that this node wants to speak, or has to."""
+        """The version to advertise: the pinned one, or the cluster's if that is newer."""
         return max(self._stays_at, self._raft.committed_configuration.protocol_version)
 
     def configuration_changed(self, configuration: Configuration) -> None:
-        """Say so, once, if this node cannot stay where it was told to."""
+        """Warn once if the cluster's version is newer than the pinned one."""
         spoken = configuration.protocol_version
         if spoken > max(self._stays_at, self._known):
             why = (
-                f"cannot stay at protocol {self._stays_at}: the cluster speaks protocol {spoken} "
-                "already, and for good; versions of anchor that speak less cannot come back"
+                f"cannot stay at protocol {self._stays_at}: the cluster already uses protocol "
+                f"{spoken}, permanently; versions of anchor that do not support it cannot rejoin"
             )
             self._events.say("membership", why, logging.WARNING)
         self._known = spoken
 
     def agree(self) -> bool:
-        """As leader, propose the newest protocol that all speak; whether there is one to propose.
+        """As leader, propose the newest version that all members support; True if proposed.
 
-        Blocks for a call, to all members at once, at most every two seconds, and for none once
-        the cluster speaks all that this node does.
+        Blocks for one concurrent round of RPCs, at most every two seconds, and not at all once the
+        cluster uses this node's newest version.
         """
         configuration = self._raft.committed_configuration
         if configuration.protocol_version >= self.newest:
@@ -89,14 +88,14 @@ class Protocols:
         asking = [gevent.spawn(self._newest_of, member) for member in self._others(configuration)]
         gevent.joinall(asking)
         newest = min([self.newest, *(greenlet.get() for greenlet in asking)])
-        # What was asked about may have changed meanwhile.
+        # The configuration may have changed during the RPCs.
         if newest <= configuration.protocol_version or self._raft.configuration != configuration:
             return False
         try:
             self._raft.propose_configuration(replace(configuration, protocol_version=newest))
         except Refused:
             return False
-        _log.info("all members speak protocol %d: the cluster does from now on", newest)
+        _log.info("cluster protocol upgraded to version %d", newest)
         return True
 
     def _others(self, configuration: Configuration) -> list[Member]:
@@ -107,27 +106,27 @@ class Protocols:
         try:
             found = self._transport.identify(member.address, CALL_SECONDS)
         except TransportError:
-            return 0  # who does not answer may be an old one
+            return 0  # an unreachable member may run an old version
         itself = found.member_id == member.id and member.incarnation in {0, found.incarnation}
         return found.newest_protocol if itself else 0
 
 
 def check_joiner(found: Identification, configuration: Configuration) -> None:
-    """Raise MembershipError for a node too old for the cluster."""
+    """Raise MembershipError if the joining node does not support the cluster's protocol."""
     if found.newest_protocol < configuration.protocol_version:
         raise MembershipError(
-            f"{found.member_id} speaks protocol {found.newest_protocol} and the cluster protocol "
-            f"{configuration.protocol_version}: start it with a newer version of anchor or without "
-            "--stay-at-protocol",
+            f"{found.member_id} supports protocol {found.newest_protocol}, but the cluster uses "
+            f"protocol {configuration.protocol_version}: start it with a newer version of anchor "
+            "or without --stay-at-protocol",
             UNSUPPORTED_PROTOCOL,
         )
 
 
 def why_too_old(configuration: Configuration) -> str | None:
-    """Say why this version may not take part in such a cluster; None if it may."""
+    """Return an error message if this version does not support the cluster's protocol, or None."""
     if configuration.protocol_version <= NEWEST_PROTOCOL:
         return None
     return (
-        f"the cluster speaks protocol {configuration.protocol_version}, this version of anchor "
-        f"up to {NEWEST_PROTOCOL}: start this node with the version that the others run"
+        f"the cluster uses protocol {configuration.protocol_version}, but this version of anchor "
+        f"supports up to {NEWEST_PROTOCOL}: start this node with the version that the others run"
     )

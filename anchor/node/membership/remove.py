@@ -1,4 +1,4 @@
-"""Removes members. The leader hands over before it removes itself."""
+"""Removes members. The leader transfers leadership before it removes itself."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 class Removal:
-    """Removes members, if the others can go on without them."""
+    """Removes a member if the remaining voters keep a quorum."""
 
     def __init__(self, changes: Changes, leadership: Leadership) -> None:
         self._changes = changes
@@ -29,7 +29,7 @@ class Removal:
         self._leadership = leadership
 
     def remove(self, member_id: str, deadline: float, *, forwarded: bool) -> None:
-        """Return once it is out; raises a NodeError."""
+        """Return once the removal is committed. Raises a NodeError."""
         self._changes.through_leader(
             lambda: self._remove_as_leader(member_id, deadline),
             lambda leader, seconds: self._ask_leader(leader, member_id, seconds),
@@ -49,7 +49,7 @@ class Removal:
         if member_id in configuration.voters:
             self.ask_for_quorum(configuration.voters - {member_id}, f"without {member_id}")
         if member_id == self._raft.id:
-            # Who goes on shall lead the removal, so that there is no silence after it.
+            # A remaining voter should lead the removal, so that no election follows it.
             self._leadership.hand_over(max(0.1, (deadline - time.monotonic()) / 2))
             if self._raft.role is Role.LEADER:
                 self._leadership.check_successor(configuration.voters - {member_id})
@@ -69,18 +69,16 @@ class Removal:
         )
 
     def check(self, member_id: str, configuration: Configuration) -> None:
-        """Raise MembershipError if the cluster could not go on without this voter."""
+        """Raise MembershipError if removing this voter would lose the quorum."""
         if member_id not in configuration.voters:
             return
         remaining = configuration.voters - {member_id}
         if not remaining:
-            raise MembershipError(
-                f"{member_id} is the last voter; a cluster of none cannot be", LAST_VOTER
-            )
+            raise MembershipError(f"cannot remove {member_id}: it is the last voter", LAST_VOTER)
         self.check_quorum(remaining, f"without {member_id}")
 
     def check_quorum(self, voters: Collection[str], when: str, here: Collection[str] = ()) -> None:
-        """Raise MembershipError unless a majority was heard of late; ``here`` are known to be."""
+        """Raise MembershipError unless a majority is connected or in ``known_up``."""
         alive = [
             voter
             for voter in voters
@@ -91,10 +89,10 @@ class Removal:
     def ask_for_quorum(
         self, voters: Collection[str], when: str, here: Collection[str] = ()
     ) -> None:
-        """Raise MembershipError unless a majority answers now.
+        """Raise MembershipError unless a majority responds to a probe now.
 
-        One that died a moment ago still counts as heard of late: the last change before the
-        quorum is gone must not be made in that moment.
+        A member that has just failed still counts as connected, and a change made in that moment
+        could lose the quorum.
         """
         members = self._raft.configuration.members
         asked = [members[i] for i in sorted(set(voters) & members.keys() - {self._raft.id, *here})]

@@ -1,4 +1,4 @@
-"""What ``GET /members`` and ``GET /leader`` say."""
+"""The response bodies of ``GET /members`` and ``GET /leader``."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 
 def members_of(changes: Changes, cluster_id: str) -> dict[str, object]:
-    """The configuration in force at this node, JSON-ready.
+    """Return this node's current configuration as a JSON object.
 
-    How far the others are is known to the leader alone: elsewhere it is null.
+    Only the leader knows the other members' progress; on other nodes those fields are null.
     """
     raft = changes.raft
     configuration = raft.configuration
@@ -57,13 +57,13 @@ def _member(changes: Changes, member_id: str) -> dict[str, object]:
 
 
 def role_of(raft: Raft, member_id: str) -> str:
-    """The role of a member, as far as this node can know it."""
+    """Return a member's role as far as this node knows it."""
     if raft.is_removed and member_id == raft.id:
         return "removed"
     is_known = member_id in raft.configuration.members
     if not is_known or (member_id == raft.id and not raft.is_in(raft.configuration)):
-        # A newcomer hears of its leader before it has the configuration that names it, or has one
-        # that names the disk whose place it takes.
+        # A new node learns of its leader before it has a configuration that contains it. Its
+        # configuration may also still contain the incarnation that it replaces.
         return "joining"
     if member_id in raft.configuration.learners:
         return "learner"
@@ -73,7 +73,7 @@ def role_of(raft: Raft, member_id: str) -> str:
 
 
 def leader_of(raft: Raft) -> dict[str, object]:
-    """Who leads, as far as this node knows; raises NoLeader."""
+    """Return the leader known to this node as a JSON object. Raises NoLeader."""
     leader_id = raft.leader_id
     if leader_id is None:
         raise NoLeader("no leader is known here")

@@ -1,20 +1,19 @@
-"""What a node measures and says of itself.
+"""A node's status, metrics and health checks.
 
-==================  ================================================================================
-``status.py``       ``GET /status``
-``metrics.py``      ``GET /metrics``
-``health.py``       ``GET /readyz``
-``sd_notify.py``     tells systemd how the node is
-``anchor/node/events.py``       ``GET /events``, and the log
-``stats.py``       owns all that measures: the files below
-``requests.py``     reads and writes of clients: how many, how long, why they failed
-``histograms.py``    histograms
-``timing.py``       how long log, state machine and disk take
-``stalls.py``       the longest event-loop stall
-``round_trips.py``  how long members take to answer
-``elections.py``    changes of leader
-``apply_lag.py``      whether this node keeps up with the leader
-``timeout_advice.py``     whether the election timeout suits the distances between the members
-``anchor/node/membership/corruption_check.py``      compares the members' states: the node that differs stops
-==================  ================================================================================
+=====================  =============================================================================
+``status.py``          ``GET /status``
+``metrics.py``         ``GET /metrics``
+``health.py``          ``GET /readyz``
+``sd_notify.py``       systemd readiness, status and watchdog
+``stats.py``           owns the runtime statistics below
+``requests.py``        counts, latencies and errors of client requests
+``histograms.py``      latency histograms
+``timing.py``          latencies of the log, the state machine and fsync
+``stalls.py``          the longest event-loop stall
+``round_trips.py``     round-trip times to the other members
+``elections.py``       leader changes
+``apply_lag.py``       whether applying keeps up with the leader's commit index
+``apply_stall.py``     detects that this node has stopped applying entries
+``timeout_advice.py``  warns if the election timeout does not suit the network
+=====================  =============================================================================
 """

@@ -1,4 +1,4 @@
-"""Whether this node keeps up with what its leader commits."""
+"""Tracks whether this node's applied index keeps up with the leader's commit index."""
 
 from __future__ import annotations
 
@@ -12,10 +12,11 @@ KEEPS_UP_SECONDS = 5.0
 
 
 class Pursuit:
-    """Whether a node keeps up with what its leader commits, in rounds (thesis §4.2.1).
+    """Measures catch-up in rounds (thesis §4.2.1).
 
-    Each round is to apply what was committed when it began. Who has done the first one, and needs
-    less than some seconds for the next, is caught up, however much is written.
+    A round ends when the node has applied everything that was committed at its start. The node
+    keeps up if it has finished a round and the current one is younger than ``MAX_ROUND_SECONDS``,
+    whatever the write rate.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
@@ -25,7 +26,7 @@ class Pursuit:
         self._has_arrived = False
 
     def look(self, commit_index: int, applied_index: int) -> None:
-        """See how far it is; ``commit_index`` is the leader's, 0 if that is not known."""
+        """Record progress. ``commit_index`` is the leader's, or 0 if unknown."""
         if not self._goal:
             self._begin(commit_index)
         if self._goal and applied_index >= self._goal:

@@ -1,4 +1,4 @@
-"""Tells and counts changes of leader, as this node sees them."""
+"""Logs and counts the leader changes that this node observes."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ if TYPE_CHECKING:
     from anchor.replica.replica import Replica
 
 
-LOSSES = 3  # of a leader, in so many election timeouts: they come and go
+LOSSES = 3  # this many leader losses within the window count as flapping
 LOSSES_TIMEOUTS = 30
-LASTING_TIMEOUTS = 5  # who has led for so many is there to stay
-PATIENCE_TIMEOUTS = 3  # without a leader: by then one should have been elected
+LASTING_TIMEOUTS = 5  # a leader that lasts this many election timeouts is stable
+PATIENCE_TIMEOUTS = 3  # election timeouts within which an election should succeed
 
 
 class Elections:
-    """Tells the events what became of role, term and leader, and why."""
+    """Records an event for each change of role, term or leader, with its cause."""
 
     def __init__(
         self,
@@ -32,14 +32,14 @@ class Elections:
         election_timeout_seconds: float,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        """``quiet_seconds`` says for how long a member has not been heard."""
+        """``quiet_seconds`` returns the time since the last message from a member."""
         self._replica = replica
         self._raft = replica.raft
         self._events = events
         self._quiet_seconds = quiet_seconds
         self._election_timeout_seconds = election_timeout_seconds
         self._clock = clock
-        self._losses: deque[float] = deque(maxlen=LOSSES)  # when they were
+        self._losses: deque[float] = deque(maxlen=LOSSES)  # times of the latest leader losses
         self._found_at = 0.0
         self._seen: tuple[int, str | None, Role] = (0, None, Role.FOLLOWER)
         self._leaderless_since: float | None = clock()
@@ -48,13 +48,13 @@ class Elections:
 
     @property
     def leaderless_seconds(self) -> float:
-        """For how long, of all its time, this node knew of no leader."""
+        """The total time during which this node has known no leader."""
         since = self._leaderless_since
         return self._leaderless_seconds + (0.0 if since is None else self._clock() - since)
 
     @property
     def come_and_go(self) -> bool:
-        """Whether this node has lost one leader after the other, and might soon lose this one."""
+        """Whether several leaders were lost recently and the current one is not yet stable."""
         now, timeout = self._clock(), self._election_timeout_seconds
         return (
             len(self._losses) == LOSSES
@@ -63,12 +63,12 @@ class Elections:
         )
 
     def lacks_leader(self) -> bool:
-        """Whether elections have not led to a leader that stays, for longer than they take."""
+        """Return whether there has been no stable leader for longer than an election takes."""
         since, patience = self._leaderless_since, PATIENCE_TIMEOUTS * self._election_timeout_seconds
         return self.come_and_go or (since is not None and self._clock() - since > patience)
 
     def look(self) -> None:
-        """Role, term or leader may have changed."""
+        """Check for a change of role, term or leader, and record it."""
         raft = self._raft
         was, self._seen = self._seen, (raft.term, raft.leader_id, raft.role)
         if self._seen == was:
@@ -91,14 +91,14 @@ class Elections:
             self._events.say("election", message, **facts)
 
     def _leader_lost(self, leader_id: str | None) -> None:
-        """Nobody is known to lead; it was silent for a while before that was noticed."""
+        """Start the leaderless period, backdated to the old leader's last message."""
         if self._leaderless_since is None:
             quiet = None if leader_id is None else self._quiet_seconds(leader_id)
             self._leaderless_since = self._clock() - (quiet or 0.0)
             self._losses.append(self._clock())
 
     def _leader_found(self) -> float:
-        """There is one; how long there was none."""
+        """End the leaderless period and return its length in seconds."""
         if self._leaderless_since is None:
             return 0.0
         self._found_at = self._clock()
@@ -108,29 +108,29 @@ class Elections:
         return seconds
 
     def _what_happened(self, term: int, leader_id: str | None, role: Role) -> str:
-        """Give a line about it, if it is worth one; the arguments are what was before."""
+        """Describe the change from the given previous state; return "" if it is not worth logging."""
         raft = self._raft
         if raft.role is Role.LEADER:
             return f"became leader of term {raft.term}"
         if raft.role is Role.PRE_CANDIDATE:
-            return f"heard no leader; asks whether it would be elected in term {raft.term + 1}"
+            return f"no contact with a leader; requesting pre-votes for term {raft.term + 1}"
         if raft.role is Role.CANDIDATE:
             asked = role is Role.FOLLOWER and leader_id is not None
-            why = f"{leader_id} hands over" if asked else "a majority would elect it"
-            return f"asks for votes in term {raft.term}: {why}"
+            why = f"{leader_id} is transferring leadership" if asked else "won the pre-vote"
+            return f"requesting votes in term {raft.term}: {why}"
         if role is Role.LEADER:
-            return f"leads no more: {self._why_not(term)}"
+            return f"no longer the leader: {self._why_not(term)}"
         if raft.leader_id is not None and (raft.term, raft.leader_id) != (term, leader_id):
-            return f"follows {raft.leader_id} in term {raft.term}"
+            return f"following {raft.leader_id} in term {raft.term}"
         return ""
 
     def _why_not(self, term: int) -> str:
-        """Why this node, which led the term until now, leads no more."""
+        """Return why this node, the leader of ``term``, has lost leadership."""
         raft = self._raft
         if raft.leader_id is not None:
             return f"{raft.leader_id} leads term {raft.term}"
         if raft.term > term:
             return f"there is a newer term, {raft.term}"
         if self._replica.disk_stalls:
-            return "its disk does not answer"
-        return "no majority has answered it for an election timeout"
+            return "its disk does not respond"
+        return "no majority has responded within an election timeout"

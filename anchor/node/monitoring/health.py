@@ -1,4 +1,4 @@
-"""Whether this node is fit to serve: what ``/readyz`` asks, one answer for each reason not to."""
+"""The readiness checks behind ``/readyz``."""
 
 from __future__ import annotations
 
@@ -15,16 +15,16 @@ NOT_READY = "not_ready"
 
 
 class Check(NamedTuple):
-    """One thing that has to be so; ``reason`` says why it is, or is not."""
+    """The result of one check. ``reason`` explains a pass as well as a failure."""
 
     name: str
     passed: bool
     reason: str
-    code: str = NOT_READY  # of the problem, if it is one
+    code: str = NOT_READY  # the error code if the check failed
 
 
 def checks_of(node: Node) -> list[Check]:
-    """Look at all that a node needs to serve."""
+    """Run all readiness checks."""
     return [_membership(node), _leader(node), _pursuit(node), _disk(node)]
 
 
@@ -39,7 +39,7 @@ def _membership(node: Node) -> Check:
     if reason := node.membership.bootstrap.reason:
         return Check("membership", False, reason)
     if role == "learner":
-        return Check("membership", False, "this node has no vote: it is a learner")
+        return Check("membership", False, "this node is a learner and does not vote")
     return Check("membership", True, "this node is a voter")
 
 
@@ -50,7 +50,7 @@ def _leader(node: Node) -> Check:
         why = node.membership.addresses.reason or "no leader is known here"
         return Check("leader", False, f"{why}{advice}", "no_leader")
     if node.vitals.elections.come_and_go:
-        why = f"leaders come and go: {leader_id} leads term {term} for now"
+        why = f"leadership is unstable: {leader_id} leads term {term} for now"
         return Check("leader", False, f"{why}{advice}")
     return Check("leader", True, f"{leader_id} leads term {term}{advice}")
 
@@ -60,7 +60,7 @@ def _pursuit(node: Node) -> Check:
         return Check("caught_up", False, node.apply_stall.reason)
     keeps_up, applied = node.vitals.pursuit.keeps_up, node.applied_index
     if not keeps_up and not node.vitals.leader_commit_index:
-        return Check("caught_up", False, "no leader has said yet what is committed")
+        return Check("caught_up", False, "no leader has reported its commit index yet")
     newest = max(node.vitals.leader_commit_index, applied)
     reason = f"{applied} of {newest} committed entries are applied"
     return Check("caught_up", keeps_up, reason)
@@ -70,7 +70,7 @@ def _disk(node: Node) -> Check:
     if not node.space.takes_deletions:
         return Check("disk", False, "the disk is full")
     if node.replica.disk_stalls:
-        return Check("disk", False, "the disk does not answer")
+        return Check("disk", False, "the disk does not respond")
     if node.space.is_full:
-        return Check("disk", True, "the disk is full: it takes reads and deletions")
-    return Check("disk", True, "the disk takes writes")
+        return Check("disk", True, "the disk is full: only reads and deletions are accepted")
+    return Check("disk", True, "the disk accepts writes")
