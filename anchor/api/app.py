@@ -1,6 +1,6 @@
-"""The Falcon application: which path is answered by which class.
+"""The Falcon application: routes, middleware and thin resources.
 
-Falcon carries requests that the short path (``server/dispatch.py``) does not take.
+Falcon serves the requests that the fast parser (``http/fast_parser.py``) does not accept.
 """
 
 from __future__ import annotations
@@ -71,7 +71,7 @@ App: TypeAlias = "falcon.App[falcon.Request, falcon.Response]"
 Responder = Callable[..., None]
 
 
-def create_app(  # noqa: PLR0913, PLR0917 - what the worker has made already
+def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares with the fast path
     store: Store,
     limits: Limits | None = None,
     key_values: KeyValues | None = None,
@@ -79,14 +79,11 @@ def create_app(  # noqa: PLR0913, PLR0917 - what the worker has made already
     etcd: Service | None = None,
     browsers: Browsers | None = None,
 ) -> App:
-    """Make the application for a store. The worker brings what it needs elsewhere too.
-
-    If it is one that judges its callers, so does the application.
-    """
+    """Create the application. It authorizes requests if the store does."""
     limits = limits or Limits()
     traffic = traffic or Traffic()
     key_values = key_values or KeyValues(store, limits)
-    # Falcon takes any object with these two methods, but its annotations say CompiledRouter.
+    # Falcon accepts any object with these two methods, but its annotations say CompiledRouter.
     places = traffic.places = Places(limits.max_watches)
     queries = KeyQueries(store, limits, key_values, places)
     router = cast("CompiledRouter", RawRouter(Keys(key_values, queries, limits)))
@@ -134,7 +131,7 @@ def create_app(  # noqa: PLR0913, PLR0917 - what the worker has made already
 
 
 def etcd_service(store: Store, limits: Limits) -> EtcdService:
-    """Make what does etcd's calls; with users and roles where callers are judged."""
+    """Create the etcd service, with users and roles if the store authorizes requests."""
     registrar = store.registrar if isinstance(store, JudgedStore) else None
     return EtcdService(
         store, limits.request_timeout, limits.max_sessions, limits.max_value_bytes, registrar
@@ -142,7 +139,7 @@ def etcd_service(store: Store, limits: Limits) -> EtcdService:
 
 
 def _add_accounts(app: App, registrar: Registrar, limits: Limits) -> None:
-    """Add what administers users: there are none where nobody is judged."""
+    """Add the routes for users and tokens, which exist only with authorization."""
     app.add_route("/users", Users(registrar))
     app.add_route("/users/{name}", OneUser(registrar, limits))
     app.add_route("/users/{name}/tokens", NewToken(registrar, limits))
@@ -150,10 +147,10 @@ def _add_accounts(app: App, registrar: Registrar, limits: Limits) -> None:
 
 
 class RawRouter:
-    """Routes by the target as it was sent: Falcon's own router gets it decoded.
+    """Routes by the raw request target; Falcon's own router sees only the decoded one.
 
-    The server must give it as ``RAW_URI``, as Gunicorn and Falcon's test client do.
-    It also knows no unknown methods: any that a resource lacks is answered 405 with Allow.
+    The server must provide ``RAW_URI``, as Gunicorn and Falcon's test client do. Any method that a
+    resource lacks, even an unknown one, gets 405 with an Allow header.
     """
 
     def __init__(self, keys: Keys) -> None:
@@ -163,9 +160,9 @@ class RawRouter:
         self._patterns: list[tuple[re.Pattern[bytes], object, Methods, str]] = []
 
     def add_route(self, uri_template: str, resource: object, **_: object) -> None:
-        """Let a resource answer at a fixed path, or at one with a ``{name}`` in it.
+        """Register a resource for a path.
 
-        ``{name:path}`` takes all the rest, as in Falcon.
+        ``{name}`` matches a segment, ``{name:path}`` the rest.
         """
         pattern, names = re.subn(r"\\\{(\w+)\\\}", r"(?P<\1>[^/]+)", re.escape(uri_template))
         pattern, rests = re.subn(r"\\\{(\w+):path\\\}", r"(?P<\1>.+)", pattern)
@@ -178,7 +175,7 @@ class RawRouter:
     def find(
         self, _uri: str, req: falcon.Request
     ) -> tuple[object, Methods | AnyMethod, dict[str, Any], str] | None:
-        """Return resource, methods, parameters and template, as Falcon asks of a router."""
+        """Return the resource, its responders, the path parameters and the template."""
         target = origin_form(req.env["RAW_URI"].encode("latin-1"))
         if target.startswith(KEY_PREFIX):
             return (self._keys, self._key_methods, {"target": target}, KEY_ROUTE)
@@ -196,7 +193,7 @@ class RawRouter:
 
 
 class Methods(dict[str, Responder]):
-    """The methods of a resource, found by their names as in Falcon; HEAD is GET's shadow."""
+    """A resource's responders by HTTP method. HEAD uses the responder of GET."""
 
     def __init__(self, resource: object) -> None:
         named = {
@@ -213,7 +210,7 @@ class Methods(dict[str, Responder]):
 
 
 class AnyMethod(dict[str, Responder]):
-    """One responder for whatever method there is."""
+    """Maps every HTTP method to the same responder."""
 
     def __init__(self, responder: Responder) -> None:
         super().__init__()
@@ -224,7 +221,7 @@ class AnyMethod(dict[str, Responder]):
 
 
 class HostRequired:
-    """RFC 9112 §3.2: an HTTP/1.1 request with no Host, or a malformed one, is answered 400."""
+    """Rejects an HTTP/1.1 request with a missing or malformed Host with 400 (RFC 9112 §3.2)."""
 
     def process_request(self, req: falcon.Request, _resp: falcon.Response) -> None:
         host = req.env.get("HTTP_HOST")
@@ -235,13 +232,13 @@ class HostRequired:
 
 
 class Admission:
-    """Lets in who may use a route, and refuses all others before anything is done."""
+    """Middleware that authenticates the caller and checks the permission that the route needs."""
 
     def __init__(self, judge: Judge) -> None:
         self._judge = judge
 
     def process_request(self, req: falcon.Request, _resp: falcon.Response) -> None:
-        """Take note of who asks, before anything can be wrong with what for."""
+        """Identify the caller first, because error responses depend on who it is."""
         authorization = req.env.get("HTTP_AUTHORIZATION")
         token = token_in(None if authorization is None else authorization.encode("latin-1"))
         self._judge.take_note(token, req.env.get(CERTIFIED, ""))
@@ -253,16 +250,17 @@ class Admission:
         _resource: object,
         params: Mapping[str, str],
     ) -> None:
-        """Judge who asks, once it is known what for. Raises a NodeError, or what etcd says."""
+        """Authorize the caller for the route. Raises a NodeError, or an etcd error below /v3."""
         if req.uri_template == KEY_ROUTE and req.method not in METHODS.split(", "):
-            raise method_not_allowed(req.method, METHODS)  # as everybody is told of other routes
+            # other routes also report this before authorization
+            raise method_not_allowed(req.method, METHODS)
         caller = current.get()
         need = need_of(req.uri_template or "", req.method)
-        # Who knows a session's id may be able to use it: the log does not have it.
+        # A session's id is a secret, so it must not appear in the log.
         what = f"{req.method} {req.uri_template if 'session' in params else req.path}"
         if need is not Need.CALL:
             self._judge.admit(caller.token, caller.certified, need, what)
-        elif params["call"] in PATHS:  # everybody is told that there is no other
+        elif params["call"] in PATHS:  # an unknown path is reported to any caller
             need = CALL_NEEDS.get(PATHS[params["call"]].name)
             try:
                 self._judge.admit(caller.token, caller.certified, need, what)
@@ -273,9 +271,9 @@ class Admission:
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
     ) -> None:
-        """Say what was administered; have what is told of the state end with the right to it."""
+        """Audit administrative requests, and end a status stream when its permission is revoked."""
         need = getattr(req.context, "need", None)
-        # What etcd's calls do with users is said by the registrar.
+        # ``Registrar`` audits the changes of users that come through the etcd API.
         is_change = req.method not in {"GET", "HEAD"} and not req.path.startswith("/v3")
         if need is Need.ADMINISTRATION or (need is Need.ACCOUNTS and is_change):
             told = req.env.get(TOLD, b"").decode(errors="replace")
@@ -286,7 +284,7 @@ class Admission:
 
 
 class WhileAllowed:
-    """An answer that ends once whoever asked may not have more of it."""
+    """A response stream that ends when the caller loses the required permission."""
 
     def __init__(self, pieces: Iterable[bytes], judge: Judge, need: Need) -> None:
         self._pieces = pieces
@@ -300,14 +298,14 @@ class WhileAllowed:
             yield piece
 
     def close(self) -> None:
-        """Let go of what it is made of."""
+        """Close the underlying stream."""
         close = getattr(self._pieces, "close", None)
         if close is not None:
             close()
 
 
 class Failures:
-    """Makes every exception an answer."""
+    """Converts every exception to an error response."""
 
     def __init__(self, key_values: KeyValues, audit: Audit) -> None:
         self._key_values = key_values
@@ -322,7 +320,7 @@ class Failures:
 
 
 class Keys:
-    """``/kv/{key}``: answered by :class:`KeyValues`, as on the short path."""
+    """``/kv/{key}``: delegates to :class:`KeyValues`, as the fast path does."""
 
     def __init__(self, key_values: KeyValues, queries: KeyQueries, limits: Limits) -> None:
         self._key_values = key_values
@@ -345,7 +343,7 @@ class Keys:
 
 
 class Change:
-    """``/join`` and ``/remove``: answered once the change is in force."""
+    """``/join`` and ``/remove``: responds once the change has taken effect."""
 
     def __init__(self, change: MembershipChange, limits: Limits) -> None:
         self._change = change
@@ -380,7 +378,7 @@ class Promote:
 
 
 class Opening:
-    """``/sessions``: opens one."""
+    """``/sessions``: opens a session."""
 
     def __init__(self, sessions: Sessions, limits: Limits) -> None:
         self._sessions = sessions
@@ -391,7 +389,7 @@ class Opening:
 
 
 class Closing:
-    """``/sessions/{session}``: closes it."""
+    """``/sessions/{session}``: closes the session."""
 
     def __init__(self, sessions: Sessions) -> None:
         self._sessions = sessions
@@ -401,7 +399,7 @@ class Closing:
 
 
 class Keeping:
-    """``/sessions/{session}/keepalive``: starts its time anew."""
+    """``/sessions/{session}/keepalive``: renews the session's TTL."""
 
     def __init__(self, sessions: Sessions, limits: Limits) -> None:
         self._sessions = sessions
@@ -422,6 +420,6 @@ class Status:
 
 
 def refuse_parts(req: falcon.Request) -> None:
-    """Refuse a part of a value: it would replace the whole (RFC 9110 §14.5)."""
+    """Reject a partial write, which would replace the whole value (RFC 9110 §14.5)."""
     if req.get_header("Content-Range") is not None:
         raise bad_request("a part of a value cannot be written: Content-Range")

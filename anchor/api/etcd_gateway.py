@@ -1,9 +1,9 @@
-"""``/v3/…``: etcd's calls by HTTP, in JSON. What they say is :mod:`anchor.etcd.gateway`'s business.
+"""``/v3/…``: the HTTP side of etcd's JSON gateway. :mod:`anchor.etcd.gateway` has the encoding.
 
-A request gets one answer, but for ``lease/keepalive``, whose body may have many, and ``watch``,
-which ends when the client leaves. Their answers come in chunks of their own: there are clients that
-take a chunk for an answer. The head goes out with the first one, so that its status can say if the
-call failed at once.
+A request gets one response, except for ``lease/keepalive``, whose body may hold many requests, and
+``watch``, which runs until the client disconnects. Each of their responses is a separate HTTP
+chunk, because some clients parse chunk by chunk. The headers are sent with the first response, so
+that the status can report an immediate failure.
 """
 
 from __future__ import annotations
@@ -54,30 +54,30 @@ _log = logging.getLogger("anchor.api")
 
 _JSON_LINES = b"Content-Type: application/json\r\n"
 _END = b"0\r\n\r\n"
-_BEGIN_SECONDS = 1.0  # who has said nothing by then did not fail at once
+_BEGIN_SECONDS = 1.0  # a watch that has not failed by then gets status 200
 
 
 class Refused(Problem):
-    """An error of etcd's, which its clients read in its own way."""
+    """An etcd error, with the body that etcd's clients expect."""
 
     def __init__(self, error: EtcdError, say: Callable[[EtcdError], tuple[int, bytes]]) -> None:
         status, self._body = say(error)
         super().__init__(status, error.code.name.lower(), error.text)
 
-    def answer(self, leader_id: str | None) -> Answer:  # noqa: ARG002 - there is no place for it
-        """Say it."""
+    def answer(self, leader_id: str | None) -> Answer:  # noqa: ARG002 - the format has no such field
+        """Return the HTTP response."""
         return Answer(self.status, _JSON_LINES, self._body)
 
 
 class Calls:
-    """Does the calls that have one answer, whichever path they come by."""
+    """Serves the unary calls, for both the fast path and Falcon."""
 
     def __init__(self, service: Service, refuse: Callable[[Exception], Answer]) -> None:
         self._service = service
         self._refuse = refuse
 
     def handle(self, path: str, read_body: Callable[[], bytes]) -> Answer | StreamedAnswer:
-        """Answer a request for a path below ``/v3/``; never raises."""
+        """Serve a request for a path below ``/v3/``. Never raises."""
         try:
             kind, name, _ = PATHS[path]
             answer = handler_of(self._service, name)(request_of(kind, read_body()))
@@ -86,23 +86,26 @@ class Calls:
             return Answer(200, _JSON_LINES, answer_of(answer))
         except EtcdError as error:
             return self._refuse(Refused(error, refusal_of))
-        except Exception as error:  # noqa: BLE001 - whatever it is, it becomes an answer
+        except Exception as error:  # noqa: BLE001 - every error becomes a response
             return self._refuse(error)
 
     def refuse(self, error: Exception, token: bytes | None) -> Answer:
-        """Say why somebody with this token may not do one of them."""
+        """Convert an authentication or authorization error to a response."""
         if isinstance(error, NodeError):
             error = Refused(refusal_of_call(error, token), refusal_of)
         return self._refuse(error)
 
     @staticmethod
     def untold() -> Problem:
-        """Say so where there is no room for an answer: the call may have written something."""
+        """Return the error for a response that does not fit into memory.
+
+        A write may have applied.
+        """
         return Refused(failed(Code.UNAVAILABLE, "request timed out"), refusal_of)
 
 
 class Gateway:
-    """``/v3/…``, as Falcon carries it."""
+    """The Falcon resource for ``/v3/…``."""
 
     def __init__(self, service: Service, calls: Calls, places: Places) -> None:
         self._service = service
@@ -110,7 +113,7 @@ class Gateway:
         self._places = places
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, call: str) -> None:
-        """Do a call."""
+        """Serve a call."""
         try:
             asked = call_at(call)
         except EtcdError as error:
@@ -137,7 +140,7 @@ class Gateway:
 
 
 def refused_before(path: str, error: NodeError, token: bytes | None) -> Refused:
-    """Say why somebody with this token may not do the call at a path, as its answers would."""
+    """Convert an authorization error to the format that etcd uses for the call at this path."""
     refusal = refusal_of_call(error, token)
     if PATHS[path].name == "watch" and isinstance(error, Unauthenticated | Forbidden):
         return Refused(refusal, _never_watched)
@@ -145,7 +148,7 @@ def refused_before(path: str, error: NodeError, token: bytes | None) -> Refused:
 
 
 def _never_watched(error: EtcdError) -> tuple[int, bytes]:
-    """Say it as etcd does: the watch was made, and is over."""
+    """Encode the error as etcd does: as a watch that was created and cancelled."""
     code = error.code.name.title().replace("_", "")
     why = f"rpc error: code = {code} desc = {error.text}"
     header = pb.ResponseHeader()
@@ -163,7 +166,7 @@ def _body_of(req: falcon.Request) -> bytes:
 
 
 def _each(do: Callable[..., None], requests: Iterator[AnyMessage]) -> Iterator[bytes]:
-    """Answer the first request, and the others while the answers are sent."""
+    """Serve the first request now, and the others while the responses are being sent."""
 
     def answers() -> Iterator[bytes]:
         for request in requests:
@@ -186,9 +189,10 @@ def _from_first(first: bytes, others: Iterator[bytes]) -> Iterator[bytes]:
 
 
 class Watcher:
-    """Who is told something for as long as it listens.
+    """A streaming watch call.
 
-    The call has a greenlet of its own, which sends. The connection's waits for the client to leave.
+    The call runs and sends on its own greenlet. The connection's greenlet waits for the client to
+    disconnect.
     """
 
     def __init__(
@@ -201,7 +205,7 @@ class Watcher:
     ) -> None:
         self.chunked = chunked
         self._places = places
-        self._begun = Event()  # something was said, or never will be
+        self._begun = Event()  # the first response is ready, or the call has ended
         self._served = Event()
         self._connection: Connection | None = None
         self._error: EtcdError | None = None
@@ -209,13 +213,13 @@ class Watcher:
         self._greenlet = spawn_on_behalf(self._call, do, requests)
 
     def begin(self) -> None:
-        """Wait for the first answer, if it comes soon; raises an EtcdError instead of one."""
+        """Wait briefly for the first response. Raises EtcdError if the call fails instead."""
         self._begun.wait(_BEGIN_SECONDS)
         if self._error is not None:
             raise self._error
 
     def serve(self, connection: Connection) -> None:
-        """Have all answers sent, until the client leaves or the call ends."""
+        """Let the call send its responses until it ends or the client disconnects."""
         self._connection = connection
         self._served.set()
         self._places.taken += 1
@@ -232,7 +236,7 @@ class Watcher:
         connection.linger()
 
     def close(self) -> None:
-        """End the call, if it has not ended."""
+        """End the call if it is still running."""
         self._greenlet.kill(block=False)
 
     # ----------------------------------------------------------------- on the call's greenlet
@@ -243,17 +247,17 @@ class Watcher:
         except EtcdError as error:
             self._error = error
         except OSError:
-            pass  # the client is gone
-        except Exception as error:  # noqa: BLE001 - the client is told that it is over
+            pass  # the client has disconnected
+        except Exception as error:  # noqa: BLE001 - the client gets an error
             _log.error("a watch failed unexpectedly: %r", error, exc_info=error)
-            self._error = EtcdError(Code.INTERNAL, "something went wrong here; see the node's log")
+            self._error = EtcdError(Code.INTERNAL, "internal error; see the node's log")
         finally:
             self._begun.set()
             if self._connection is not None:
                 self._connection.rouse()
 
     def _send(self, answer: AnyMessage | bytes | ChunkedMessage) -> None:
-        """Send one response. Those with events are JSON already."""
+        """Send one response. Responses with events are already encoded as JSON."""
         self._begun.set()
         self._served.wait()
         assert self._connection is not None  # noqa: S101 - narrows the type

@@ -1,4 +1,4 @@
-"""What the API calls of a node: :class:`anchor.node.Node` has it."""
+"""The interface that the HTTP API needs from a node. :class:`anchor.node.Node` implements it."""
 
 from __future__ import annotations
 
@@ -21,43 +21,43 @@ if TYPE_CHECKING:
 
 
 class Backup(Protocol):
-    """The pieces of a backup. Making one blocks the calling greenlet; ``close`` in any case."""
+    """The chunks of a backup. Reading one blocks the greenlet. The caller must ``close`` it."""
 
     @property
     def header(self) -> BackupHeader:
-        """Which cluster it is of, and which entry of the log."""
+        """Identifies the cluster and the log entry of the backup."""
 
     def __iter__(self) -> Iterator[bytes]: ...
 
     def __next__(self) -> bytes: ...
 
     def close(self) -> None:
-        """Let go of what it holds."""
+        """Release its resources."""
 
 
 class Entries(Protocol):
-    """Keys with their values, as of one moment; ``close`` in any case."""
+    """Keys and values from one consistent snapshot. The caller must ``close`` it."""
 
     @property
     def moment(self) -> Moment:
-        """Which entry and which revision they are as of."""
+        """The log index and the revision of the snapshot."""
 
     def __iter__(self) -> Iterator[list[tuple[bytes, bytes]]]: ...
 
     def __next__(self) -> list[tuple[bytes, bytes]]: ...
 
     def close(self) -> None:
-        """Let go of what it holds."""
+        """Release its resources."""
 
 
 class Membership(Protocol):
-    """Who belongs to the cluster, and who leads it. Blocks and raises as a ``Store`` does."""
+    """The cluster's members and leader. Methods block and raise like those of ``Store``."""
 
     def members(self) -> Mapping[str, object]:
-        """Say who the members are, as this node knows them, ready for JSON."""
+        """Return the members known to this node, ready for JSON."""
 
     def leader(self) -> Mapping[str, object]:
-        """Say who leads, ready for JSON; raises NoLeader."""
+        """Return the leader, ready for JSON. Raises NoLeader."""
 
     def admit(
         self,
@@ -68,55 +68,55 @@ class Membership(Protocol):
         voter: bool,
         timeout_seconds: float,
     ) -> None:
-        """Make the node at an address a member; return once it is."""
+        """Add the node at an address, and wait until it is a member."""
 
     def expel(self, member_id: str, timeout_seconds: float) -> None:
-        """Let a member go; return once it is out."""
+        """Remove a member, and wait until that has taken effect."""
 
     def promote(self, member_id: str, timeout_seconds: float) -> None:
-        """Give a member a vote; return once it has it."""
+        """Promote a learner, and wait until it is a voter."""
 
     def replace_members(
         self, targets: Sequence[TargetMember], *, force: bool, timeout_seconds: float
     ) -> None:
-        """Make these the members; return once they are."""
+        """Replace the set of members, and wait until that has taken effect."""
 
     def transfer_leadership(self, member_id: str, timeout_seconds: float) -> None:
-        """Let this voter lead, or any other if it is empty; return once it does."""
+        """Transfer leadership to this voter, or to any other if the id is empty, and wait."""
 
 
 class Store(EtcdStore, Protocol):
-    """The same, with what only HTTP asks for."""
+    """The etcd API's store, plus what only the HTTP API needs."""
 
     @property
     def access_records(self) -> AccessRecords:
-        """Who may do what, as this node knows it."""
+        """The users, tokens and permissions that this node has applied."""
 
     @property
     def when_rights_change(self) -> list[Callable[[], None]]:
-        """All of these are called once that has changed here, before any later change is told."""
+        """Callbacks that run when the access records change, before later watch events are sent."""
 
     @property
     def applied_index(self) -> int:
-        """How far the state machine has got."""
+        """The index of the last applied log entry."""
 
     @property
     def speaks_sessions(self) -> bool:
-        """Whether all members know of sessions, idempotency keys and conditions."""
+        """Whether all members support sessions, idempotency keys and conditions."""
 
     def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
-        """Have serialized commands applied at once, in order; gives the last one's revision."""
+        """Apply serialized commands in order as one log entry; return the last one's revision."""
 
     def read_as_of(
         self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
     ) -> KeyValue | None:
-        """Read what a key was, once this node has that revision."""
+        """Read a key at a revision, after waiting until this node has applied that revision."""
 
     def deleted_before(self, key: bytes, revision: int) -> int | None:
-        """Give when a key was deleted last, up to a revision; None if that is forgotten."""
+        """Return the revision of a key's last deletion up to ``revision``; None if compacted."""
 
     def get_first(self, prefix: bytes) -> bytes | None:
-        """Give the first key below a prefix that is here now."""
+        """Return the first key with a prefix, from the local state."""
 
     def keys(
         self,
@@ -126,37 +126,34 @@ class Store(EtcdStore, Protocol):
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
-        """List keys as of one moment, as fresh as asked, or as they were at a revision.
-
-        Perhaps fewer than the limit.
-        """
+        """List keys from one snapshot, or at a revision. The page may be shorter than the limit."""
 
     def locks(
         self, asked: KeyRange, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
-        """List those whose names are asked for, as of one moment, as fresh as asked."""
+        """List the locks in a range of names, from one snapshot."""
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
     ) -> Entries:
-        """Begin to read all keys below a prefix, in the same way."""
+        """Start reading all keys with a prefix, from one snapshot or at a revision."""
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> Backup:
-        """Begin a backup, as fresh as asked."""
+        """Start a backup."""
 
     def health(self) -> Sequence[Check]:
-        """Say whether it is fit to serve, and why not."""
+        """Return the results of the readiness checks."""
 
     def figures(self) -> Sequence[Family]:
-        """Give all that it measures."""
+        """Return the node's metrics."""
 
     @property
     def events(self) -> Events:
-        """What has happened to it."""
+        """The node's event log."""
 
     @property
     def membership(self) -> Membership:
-        """The part of it that knows who belongs."""
+        """The cluster's members and leader."""
 
     def stop(self, grace_seconds: float) -> None:
-        """Hand over if leading, let what is under way finish, and end."""
+        """Transfer leadership if leading, finish the pending requests, and stop."""

@@ -1,4 +1,4 @@
-"""What etcd's API calls of a node: :class:`anchor.node.Node` has it."""
+"""The interface that the etcd API needs from a node. :class:`anchor.node.Node` implements it."""
 
 from __future__ import annotations
 
@@ -17,26 +17,26 @@ if TYPE_CHECKING:
 
 
 class Membership(Protocol):
-    """Who belongs to the cluster."""
+    """The cluster's members."""
 
     def members(self) -> Mapping[str, object]:
-        """Say who the members are, as this node knows them, ready for JSON."""
+        """Return the members known to this node, ready for JSON."""
 
 
 class Watches(Protocol):
-    """Those who follow changes: :class:`anchor.node.watch.fan_out.Watches` says what each method does."""
+    """The watch fan-out. :class:`anchor.node.watch.fan_out.Watches` documents the methods."""
 
     @property
     def judges(self) -> bool:
-        """Whether some may not follow all."""
+        """Whether watches are subject to authorization."""
 
     @property
     def revision(self) -> int:
-        """Up to which those who keep up have been told."""
+        """The revision up to which synced watchers have been notified."""
 
     @property
     def is_telling(self) -> bool:
-        """Whether some who keep up have not been told yet what others have."""
+        """Whether a fan-out is in progress, so that some synced watchers are ahead of others."""
 
     def follow(self, follower: Follower, scope: Scope, form: Format, revision: int) -> bool: ...
 
@@ -62,19 +62,19 @@ class Watches(Protocol):
 
 
 class Store(Protocol):
-    """A running node. Its methods block the calling greenlet and raise ``NodeError``."""
+    """A running node. Except for ``submit``, its methods may block and raise ``NodeError``."""
 
     @property
     def member_id(self) -> str:
-        """What this node is called."""
+        """This node's id."""
 
     @property
     def cluster_id(self) -> str:
-        """The cluster's; empty until the node is in one."""
+        """The cluster's id; empty until the node is a member."""
 
     @property
     def leader_id(self) -> str | None:
-        """Who leads, as far as this node knows."""
+        """The leader known to this node."""
 
     @property
     def term(self) -> int:
@@ -82,11 +82,11 @@ class Store(Protocol):
 
     @property
     def speaks_history(self) -> bool:
-        """Whether all members know of revisions, transactions and the past."""
+        """Whether all members support revisions, transactions and history."""
 
     @property
     def revision(self) -> int:
-        """That of the last change applied here; 0 while they are not counted."""
+        """The revision of the last applied change; 0 until revisions are enabled."""
 
     @property
     def compacted(self) -> int:
@@ -94,24 +94,24 @@ class Store(Protocol):
 
     @property
     def watches(self) -> Watches:
-        """Those who follow its changes."""
+        """The watch fan-out."""
 
     @property
     def membership(self) -> Membership:
-        """The part of it that knows who belongs."""
+        """The cluster's members."""
 
     def write(
         self, command: bytes, key: bytes | None, timeout_seconds: float
     ) -> Result | SessionResult:
-        """Have one serialized command applied, which writes a key or none."""
+        """Apply a serialized command that writes one key, or none."""
 
     def transact(
         self, command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
     ) -> Result | SessionResult:
-        """Have one serialized command applied, which writes these keys, or any."""
+        """Apply a serialized command that writes these keys; None means any key."""
 
     def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        """Read a key as fresh as asked; None where it is not there."""
+        """Read a key; return None if it does not exist."""
 
     def between(
         self, span: Span, revision: int, context: ReadContext
@@ -122,44 +122,47 @@ class Store(Protocol):
         """
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
-        """Read what a key was: the revision is here, and not forgotten."""
+        """Read a key at a revision that is applied here and not compacted."""
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
-        """Give the keys that changed at a revision, in order, with the records that they had."""
+        """Return the keys that changed at a revision, in order, with their previous records."""
 
     def remembers(self, revision: int) -> bool:
-        """Whether it can be read, though it may be forgotten."""
+        """Whether a revision can still be read, even if it is below the compaction revision."""
 
     @property
     def election_timeout_seconds(self) -> float:
-        """How long members wait for a leader before they elect another."""
+        """The election timeout."""
 
     def session(self, number: int) -> KnownSession | None:
-        """Give the session that has this number here."""
+        """Return the session with this number, from the local state."""
 
     def sessions(self) -> list[KnownSession]:
-        """Give all there are here, those that end first before others."""
+        """Return all sessions in the local state, in order of expiry."""
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
-        """Give the keys that end with the session of this id, in order."""
+        """Return the keys attached to the session with this id, in order."""
 
     def seconds_left(self, ending: Ending) -> float:
-        """Say in about how many seconds a key that has this ends, if nobody does anything."""
+        """Estimate the seconds until a key with this expiry is deleted, unless it is renewed."""
 
     def status(self) -> Mapping[str, object]:
-        """Say what there is to say about this node, ready for JSON."""
+        """Return the node's status, ready for JSON."""
 
 
 def counts_revisions(store: Store, timeout_seconds: float) -> bool:
-    """Whether all members know of revisions; this node has one then. Raises a NodeError."""
+    """Enable revisions if all members support them, and return whether they do.
+
+    Raises a NodeError.
+    """
     if store.revision:
         return True
     if not store.speaks_history:
-        # A node that has just started does not know what is committed: a read finds out.
+        # A node that has just started does not know what is committed until it has read.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
     if not store.speaks_history:
         return False
     if not store.revision:
-        # They are counted from the first entry on that any client causes; this one does nothing.
+        # Revisions start with the first client command. This one has no other effect.
         store.write(encode_command(Compact()), None, timeout_seconds)
     return True

@@ -1,4 +1,4 @@
-"""What a node is made of."""
+"""The components and settings that a node is constructed from."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Parts:
-    """Made by :func:`anchor.node.open_node`."""
+    """Created by :func:`anchor.node.open_node`."""
 
     directory: DataDirectory
     raft: Raft

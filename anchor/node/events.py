@@ -1,11 +1,11 @@
-"""What has happened to this node of late: for whoever watches it, and for its log.
+"""The node's recent events, for ``/events`` and for the log.
 
-Each event is said once, here, and goes both ways. The newest of each kind are kept, so that many
-snapshots do not push the last election out.
+The newest events of each kind are kept separately, so that many snapshots do not evict the last
+election.
 
-Numbers rise from event to event, and from one start of the node to the next: the first one is the
-time. So a listener that says which number it has seen last gets all that followed, whatever the
-node went through meanwhile. If its number is yet to come, the clock was set back: it gets all.
+Event numbers increase, even across restarts, because they start at the current time in
+milliseconds. A client that passes the last number it has seen therefore gets all later events. If
+that number is in the future, the clock was set back, and the client gets all events.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ KEPT_OF_A_KIND = 200
 
 
 class Event(NamedTuple):
-    """Something that happened. ``facts`` are what a program may want to know of it."""
+    """One event. ``facts`` holds its machine-readable fields."""
 
     number: int
     time: float
@@ -36,7 +36,7 @@ class Event(NamedTuple):
     facts: Mapping[str, object]
 
     def document(self) -> dict[str, object]:
-        """Give it ready for JSON."""
+        """Return the event ready for JSON."""
         moment = datetime.fromtimestamp(self.time, UTC).isoformat(timespec="milliseconds")
         return {
             "number": self.number,
@@ -48,7 +48,7 @@ class Event(NamedTuple):
 
 
 class Events:
-    """The events of one node. Everything here is for the hub's thread."""
+    """The event log of one node. Use it only on the event loop's thread."""
 
     def __init__(self, clock: Callable[[], float] = time.time) -> None:
         self._clock = clock
@@ -61,7 +61,7 @@ class Events:
         self._ended = False
 
     def say(self, kind: Kind, message: str, level: int = logging.INFO, **facts: object) -> None:
-        """Let everybody know, the log included. Never switches greenlets."""
+        """Record an event, log it and wake its subscribers. Never switches greenlets."""
         logging.getLogger(f"anchor.{kind}").log(level, "%s", message)
         self.last_number += 1
         self.counts[kind] += 1
@@ -70,14 +70,14 @@ class Events:
         news.set()
 
     def after(self, number: int) -> list[Event]:
-        """All that are kept and came after this one, in order."""
+        """Return the retained events after this number, in order."""
         if number > self.last_number:
             number = 0
         found = [event for kept in self._kept.values() for event in kept if event.number > number]
         return sorted(found)
 
     def await_after(self, number: int, seconds: float) -> list[Event]:
-        """The same, as soon as there is one; none if there was none for so long."""
+        """Like ``after``, but wait up to ``seconds`` for an event if there is none."""
         deadline = time.monotonic() + seconds
         while not (found := self.after(number)) and not self._ended:
             remaining = deadline - time.monotonic()
@@ -88,10 +88,10 @@ class Events:
 
     @property
     def has_ended(self) -> bool:
-        """Whether there will be no more."""
+        """Whether the node is stopping, so that no more events will come."""
         return self._ended
 
     def end(self) -> None:
-        """Let go of all who wait: the node stops."""
+        """Release all subscribers, because the node is stopping."""
         self._ended = True
         self._news.set()

@@ -1,8 +1,7 @@
-"""Syncs the log without blocking the hub: the kernel does it if it can, else a native thread.
+"""Syncs the log without blocking the event loop: asynchronously in the kernel, or in a thread.
 
-gevent's own thread pool does this too, with queues, conditions and results in Python around every
-call. Every write of every client passes here, on the leader and on each follower, so it is worth a
-queue in C on the way there and a watcher on the way back, and best of all no thread.
+gevent's thread pool would work too, but it adds Python-level queues and locks to every call. Every
+write passes here on every member, so this module uses a C queue and an async watcher instead.
 """
 
 from __future__ import annotations
@@ -21,27 +20,27 @@ if TYPE_CHECKING:
     from greenlet import greenlet
 
 
-_READ = 1  # libev's event
+_READ = 1  # libev's event mask for a readable descriptor
 
 
 class Background(Protocol):
-    """What can make the call without our thread, now and then: ``storage.RocksLog``."""
+    """A log that can sometimes sync asynchronously, without the thread: ``storage.RocksLog``."""
 
     @property
     def synced_event(self) -> int | None:
-        """A file descriptor that can be read when it is done; None: it never can."""
+        """A descriptor that becomes readable when a sync completes; None if unsupported."""
 
     def begin_sync(self) -> bool:
-        """Begin, and say so; False: it cannot this time."""
+        """Start an asynchronous sync. Return False if that is not possible this time."""
 
     def end_sync(self) -> None:
-        """It is done: raise what the call would."""
+        """Finish the completed sync, and raise its error if it failed."""
 
 
 class Disk:
-    """Makes the blocking ``call`` when told to ``begin``; ``wait`` sleeps until it is done.
+    """Runs a blocking sync in the background: ``begin`` starts it and ``wait`` waits for it.
 
-    Begin again only after a ``wait`` has returned. Whatever ``call`` raises, ``wait`` raises.
+    Call ``begin`` again only after ``wait`` has returned. ``wait`` raises the sync's error.
     """
 
     def __init__(self, call: Callable[[], None], background: Background | None = None) -> None:
@@ -53,7 +52,7 @@ class Disk:
         self._began = 0.0
         self._took_seconds = 0.0
         self._parked: greenlet | None = None
-        self._begun: SimpleQueue[bool] = SimpleQueue()  # False: end
+        self._begun: SimpleQueue[bool] = SimpleQueue()  # False stops the thread
         self._ended: Any = allocate_lock()
         self._ended.acquire()
         loop = get_hub().loop
@@ -67,14 +66,14 @@ class Disk:
         get_original("_thread", "start_new_thread")(self._run, ())
 
     def begin(self) -> None:
-        """Have the call made; returns at once."""
+        """Start a sync and return immediately."""
         self._is_in_background = self._background is not None and self._background.begin_sync()
         self._began = time.perf_counter()
         if not self._is_in_background:
             self._begun.put(True)
 
     def wait(self) -> float:
-        """Sleep until the call that was begun, or is begun meanwhile, has ended: in how long."""
+        """Wait until the current or next sync has completed; return its duration in seconds."""
         while not self._finished:
             self._parked = getcurrent()
             try:
@@ -88,13 +87,13 @@ class Disk:
         return self._took_seconds
 
     def stop(self, timeout_seconds: float) -> bool:
-        """End the thread, after the call that is under way; False if that does not end in time."""
+        """Stop the thread after the current sync. Return False if that does not finish in time."""
         self._begun.put(False)
         deadline = time.monotonic() + timeout_seconds
         while self._is_in_background or not self._ended.acquire(False):
             if time.monotonic() > deadline:
                 return False
-            gevent.sleep(0.002)  # the thread cannot wake a greenlet any more
+            gevent.sleep(0.002)  # the exiting thread cannot wake a greenlet
         for watcher in (self._watcher, self._event):
             if watcher is not None:
                 watcher.stop()
@@ -106,7 +105,7 @@ class Disk:
         while self._begun.get():
             try:
                 self._call()
-            except BaseException as error:  # noqa: BLE001 - it is raised where it is waited for
+            except BaseException as error:  # noqa: BLE001 - re-raised by ``wait``
                 self._error = error
             self._took_seconds = time.perf_counter() - self._began
             self._watcher.send()

@@ -1,7 +1,7 @@
-"""Receives what other nodes send, and calls the part of this node that deals with it.
+"""Dispatches the messages of other nodes to the components of this node.
 
-The transport wants its handler before there is a node, and the node wants its transport: the
-listener is made first and told of the node afterwards, before anything can arrive.
+The transport needs its handler before the node exists, and the node needs the transport. So the
+handler is created first and gets the node afterwards, before the transport starts.
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 
 class Listener:
-    """The node's side of the transport: a ``transport.TransportHandler``."""
+    """The node's ``transport.TransportHandler``."""
 
     _node: Node
 
     def serve(self, node: Node) -> None:
-        """Call this node from now on."""
+        """Dispatch to this node from now on."""
         self._node = node
 
     def on_message(self, message: Message) -> None:
@@ -43,7 +43,7 @@ class Listener:
         self._node.disconnected(member_id)
 
     def on_forward(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
-        """Take writes or a question about reads from a node that takes this one for the leader."""
+        """Handle writes or a read-index request from a node that considers this one the leader."""
         if request.lease:
             self._node.catch_up_with_time()
         self._node.forwarding.asked(request, reply)
@@ -67,9 +67,9 @@ class Listener:
         return self._node.membership.on_order(request, timeout_seconds)
 
     def on_identify(self, incarnation: int) -> Identification:
-        """Say who we are, and what we remember of the asker's disk."""
+        """Return this node's identity and what it has recorded about the requester's log."""
         return self._node.membership.identification(incarnation)
 
     def on_compare_digest(self, question: CompareDigest) -> bytes | None:
-        """Give the digest at an index to the leader, or stop if the majority has another."""
+        """Return the state digest at an index to the leader, or stop if the majority's differs."""
         return self._node.membership.digests.asked(question)

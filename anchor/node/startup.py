@@ -1,4 +1,4 @@
-"""Puts a node together from its settings, and starts it."""
+"""Builds a node from its settings and starts it."""
 
 from __future__ import annotations
 
@@ -37,27 +37,27 @@ if TYPE_CHECKING:
     from anchor.transport import Identification
     from anchor.transport.mtls import Encryption
 
-# A lease ends this much earlier than anybody may campaign: the allowance for clocks that drift.
+# The leader lease as a share of the election timeout. The rest allows for clock drift.
 LEASE_SHARE = 0.8
-# How much is applied before others have a turn: some milliseconds.
+# The node yields after applying this much, which takes a few milliseconds.
 MAX_APPLIED_BYTES = 128 << 10
-# What these share is written to the state once.
+# This many applied entries share one write to the state database.
 ENTRIES_A_WRITE = 32
 
 
 def open_node(
     settings: Settings, fatal: Fatal, version: str, credentials: Credentials | None = None
 ) -> Node:
-    """Open the data directory, bind the peer port, and start a node.
+    """Open the data directory, bind the peer port and start a node.
 
-    ``fatal`` is called, from any greenlet, with one line if the node must stop by itself. With
-    ``credentials`` it speaks to other nodes encrypted. Raises StorageError or TransportError; then
-    nothing is left open.
+    ``fatal`` is called with a message, from any greenlet, if the node must stop. ``credentials``
+    enables mutual TLS between peers. Raises StorageError or TransportError, and then leaves nothing
+    open.
     """
     allocator.configure()
-    os.umask(0o077)  # what RocksDB creates in its directories is nobody else's to read
+    os.umask(0o077)  # keeps the files that RocksDB creates private
     hub = gevent.get_hub()
-    # What is raised in a native thread is raised again where it is waited for: no traceback of it.
+    # An error in a native thread is re-raised in the waiting greenlet; do not print it twice.
     hub.NOT_ERROR = (*hub.NOT_ERROR, StorageError)
     directory = DataDirectory.open(settings.directory, settings.node_id)
     try:
@@ -72,7 +72,7 @@ def open_node(
 def _encryption(settings: Settings, credentials: Credentials | None) -> Encryption | None:
     if credentials is None:
         return None
-    from anchor.transport.mtls import Encryption  # noqa: PLC0415 - it brings ssl
+    from anchor.transport.mtls import Encryption  # noqa: PLC0415 - importing ssl is slow
 
     return Encryption(credentials, is_permissive=settings.is_permissive)
 
@@ -80,17 +80,17 @@ def _encryption(settings: Settings, credentials: Credentials | None) -> Encrypti
 def _ask_others(
     directory: DataDirectory, settings: Settings, encryption: Encryption | None
 ) -> list[Identification]:
-    """Ask who they are; raises StorageError if they remember what this directory has forgotten."""
+    """Identify the peers. Raises StorageError if they show that this directory was rolled back."""
     identity = directory.identity
     local = LocalMember(identity.node_id, identity.incarnation, identity.cluster_id, encryption)
-    asker = Transport(local, settings.bind_address, Listener())  # never started: it only asks
+    asker = Transport(local, settings.bind_address, Listener())  # outbound only
     try:
         return stale_directory.check(directory, settings, asker.identify)
     finally:
         asker.stop(0)
 
 
-def _build(  # noqa: PLR0913, PLR0917 - what a node is made of, from one caller
+def _build(  # noqa: PLR0913, PLR0917 - has a single caller
     settings: Settings,
     directory: DataDirectory,
     answers: list[Identification],
@@ -114,7 +114,7 @@ def _build(  # noqa: PLR0913, PLR0917 - what a node is made of, from one caller
         settings.node_id,
         directory.log,
         _options(settings),
-        random.Random(secrets.randbits(64)),  # noqa: S311 - spreads timeouts, guards nothing
+        random.Random(secrets.randbits(64)),  # noqa: S311 - election jitter is not security-relevant
         applied_index=machine.applied_index,
         incarnation=itself.incarnation,
     )
@@ -140,7 +140,7 @@ def _build(  # noqa: PLR0913, PLR0917 - what a node is made of, from one caller
         machine=machine,
         transport=transport,
         itself=itself,
-        origin=1 + secrets.randbelow(2**64 - 1),  # 0 is nobody
+        origin=1 + secrets.randbelow(2**64 - 1),  # 0 means no origin
         peers=settings.peers,
         tick_seconds=settings.heartbeat_ms / TICKS_PER_HEARTBEAT / 1000,
         election_timeout_seconds=settings.election_timeout_ms / 1000,
@@ -171,7 +171,7 @@ def _joining(settings: Settings) -> JoinOptions:
 
 
 def _finish_founding(directory: DataDirectory, events: Events) -> None:
-    """Go on where the node was stopped amid founding: see anchor.node.bootstrap.expect."""
+    """Complete a bootstrap that was interrupted: see :mod:`anchor.node.bootstrap.expect`."""
     cluster_id = cluster_id_of(configuration_in_force(directory.log)[0])
     directory.set_cluster_id(cluster_id)
     events.say("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")

@@ -1,9 +1,7 @@
-"""How greenlets wait for each other here: a signal for one owner, a waiter for one request.
+"""Lightweight synchronization between greenlets: a signal, a timer and a one-shot waiter.
 
-An alarm is for an owner that has to look again although nobody wakes it.
-
-gevent's own Event and AsyncResult do more than is needed and cost several times as much, on a path
-that every request takes. Everything below runs on the hub's one thread, so nothing needs a lock.
+gevent's Event and AsyncResult do more than is needed and cost several times as much. Everything
+here runs on the event loop's thread, so nothing needs a lock.
 """
 
 from __future__ import annotations
@@ -22,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Signal:
-    """Wakes the one greenlet that waits for it; set before the wait, it does not wait."""
+    """An auto-resetting event for a single waiting greenlet."""
 
     __slots__ = ("_parked", "_raised")
 
@@ -31,7 +29,7 @@ class Signal:
         self._parked: greenlet | None = None
 
     def set(self) -> None:
-        """Wake the waiting greenlet in the hub's next turn; the caller goes on at once."""
+        """Wake the waiting greenlet soon. The caller continues without switching."""
         if self._raised:
             return
         self._raised = True
@@ -39,7 +37,7 @@ class Signal:
             get_hub().loop.run_callback(self._resume)
 
     def wait(self) -> None:
-        """Sleep until ``set``; forgets that it was set."""
+        """Block until the signal is set, then clear it."""
         while not self._raised:
             self._parked = getcurrent()
             try:
@@ -54,7 +52,10 @@ class Signal:
 
 
 class Alarm:
-    """Calls ``ring`` once, so many seconds after ``set``; setting it again meanwhile is nothing."""
+    """Calls ``callback`` once, ``seconds`` after ``set``.
+
+    Setting it while it runs has no effect.
+    """
 
     __slots__ = ("_ring", "_timer")
 
@@ -63,9 +64,9 @@ class Alarm:
         self._timer: Any = get_hub().loop.timer(seconds, seconds)
 
     def set(self) -> None:
-        """Let it ring, if that is not coming anyway."""
+        """Start the timer unless it is running."""
         if not self._timer.active:
-            # Not ``start``: a timer that has rung before would do so at once.
+            # Not ``start``: a timer that has fired before would fire immediately.
             self._timer.again(self._rang)
 
     def _rang(self) -> None:
@@ -74,10 +75,10 @@ class Alarm:
 
 
 class Waiter:
-    """One request that sleeps until somebody decides its outcome, exactly once.
+    """Blocks one greenlet until another party provides an outcome.
 
-    ``deadline`` is in seconds of the monotonic clock. Nobody sets a timer for it: whoever holds
-    the waiter sweeps out those whose time is up, which costs nothing for the many that are not.
+    ``deadline`` is on the monotonic clock. There is no timer for it: the queue that holds the
+    waiter periodically fails the expired ones, which costs nothing for those that complete in time.
     """
 
     __slots__ = ("_decided", "_outcome", "_parked", "deadline")
@@ -94,7 +95,7 @@ class Waiter:
         return self._decided
 
     def resolve(self, outcome: object) -> None:
-        """Decide the outcome; an exception is raised in the waiting greenlet."""
+        """Set the outcome, unless there is one. A NodeError is raised in the waiting greenlet."""
         if self._decided:
             return
         self._decided = True
@@ -103,14 +104,14 @@ class Waiter:
             get_hub().loop.run_callback(self._resume)
             answered.append(self)
 
-    def wait(self) -> Any:  # noqa: ANN401 - what was asked decides what comes back
-        """Sleep until ``resolve``; return its outcome, or raise it if it is an error."""
+    def wait(self) -> Any:  # noqa: ANN401 - the type depends on the request
+        """Block until ``resolve``; return the outcome, or raise it if it is an error."""
         while not self._decided:
             self._parked = getcurrent()
             try:
                 get_hub().switch()
             finally:
-                # Killed while asleep: a late resume must not switch into it elsewhere.
+                # If the greenlet was killed, a late resume must not switch to it.
                 self._parked = None
         outcome, self._outcome = self._outcome, None
         if not isinstance(outcome, NodeError):
@@ -118,7 +119,7 @@ class Waiter:
         try:
             raise outcome
         finally:
-            del outcome  # or it and this frame would hold each other, and what was asked
+            del outcome  # avoids a reference cycle through this frame
 
     def _resume(self) -> None:
         if self._parked is not None:

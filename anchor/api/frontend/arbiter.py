@@ -1,4 +1,4 @@
-"""The parent of a node's own process and of its front processes."""
+"""The parent of a node's main process and its front-end processes."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ if TYPE_CHECKING:
 
 
 class FrontsArbiter(NodeArbiter):
-    """Starts the owner once, and front processes as often as they end.
+    """Starts the main process once, and restarts frontends whenever they exit.
 
-    Whatever ends the owner ends all of them, as without front processes.
+    If the main process exits, all processes do.
     """
 
     def __init__(self, app: NodeApplication, fronts: FrontProcesses) -> None:
@@ -24,7 +24,7 @@ class FrontsArbiter(NodeArbiter):
         super().__init__(app)
 
     def manage_workers(self) -> None:
-        """Start who is missing."""
+        """Start the processes that are missing."""
         if not self._owner_pid:
             self._owner_pid = self.spawn_worker()
         while (place := self._fronts.vacancy(self.WORKERS)) is not None:
@@ -32,7 +32,7 @@ class FrontsArbiter(NodeArbiter):
             self._fronts.began(self.spawn_worker(), place)
 
     def worker_ended(self, pid: int, status: int) -> None:
-        """End with the owner; of a front process take note."""
+        """Halt if the main process exited; otherwise free the frontend's slot."""
         if pid == self._owner_pid:
             super().worker_ended(pid, status)
         else:

@@ -1,7 +1,7 @@
-"""Judges callers in a front process, by the access records that the owner has told.
+"""Authorizes requests in a frontend, using the access records that the main process sent.
 
-Who is known to be allowed is let through. Whoever would be refused asks the owner, which looks
-whether its records are the newest, refuses, and keeps account of that.
+A frontend only grants access. A request that it would deny goes to the main process, which checks
+that its records are current, denies the request and writes the audit log.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class FrontJudge(Judge):
-    """A judge that refuses nobody itself."""
+    """An authorizer that hands a request off instead of denying it."""
 
     def _settle(
         self, _allows: Callable[..., bool], wanted: str, *_asked: Span, what: str = ""
@@ -32,9 +32,9 @@ class FrontJudge(Judge):
 
 
 def judged(front_store: FrontStore, timeout_seconds: float) -> JudgedStore:
-    """Put a judge before the store of a front process.
+    """Wrap the store of a frontend with authorization.
 
-    Who brings nothing is the owner's to judge: it knows whether the cluster is open to all.
+    Anonymous clients are left to the main process, which knows whether the cluster is permissive.
     """
     store = cast("Store", front_store)
     gate = Gate(store.access_records, Policy(), lambda _node_id: False)

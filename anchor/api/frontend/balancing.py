@@ -1,7 +1,7 @@
-"""Which clients the owner serves itself, and which its front processes do.
+"""Decides whether the main process or a frontend serves a connection.
 
-Who is alone, or nearly, has an answer sooner without a detour; many cost the owner less with one.
-What counts is how many ask at the same time, not how many are connected: many only watch.
+With few active clients, the main process responds sooner because there is no extra hop. With many,
+frontends save it CPU time. Idle connections, such as watches, do not count as active.
 """
 
 from __future__ import annotations
@@ -12,27 +12,30 @@ if TYPE_CHECKING:
     from anchor.api.net.shared_counters import Board
 
 FEW, MANY = 4, 8
-"""While fewer ask, whoever comes is the owner's; once more do, it gives them back. It is not known
-at once how many do, so no front process offers it more than ``FEW`` until that is counted again."""
+"""With fewer active clients than the first number, connections go to the main process; with more
+than the second, they are handed back.
+
+The count lags, so a frontend offers at most ``FEW`` connections between two counts.
+"""
 MOST_ENCRYPTED = 4
-"""Connections that the owner encrypts: it cannot give these back."""
+"""The most TLS connections that the main process terminates. It cannot hand these back."""
 LOOK_EVERY = 64
-"""So many requests of a connection are served in a front process before it may be the owner's."""
+"""After this many requests, a frontend checks whether to offer the connection to the main process.
+"""
 GIVEN_BACK_AFTER = 8
-"""Requests for single keys, one after the other: then more will follow, and they cost less there
-than it takes to pass a connection on."""
+"""After this many consecutive single-key requests, more are likely, and a hand-back pays off."""
 
 
 def are_few(board: Board) -> bool:
-    """Whether the owner should have them."""
+    """Whether so few clients are active that the main process should serve them."""
     return board.count_asking() < FEW
 
 
 def are_many(board: Board) -> bool:
-    """Whether front processes should."""
+    """Whether so many clients are active that frontends should serve them."""
     return board.count_asking() > MANY
 
 
 def may_encrypt(board: Board) -> bool:
-    """Whether the owner should have one more that is encrypted."""
+    """Whether the main process may terminate TLS for one more connection."""
     return board.owner.encrypted < MOST_ENCRYPTED

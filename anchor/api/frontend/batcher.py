@@ -1,8 +1,9 @@
-"""Requests gather in a front process, and leave together.
+"""Collects the requests of a frontend into batches for the main process.
 
-They go by the pace of a member's own rounds (:mod:`anchor.node.batching.policy`): those who were answered
-together come back together, and to wait for them a moment makes one message of two. While messages
-are under way others gather, but not for long: one that waits for a leader, say, holds nobody up.
+It uses the node's group-commit policy (:mod:`anchor.node.batching.policy`): clients that got their
+responses together tend to return together, so a short wait saves a message. While a batch is in
+flight the next one fills, but only briefly, so that a batch that waits for a leader delays no
+other.
 """
 
 from __future__ import annotations
@@ -24,17 +25,19 @@ if TYPE_CHECKING:
 Kind = TypeVar("Kind")
 Together = TypeVar("Together", bound="Requests")
 
-BATCH_BYTES = 512 << 10  # so much may become an entry of the log, or a single write
-PATIENCE_SECONDS = 0.005  # with those that are under way
+BATCH_BYTES = 512 << 10  # the size of a log entry, unless a single write is larger
+PATIENCE_SECONDS = 0.005  # the longest wait for the batches in flight
 BUSY_SECONDS = 0.02
-"""So long a process that is never idle gathers. It has answered some hundred by then: to send less
-would cost the owner more, and nobody is answered sooner by a process that has too much to do."""
+"""The longest time that a frontend fills a batch while its event loop is never idle.
+
+It has served some hundred requests by then; smaller batches would only cost the main process more.
+"""
 
 
 class Gatherer(Generic[Kind, Together]):
-    """Gathers reads, or writes; those of one kind leave together, as ``begin`` makes them.
+    """Batches reads or writes. Requests of the same ``Kind`` share a batch.
 
-    ``send`` is called with each; ``answered`` has to be called once all of it is.
+    ``send`` is called with each batch. Call ``answered`` once all its requests have completed.
     """
 
     def __init__(
@@ -50,7 +53,7 @@ class Gatherer(Generic[Kind, Together]):
         self._patience = Alarm(PATIENCE_SECONDS, self._leave)
 
     def add(self, waiter: Pending, kind: Kind, key: bytes, command: bytes = b"") -> None:
-        """Take a request in for somebody who waits for its answer."""
+        """Add a request to the open batch of its kind."""
         batch = self._gathering.get(kind)
         if batch is not None and batch.size_bytes + len(command) > BATCH_BYTES:
             self._leave()
@@ -61,7 +64,7 @@ class Gatherer(Generic[Kind, Together]):
         self._look_soon()
 
     def _look_soon(self) -> None:
-        """See at the end of the hub's turn whether it is time to leave."""
+        """Check at the end of this loop iteration whether to send the open batches."""
         if not self._looks_soon:
             self._looks_soon = True
             get_hub().loop.run_callback(self._look)
@@ -84,12 +87,12 @@ class Gatherer(Generic[Kind, Together]):
             self._send(kind, batch)
 
     def take(self) -> dict[Kind, Together]:
-        """Give what has gathered, which leaves no more."""
+        """Remove and return the batches that have not been sent."""
         gathering, self._gathering = self._gathering, {}
         return gathering
 
     def answered(self, batch: Together) -> None:
-        """Note that all of this was answered."""
+        """Record that all requests of a batch have completed."""
         self._under_way -= 1
         self._pace.round_ended(batch.count, self._count())
         if self._gathering:

@@ -1,4 +1,4 @@
-"""Reads, or writes, that leave a front process together, and who waits for each."""
+"""The batches of reads and writes that a frontend sends, with the requests that wait for them."""
 
 from __future__ import annotations
 
@@ -9,35 +9,35 @@ from anchor.fsm import more_at
 if TYPE_CHECKING:
     from anchor.replica.writes import Pending
 
-_HEAD_BYTES = 2  # of a short command: a tag, and the size of what follows
+_HEAD_BYTES = 2  # of a short command: its tag and its length
 
 
 class Requests(Protocol):
-    """What leaves together."""
+    """Requests that are sent in one message."""
 
     count: int
     size_bytes: int
 
     def add(self, key: bytes, command: bytes, waiter: Pending) -> None:
-        """Add one, and who waits for it."""
+        """Add a request."""
 
     def resolve(self, outcome: object) -> None:
-        """Tell this to all who wait."""
+        """Complete all requests with this outcome."""
 
 
 class Reads:
-    """Reads that leave together. Those of one key share an answer."""
+    """A batch of reads. Reads of the same key share one lookup."""
 
     __slots__ = ("count", "waiters")
 
-    size_bytes = 0  # next to nothing
+    size_bytes = 0  # negligible
 
     def __init__(self) -> None:
         self.waiters: dict[bytes, list[Pending]] = {}
         self.count = 0
 
     def add(self, key: bytes, _command: bytes, waiter: Pending) -> None:
-        """Add one."""
+        """Add a read."""
         self.count += 1
         if key in self.waiters:
             self.waiters[key].append(waiter)
@@ -45,17 +45,17 @@ class Reads:
             self.waiters[key] = [waiter]
 
     def resolve(self, outcome: object) -> None:
-        """Tell this to all who wait."""
+        """Complete all reads with this outcome."""
         for waiters in self.waiters.values():
             for waiter in waiters:
                 waiter.resolve(outcome)
 
 
 class Writes:
-    """Writes that leave together, in groups of which each becomes an entry of the log.
+    """A batch of writes, in as few groups as possible. Each group becomes one log entry.
 
-    No group writes a key twice: ``mod_index`` is the entry's index, and tells the two apart. They
-    are as few as can be. But what is more than a plain write, of a session say, keeps its order.
+    No group writes a key twice, because ``mod_index`` is the entry's index and must differ between
+    the two writes. Writes with conditions, such as those of a session, keep their order.
     """
 
     __slots__ = ("_in_order", "_next", "commands", "count", "left", "size_bytes", "waiters")
@@ -64,12 +64,12 @@ class Writes:
         self.commands: list[list[bytes]] = []
         self.waiters: list[list[Pending]] = []
         self.count = self.size_bytes = 0
-        self.left = 0  # to be answered, once it has left
-        self._next: dict[bytes, int] = {}  # the first group that may write a key
-        self._in_order = 0  # the first that may have what keeps its order
+        self.left = 0  # writes without an outcome, once the batch is sent
+        self._next: dict[bytes, int] = {}  # the first group that may write each key
+        self._in_order = 0  # the first group that may take a write that keeps its order
 
     def add(self, key: bytes, command: bytes, waiter: Pending) -> None:
-        """Add one."""
+        """Add a write."""
         self.count += 1
         self.size_bytes += len(command)
         place = self._next.get(key, 0)
@@ -83,7 +83,7 @@ class Writes:
         self.waiters[place].append(waiter)
 
     def resolve(self, outcome: object) -> None:
-        """Tell this to all who wait; to who was told something before it is nothing."""
+        """Complete all writes that have no outcome yet with this one."""
         for waiters in self.waiters:
             for waiter in waiters:
                 waiter.resolve(outcome)

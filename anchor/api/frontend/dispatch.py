@@ -1,4 +1,4 @@
-"""Serves clients' connections in a node with front processes, in these and in the owner."""
+"""Serves connections in a node with frontends, and moves them between the processes."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class FrontConversations(Conversations):
-    """Serves requests for single keys; other connections are passed on to the owner."""
+    """Serves single-key requests in a frontend, and hands other connections to the main process."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class FrontConversations(Conversations):
         self._relays = Relays(passage)
 
     def hold(self, listener: socket.socket, client: socket.socket, address: object) -> None:
-        """Serve a connection to its end, or have the owner do that."""
+        """Serve a new connection, or offer it to the main process."""
         may_go = self._entrance is None or balancing.may_encrypt(self._board)
         if may_go and self._offer(Connection(client, address, self.connections)):
             client.close()
@@ -62,7 +62,7 @@ class FrontConversations(Conversations):
         self._take = take_most
 
     def _offer(self, connection: Connection, heard: bytes | None = None) -> bool:
-        """Have the owner go on with a connection, if few ask and it has time."""
+        """Hand a connection to the main process if few clients are active and that does not block."""
         if self._shared.offered >= balancing.FEW or not balancing.are_few(self._board):
             return False
         self._shared.offered += 1
@@ -94,7 +94,7 @@ class FrontConversations(Conversations):
     def _pass_on(
         self, connection: Connection, buffer: bytes, *, stays: bool = False
     ) -> bytes | None:
-        """Have the owner serve what was heard, and what follows: for good if it ``stays``."""
+        """Hand the connection and its unprocessed bytes to the main process; ``pinned``: for good."""
         connection.served -= 1
         if connection.is_encrypted:
             return self._relays.serve(connection, buffer, stays=stays)
@@ -102,9 +102,9 @@ class FrontConversations(Conversations):
         return None
 
     def take_back(self, listener: socket.socket, passed: Passed) -> None:
-        """Go on with a connection that the owner has given back."""
+        """Continue with a connection that the main process has handed back."""
         if passed.relay:
-            assert passed.heard is not None  # noqa: S101 - the owner has heard something on it
+            assert passed.heard is not None  # noqa: S101 - the main process has read from it
             self._relays.given_back(passed.relay, passed.sock, passed.heard)
         else:
             connection = Connection(passed.sock, passed.address, self.connections)
@@ -116,7 +116,7 @@ class FrontConversations(Conversations):
 
 
 class PassedConnection(Connection):
-    """One that a front process has passed on."""
+    """A connection that the main process has received from a frontend."""
 
     __slots__ = ("passage", "relay", "single_keys", "stays")
 
@@ -126,11 +126,11 @@ class PassedConnection(Connection):
         self.relay = passed.relay
         self.is_encrypted = passed.relay > 0
         self.stays = passed.stays
-        self.single_keys = 0  # so many requests were for them, since one was not
+        self.single_keys = 0  # consecutive single-key requests
 
 
 class OwnerConversations(Conversations):
-    """Serves what front processes pass on, as if the owner had accepted it."""
+    """Serves the connections that frontends hand off, as if the main process had accepted them."""
 
     def __init__(
         self,
@@ -147,11 +147,11 @@ class OwnerConversations(Conversations):
         """Leave that to front processes: they have most requests for single keys."""
 
     def take_over(self, listener: socket.socket, passed: Passed, passage: Passage) -> None:
-        """Serve a connection to its end, or until it is given back."""
+        """Serve a connection until it closes or is handed back."""
         connection = PassedConnection(passed, self.connections, passage)
         connection.user, connection.served = passed.user, passed.served
         is_its_to_encrypt = passed.heard is None and self._entrance is not None
-        if is_its_to_encrypt and not balancing.may_encrypt(self._board):  # many came at once
+        if is_its_to_encrypt and not balancing.may_encrypt(self._board):  # many arrived at once
             with suppress(OSError):
                 if passage.offer(connection, None):
                     connection.close()
@@ -165,13 +165,13 @@ class OwnerConversations(Conversations):
             self._board.owner.encrypted -= is_its_to_encrypt
 
     def end_relays(self) -> None:
-        """End the connections that others encrypt and on which nothing is asked."""
+        """Close the idle connections whose TLS a frontend terminates."""
         for connection in list(self._taken):
             if connection.relay and not connection.serving:
                 connection.expire()
 
     def _serve_plain(self, connection: Connection, buffer: bytes, plain: Plain) -> bytes | None:
-        assert isinstance(connection, PassedConnection)  # noqa: S101 - there are no others
+        assert isinstance(connection, PassedConnection)  # noqa: S101 - the main process has no others
         connection.single_keys += 1
         if plain[1].startswith(CALL_PREFIX):
             connection.single_keys = 0
@@ -179,13 +179,13 @@ class OwnerConversations(Conversations):
             connection
         ):
             connection.stays = True
-            with suppress(OSError):  # that front process may be gone
+            with suppress(OSError):  # the frontend may have exited
                 connection.passage.give(connection.sock, connection, buffer, connection.relay)
                 return None
         return super()._serve_plain(connection, buffer, plain)
 
     def _is_better_off(self, connection: PassedConnection) -> bool:
-        """Whether a front process should go on with this one, and can."""
+        """Whether a frontend can and should continue with this connection."""
         if connection.stays or (connection.is_encrypted and not connection.relay):
             return False
         return connection.relay > 0 or balancing.are_many(self._board)
@@ -193,6 +193,6 @@ class OwnerConversations(Conversations):
     def _serve_unusual(
         self, listener: socket.socket, connection: Connection, buffer: bytes
     ) -> bytes | None:
-        assert isinstance(connection, PassedConnection)  # noqa: S101 - the same
+        assert isinstance(connection, PassedConnection)  # noqa: S101 - as above
         connection.single_keys = 0
         return super()._serve_unusual(listener, connection, buffer)

@@ -1,4 +1,4 @@
-"""A front process: it has no node, but knows whom to ask."""
+"""The life cycle of a front-end process."""
 
 from __future__ import annotations
 
@@ -40,20 +40,20 @@ _log = logging.getLogger("anchor.api")
 
 
 class FrontKeyValues(KeyValues):
-    """Answers all but what is the owner's."""
+    """Serves single keys, and lets hand-offs to the main process propagate."""
 
     def _revision_read(self) -> int:
         return cast("FrontStore", self._node).revision_read
 
     def refuse(self, error: Exception) -> Answer:
-        """Turn an exception into an answer; raises Elsewhere if it is that."""
+        """Convert an exception to a response, but re-raise ``Elsewhere``."""
         if isinstance(error, Elsewhere):
             raise error
         return super().refuse(error)
 
 
 class FrontProcess:
-    """One of them, from its start to its end."""
+    """One front-end process."""
 
     def __init__(self, worker: FrontWorker) -> None:
         self._worker = worker
@@ -68,7 +68,7 @@ class FrontProcess:
         self._store = FrontStore(self._channel)
 
     def run(self) -> None:
-        """Serve once the node does, until told to stop."""
+        """Wait until the node has started, then serve until signalled to stop."""
         gc_tuning.look_at_what_comes()
         worker, is_told = self._worker, Event()
         self._store.when_told = is_told.set
@@ -86,11 +86,11 @@ class FrontProcess:
         worker.stop_serving(servers, time.monotonic() + STOP_SECONDS)
 
     def _listen(self) -> None:
-        """Hear what the owner says, to its end: it is this process's too, unless both stop."""
+        """Process the main process's messages. If it disconnects outside a shutdown, exit."""
         try:
             self._channel.listen(self._store.hear)
-        except Exception as error:  # noqa: BLE001 - who is deaf must not keep clients waiting
-            _log.error("the node was not understood: %r", error, exc_info=error)
+        except Exception as error:  # noqa: BLE001 - without the channel, clients would wait for ever
+            _log.error("invalid message from the main process: %r", error, exc_info=error)
         if self._worker.alive:
             end_process(LEFT_ALONE)
         self._store.end()
@@ -127,7 +127,7 @@ class FrontProcess:
             gevent.spawn(conversations.take_back, self._worker.sockets[0], passed)
 
     def _count_handshakes(self, entrance: Entrance) -> None:
-        """Keep account of those that failed, where all can see it."""
+        """Publish the number of failed TLS handshakes in the shared counters."""
         failed = entrance.failed_handshakes
         counted = failed["client"]
         while True:

@@ -1,6 +1,6 @@
-"""Gunicorn's workers of a node with front processes: the owner, and these.
+"""Gunicorn's worker classes for a node with frontends.
 
-The parent knows these classes. What they need they import themselves, so it stays small.
+The parent process imports this module. The heavy imports are deferred, so that it stays small.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 
 class OwnerWorker(NodeWorker):
-    """The node's own process: accepts nobody itself, and serves whom front processes pass on."""
+    """The main process.
+
+    It accepts no connections itself and serves those that frontends hand off.
+    """
 
     def _connections(self) -> Connections:
         board = self.app.traffic.board = self.app.board
@@ -34,7 +37,7 @@ class OwnerWorker(NodeWorker):
         return OwnerConversations
 
     def accept(self) -> list[Acceptor]:
-        """Wait for front processes, not for clients."""
+        """Start listening for frontends instead of clients."""
         from anchor.api.frontend.backend import Fronts  # noqa: PLC0415 - see above
 
         assert self.app.fronts is not None  # noqa: S101 - narrows the type
@@ -46,7 +49,7 @@ class OwnerWorker(NodeWorker):
         return []
 
     def _count_handshakes(self, failed: dict[str, int]) -> None:
-        """Count those that failed with clients whose hands front processes have shaken too."""
+        """Add the frontends' failed TLS handshakes to this process's count."""
         counted = 0
         while True:
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
@@ -55,7 +58,7 @@ class OwnerWorker(NodeWorker):
             counted = theirs
 
     def _drain(self, until: float) -> None:
-        """Wait for front processes too: each ends once it has answered its clients."""
+        """Also wait for the frontends, which exit once they have responded to their clients."""
         self._fronts.end_relays()
         super()._drain(until)
         while self._fronts.are_there and time.monotonic() < until:
@@ -63,29 +66,29 @@ class OwnerWorker(NodeWorker):
 
 
 class FrontWorker(NodeWorker):
-    """A front process. ``place`` is its own among them."""
+    """A front-end process. ``slot`` is its index among the frontends."""
 
     place = 0
 
     def load_wsgi(self) -> None:
-        """Introduce this process to the owner."""
+        """Connect to the main process."""
         from anchor.api.frontend.process import FrontProcess  # noqa: PLC0415 - see above
 
         self._front = FrontProcess(self)
 
     def run(self) -> None:
-        """Serve once the node does, until told to stop."""
+        """Wait until the node has started, then serve until signalled to stop."""
         self._front.run()
 
     def accept(self) -> list[Acceptor]:
-        """Take connections one by one, so that the others get some."""
+        """Accept one connection per loop iteration, so that the frontends share them evenly."""
         servers = super().accept()
         for server in servers:
             server.max_accept = 1
         return servers
 
     def stop_serving(self, servers: list[Acceptor], until: float) -> None:
-        """Take no more connections in, and finish what is under way."""
+        """Stop accepting connections and finish the pending requests."""
         for server in servers:
             server.close()
         self._drain(until)

@@ -1,11 +1,11 @@
-"""Recognising the plain request, the only kind that the short path serves.
+"""The fast HTTP parser, for common single-key requests and unary etcd calls.
 
-Strict on purpose: what is not obviously plain is left to Gunicorn's parser, which knows what to
-refuse and how. Nothing here may accept what that would not.
+It is deliberately strict: any unusual request is left to Gunicorn's parser, which produces the
+errors. It must never accept a request that Gunicorn's parser would reject.
 
-One regular expression reads a head as a whole. Its repetitions are possessive: whatever is sent,
-it looks at each byte once (what backtracking could find would not be plain anyway). That of a group
-is an atomic group instead: before Python 3.11.5 a possessive one does not match what it should.
+The regular expressions use possessive quantifiers, so they examine each byte once whatever the
+input. Repeated groups are atomic instead, because possessive groups match incorrectly before Python
+3.11.5.
 """
 
 from __future__ import annotations
@@ -25,33 +25,33 @@ from anchor.api.http.request_headers import (
 )
 from anchor.security.tokens import token_in
 
-MAX_LINE_BYTES = 16 << 10  # a key of 4 KiB, each byte escaped, and some
+MAX_LINE_BYTES = 16 << 10  # a fully escaped key of 4 KiB, and a margin
 MAX_FIELDS = 64
 MAX_HEAD_BYTES = 32 << 10
 _REMEMBERED_BYTES = 512
 _REMEMBERED_MAX = 1024
 
-CALL_PREFIX = b"/v3/"  # of etcd's calls
+CALL_PREFIX = b"/v3/"  # etcd's JSON gateway
 CALL_ROUTE = "/v3/{call:path}"
 
-# A question mark begins what few ask for; but keys that end are written again and again.
+# Queries are rare and left to Falcon, except for ttl and session, which clients send often.
 _LINE = re.compile(
     rb"((P)[A-Z]{2,5}+|[A-Z]{3,6}+) "
     rb"(/kv/[!->@-~]*+(?(2)(?:\?(?:ttl|session)=[0-9A-Za-z.]{1,40}+)?)) HTTP/1\.1\r\n"
 )
-# The same for calls of etcd's, those that clients make again and again.
+# The frequent calls of etcd's JSON gateway.
 _CALL = re.compile(rb"((P)OST) (/v3/kv/(?:range|put|txn|deleterange)) HTTP/1\.1\r\n")
-# RFC 9110 §5.6.2 and §5.5: a token, and what is visible, blank or beyond ASCII. No line begins
-# with a blank, so none continues the one before it.
+# RFC 9110 §5.6.2 and §5.5: a token, then visible, blank or non-ASCII characters. No line starts
+# with a blank, so there is no line folding.
 _FIELDS = re.compile(
     rb"(?>(?:\r\n[!#$%&'*+.^_`|~0-9A-Za-z-]++:[\t -~\x80-\xff]{0,4096}+){0,64})\r\n\r\n"
 )
-# The lines of fields that differ from request to request, each after the end of a line.
+# The headers that differ from request to request.
 _CONDITIONS = re.compile(
     rb"\r\n(?=[IXix])(?i:(%s)):([\t -~\x80-\xff]{0,4096}+)(?=\r\n)"
     % "|".join(map(re.escape, CONDITION_NAMES)).encode()
 )
-# Of those the usual ones, as they are usually written; this is merely faster.
+# The most common of these in their usual spelling, which is faster to match.
 _IN_SESSION = re.compile(
     rb"\r\nX-Session: ([0-9a-f]{32})\r\nX-Sequence: ([1-9][0-9]{0,17}+)"
     rb"\r\nX-Acked: (0|[1-9][0-9]{0,17}+)(?=\r\n)"
@@ -63,7 +63,7 @@ _CLOSES = {b"close": True, b"keep-alive": False}
 _WITH_BODY = frozenset((b"PUT", b"POST"))
 _METHODS = _WITH_BODY | {b"GET", b"HEAD", b"DELETE"}
 
-# Names that mean something to the path a request takes. Any other changes nothing here.
+# The headers that matter to this parser. All others are ignored.
 _HOST, _LENGTH, _CONNECTION, _CONSISTENCY, _ACCEPT, _TYPE, _AUTHORIZATION, _ODD = range(1, 9)
 _LANGUAGE, _FETCH_MODE = -1, -2
 _MEANINGS = {
@@ -72,7 +72,7 @@ _MEANINGS = {
     b"connection": _CONNECTION,
     b"x-consistency": _CONSISTENCY,
     b"accept": _ACCEPT,
-    b"content-type": _TYPE,  # ignored, but not twice
+    b"content-type": _TYPE,  # ignored, but must not be repeated
     b"authorization": _AUTHORIZATION,
     b"transfer-encoding": _ODD,
     b"trailer": _ODD,
@@ -80,10 +80,10 @@ _MEANINGS = {
     b"expect": _ODD,
     b"upgrade": _ODD,
     b"content-range": _ODD,
-    # A browser's, whose page may not ask for this; see browsers.py.
+    # Browsers send these, and the request needs the checks in origin_policy.py.
     b"origin": _ODD,
     b"sec-fetch-site": _ODD,
-    b"accept-language": _LANGUAGE,  # a browser's too, unless it comes with the next one
+    b"accept-language": _LANGUAGE,  # also marks a browser, unless the next one is present
     b"sec-fetch-mode": _FETCH_MODE,
 }
 _CONDITION_PLACES = {name.lower().encode(): place for place, name in enumerate(CONDITION_NAMES)}
@@ -95,20 +95,20 @@ _COMMON_SPELLINGS = {
 
 
 class IncompleteError(Exception):
-    """The head may become a plain one, but has not all arrived yet."""
+    """The request head is incomplete, and may still turn out to be acceptable."""
 
 
 Plain: TypeAlias = "tuple[bytes, bytes, AskedValues, int, int, bool, bytes | None]"
-"""A plain request's head: method, target, what is asked, the length of the body and that of the
-head, whether to close the connection after the answer, and the token that it brings, if any."""
+"""A parsed head: method, target, options, body length, head length, whether to close the connection
+after the response, and the bearer token, if any.
+"""
 
-# What the fields of a plain head mean together: what is asked, the length of the body, whether to
-# close, and the token.
+# Parsed headers: options, body length, whether to close the connection, and the token.
 _Meaning: TypeAlias = "tuple[AskedValues, int | None, bool, bytes | None]"
 
 
 def recognise(buffer: bytes, max_body_bytes: int) -> Plain | None:
-    """Read the head of a request; None if it is not plain, IncompleteError if there is more."""
+    """Parse a request head. Return None if it is left to Gunicorn. Raises IncompleteError."""
     line = _LINE.match(buffer) or _CALL.match(buffer)
     if line is None:
         if len(buffer) < MAX_LINE_BYTES and _BEGINNING.fullmatch(buffer):
@@ -137,24 +137,24 @@ def recognise(buffer: bytes, max_body_bytes: int) -> Plain | None:
 
 
 def _may_go_on(buffer: bytes, begin: int) -> bool:
-    """Whether what there is of the fields may be the beginning of plain ones."""
+    """Whether the incomplete headers may still turn out to be acceptable."""
     return len(buffer) < MAX_HEAD_BYTES and b"\n\n" not in buffer[begin - 1 :]
 
 
-# A client sends the same fields with each request, but for conditions: most need not be read again.
-# That saves 5 to 7 µs, of some 27 that a lease read takes and 200 that a write does (processor
-# time; ``recognise`` with this and without, the best of thirty rounds).
+# Apart from conditions, a client sends the same headers with each request, so they are cached. That
+# saves 5 to 7 µs of CPU time, out of about 27 for a lease read and 200 for a write (measured on
+# ``recognise`` with and without the cache, best of 30 rounds).
 _remembered: dict[bytes, _Meaning] = {}
-# The same token is the same object, whatever else is said: so it is known without comparing it.
+# Tokens are interned, so that they can be compared by identity.
 _tokens: dict[bytes, bytes] = {}
 
 
 def _meaning(block: bytes) -> _Meaning | None:
-    """Read all fields, each after the end of a line, and the empty line; None if not plain."""
+    """Parse a header block, from the first CRLF to the empty line. Return None if it is unusual."""
     meaning = _usual_meaning(block)
     if meaning is not None:
         return meaning
-    parts = _CONDITIONS.split(block)  # what is common, a name, its value, what is common, ...
+    parts = _CONDITIONS.split(block)  # constant text, name, value, constant text, ...
     if len(parts) == 1:
         return _common_meaning(block)
     conditions: list[bytes | None] = [None] * len(CONDITION_NAMES)
@@ -169,13 +169,13 @@ def _meaning(block: bytes) -> _Meaning | None:
 
 
 def _usual_meaning(block: bytes) -> _Meaning | None:
-    """Read fields that were seen before, but for a place in a session or an idempotency key."""
+    """Parse headers that are cached, except for a session sequence or an idempotency key."""
     in_session = _IN_SESSION.split(block, 1)
     if len(in_session) > 1:
         before, session, sequence, acked, after = in_session
         known = _remembered.get(before + after)
         number = int(sequence)
-        if known is None or int(acked) != number - 1:  # the latter is rare, or makes no sense
+        if known is None or int(acked) != number - 1:  # the latter is rare or invalid
             return None
         place = named(WriteConditions, (None, unhexlify(session), number, 1, None))
         return _with_conditions(known, place)
@@ -195,7 +195,7 @@ def _with_conditions(meaning: _Meaning, conditions: ConditionFields | WriteCondi
 
 
 def _common_meaning(block: bytes) -> _Meaning | None:
-    """Read all fields but conditions, and remember what they mean."""
+    """Parse a header block that has no conditions, and cache the result."""
     if not _FIELDS.fullmatch(block):
         return None
     fields = _fields(block[2:-4])
@@ -225,7 +225,7 @@ def _common_meaning(block: bytes) -> _Meaning | None:
 
 
 def _fields(lines: bytes) -> dict[int, bytes] | None:
-    """Return the fields that mean something, by meaning; None if there is an odd one."""
+    """Return the values of the relevant headers by kind, or None if one needs Gunicorn."""
     found: dict[int, bytes] = {}
     for line in lines.split(b"\r\n"):
         name, _, value = line.partition(b":")

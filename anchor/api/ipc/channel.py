@@ -1,7 +1,7 @@
-"""Messages between two processes of a node: plain values, as ``marshal`` writes them.
+"""Messages between two processes of a node, serialized with ``marshal``.
 
-Both run the same program, so nothing has to be understood by another version. What is said in one
-turn of the hub leaves together.
+Both processes run the same program, so the format needs no versioning. The messages of one loop
+iteration are sent together.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _SIZE = struct.Struct("<I")
 _RECEIVE_BYTES = 256 << 10
-_READ = 1  # of the loop's events
+_READ = 1  # libev's event mask for a readable socket
 
 
 class Channel:
@@ -27,19 +27,19 @@ class Channel:
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
-        self._raw: socket.socket = getattr(sock, "_sock", sock)  # gevent's would wait
+        self._raw: socket.socket = getattr(sock, "_sock", sock)  # gevent's wrapper would block
         self._unsent: list[bytes] = []
-        self._is_sending = False  # what the other side did not take at once
+        self._is_sending = False  # a greenlet sends what did not fit into the socket
 
     def say(self, message: tuple[Any, ...]) -> None:
-        """Send a message soon. Never waits; if the other side is gone, ``listen`` ends."""
+        """Queue a message. Never blocks; if the peer has exited, ``listen`` returns."""
         payload = marshal.dumps(message)
         if not self._unsent and not self._is_sending:
             get_hub().loop.run_callback(self.flush)
         self._unsent += _SIZE.pack(len(payload)), payload
 
     def flush(self) -> None:
-        """Send what there is."""
+        """Send the queued messages."""
         if self._is_sending or not self._unsent:
             return
         payload = b"".join(self._unsent)
@@ -58,12 +58,12 @@ class Channel:
         try:
             self._socket.sendall(payload)
         except OSError:
-            return  # and nothing more is sent
+            return  # ``_is_sending`` stays set, so nothing more is sent
         self._is_sending = False
         self.flush()
 
     def listen(self, hear: Callable[..., None]) -> None:
-        """Call ``hear`` with each message, until the other side is gone."""
+        """Call ``on_message`` with the fields of each message, until the peer disconnects."""
         buffer, wanted = bytearray(), _SIZE.size
         readable = get_hub().loop.io(self._socket.fileno(), _READ)
         try:
@@ -75,9 +75,9 @@ class Channel:
             readable.close()
 
     def _receive(self, readable: Any) -> bytes:  # noqa: ANN401 - gevent's loop has no types
-        """Wait for more; nothing if the other side is gone.
+        """Wait for data and return it; return b"" if the peer has disconnected.
 
-        To try first, as a socket does, costs a system call and an exception for nothing.
+        Trying to read before waiting, as gevent's socket does, would waste a system call.
         """
         while True:
             get_hub().wait(readable)
@@ -90,7 +90,7 @@ class Channel:
 
     @staticmethod
     def _take_messages(buffer: bytearray, hear: Callable[..., None]) -> int:
-        """Hear all that are complete; give how many bytes there have to be for the next."""
+        """Dispatch the complete messages; return the buffer size that the next one needs."""
         at, end = 0, len(buffer)
         wanted = _SIZE.size
         with memoryview(buffer) as view:
@@ -100,12 +100,12 @@ class Channel:
                 if end - begins < size:
                     wanted = _SIZE.size + size
                     break
-                message = marshal.loads(view[begins : begins + size])  # noqa: S302 - our own
+                message = marshal.loads(view[begins : begins + size])  # noqa: S302 - trusted peer
                 at = begins + size
                 hear(*message)
         del buffer[:at]
         return wanted
 
     def close(self) -> None:
-        """Say no more."""
+        """Close the socket."""
         self._socket.close()

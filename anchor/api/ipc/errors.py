@@ -1,4 +1,4 @@
-"""What a node answers instead of a result, as it goes from one process to another."""
+"""Serializes node errors for the channel between processes."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _BY_CODE: dict[str, type[NodeError]] = {
         NodeError,
     )
 }
-"""All that a read or a write of a single key may be answered."""
+"""The errors that a read or write of a single key can fail with."""
 
 # These share their code with Overloaded, but etcd clients get a different status for each.
 _OWN_CODES: dict[type[Exception], str] = {
@@ -32,12 +32,12 @@ _BY_CODE |= {code: kind for kind, code in _OWN_CODES.items() if issubclass(kind,
 
 
 def said(error: Exception) -> tuple[str, str]:
-    """Give its code, and what it says to a person."""
+    """Return the error's code and message."""
     code = error.code if isinstance(error, NodeError) and error.code in _BY_CODE else NodeError.code
     return _OWN_CODES.get(type(error), code), str(error)
 
 
 def error_of(failure: tuple[str, str]) -> NodeError:
-    """Make the same of that."""
+    """Rebuild an error from its code and message."""
     code, message = failure
     return _BY_CODE[code](message)

@@ -1,7 +1,7 @@
-"""Passes open connections on to another process of the same node, with what was heard on them.
+"""Hands open connections to another process of the node, with the bytes already read from them.
 
-Each connection is one message on a pair of sockets that keep messages apart, and its file goes with
-it. What was heard and does not fit goes as a file in memory.
+Each connection is one message on a SOCK_SEQPACKET socket pair, with its file descriptor attached.
+Bytes that do not fit into the message travel in a memfd.
 """
 
 from __future__ import annotations
@@ -26,11 +26,10 @@ _FILE_NUMBERS = array.array("i")
 
 
 class Passed(NamedTuple):
-    """A connection, and what is known of it.
+    """A connection that another process has handed over.
 
-    ``heard``: None if nobody has listened to it yet.
-    ``relay``: the number of the one that encrypts it, in the front process; 0 if nobody does.
-    ``stays``: whoever passed it on could not serve it again.
+    ``received`` is None if that process has not read from it. ``relay`` is the number of the
+    frontend's TLS relay, or 0 if there is none. ``pinned`` means that it must not be handed back.
     """
 
     sock: socket.socket
@@ -43,11 +42,11 @@ class Passed(NamedTuple):
 
 
 class Passage:
-    """One end of the way that connections take."""
+    """One end of the socket pair that carries connections."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
-        self._turn = BoundedSemaphore()  # two cannot wait for one socket
+        self._turn = BoundedSemaphore()  # only one greenlet can wait for a socket
 
     def give(
         self,
@@ -58,9 +57,9 @@ class Passage:
         *,
         stays: bool = False,
     ) -> None:
-        """Pass a connection on, which talks over this socket; raises OSError if nobody is there.
+        """Hand a connection over as ``sock``, which the caller then closes.
 
-        The caller closes the socket, as it is somebody else's now.
+        Raises OSError if the other process has exited.
         """
         files = [sock.fileno()]
         is_large = len(heard) > _INLINE_BYTES
@@ -77,9 +76,9 @@ class Passage:
                 os.close(file)
 
     def offer(self, connection: Connection, heard: bytes | None) -> bool:
-        """Do what ``give`` does, unless that would wait or is much; False if nothing was passed on.
+        """Like ``give``, but return False instead of blocking or sending many bytes.
 
-        ``heard``: None if nobody has listened to it.
+        ``received`` is None if nothing has been read from the connection yet.
         """
         if self._turn.locked() or (heard is not None and len(heard) > _INLINE_BYTES):
             return False
@@ -89,14 +88,14 @@ class Passage:
     def _send(self, message: tuple[Any, ...], files: list[int]) -> bool:
         try:
             send_files(self._socket, message, files)
-        except BlockingIOError:  # the other side has too much to do
+        except BlockingIOError:  # the other process is busy
             return False
         return True
 
     def take(self) -> Passed | None:
-        """Wait for the next one; None once the other side is gone."""
+        """Wait for the next connection; return None once the other process has exited."""
         message, files = receive_files(self._socket)
-        while message and not files:  # this process can have no more: that one is lost
+        while message and not files:  # out of file descriptors: that connection is lost
             message, files = receive_files(self._socket)
         if not message:
             return None
@@ -112,25 +111,25 @@ class Passage:
         return Passed(sock, heard, address, user, served, relay, stays)
 
     def close(self) -> None:
-        """Pass nothing on any more."""
+        """Close the socket."""
         self._socket.close()
 
 
 def _file_with(content: bytes) -> int:
-    file = os.memfd_create("heard", os.MFD_CLOEXEC)
+    file = os.memfd_create("received", os.MFD_CLOEXEC)
     with os.fdopen(os.dup(file), "wb") as writer:
         writer.write(content)
     return file
 
 
 def send_files(sock: socket.socket, message: tuple[Any, ...], files: list[int]) -> None:
-    """Send plain values, and open files; raises BlockingIOError if there is no room for them."""
+    """Send a message with file descriptors. Raises BlockingIOError if the socket is full."""
     ancillary = [(socket.SOL_SOCKET, socket.SCM_RIGHTS, array.array("i", files))]
     sock.sendmsg([marshal.dumps(message)], ancillary, socket.MSG_DONTWAIT)
 
 
 def receive_files(sock: socket.socket) -> tuple[tuple[Any, ...], list[int]]:
-    """Receive both; nothing if the other side is gone."""
+    """Receive a message with file descriptors. Both are empty if the peer has exited."""
     room = socket.CMSG_SPACE(_FILES_MAX * _FILE_NUMBERS.itemsize)
     payload = b""
     ancillary: list[tuple[int, int, bytes]] = []
@@ -140,4 +139,4 @@ def receive_files(sock: socket.socket) -> tuple[tuple[Any, ...], list[int]]:
     for level, kind, content in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS):
             numbers.frombytes(content)
-    return marshal.loads(payload) if payload else (), list(numbers)  # noqa: S302 - our own
+    return marshal.loads(payload) if payload else (), list(numbers)  # noqa: S302 - trusted peer

@@ -1,4 +1,4 @@
-"""What the parent keeps of its front processes: their places, and what all of them inherit."""
+"""The parent's record of its front-end processes, and the resources that they inherit."""
 
 from __future__ import annotations
 
@@ -17,17 +17,17 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 LEFT_ALONE = 70
-"""The status of a front process whose owner is gone: that is about to be noticed."""
+"""The exit status of a frontend whose main process has exited. The parent will notice that soon."""
 SHORT_LIFE_SECONDS = 5.0
-"""Who ends sooner is not replaced before that: it may never get further."""
+"""A frontend that exits sooner is restarted only after this time, to avoid a crash loop."""
 
 
 class FrontProcesses:
-    """So many front processes, each in a place of its own."""
+    """A fixed number of slots, each for one frontend."""
 
     def __init__(self, count: int) -> None:
         self.board = Board(count)
-        # By this each front process introduces itself to the owner.
+        # A new frontend sends its sockets to the main process over this pair.
         self.inside, self.outside = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._places: dict[int, int] = {}  # by process id
         self._began: dict[int, float] = {}
@@ -38,19 +38,19 @@ class FrontProcesses:
         return len(self.board.fronts)
 
     def vacancy(self, running: Collection[int]) -> int | None:
-        """Give a place that nobody has, if somebody may take one now."""
+        """Return a free slot, unless restarts are being delayed."""
         if time.monotonic() < self._next_at:
             return None
         taken = {place for pid, place in self._places.items() if pid in running}
         return next((place for place in range(self.count) if place not in taken), None)
 
     def began(self, pid: int, place: int) -> None:
-        """Note who took a place."""
+        """Record that a frontend has started in a slot."""
         self._places[pid] = place
         self._began[pid] = time.monotonic()
 
     def ended(self, pid: int, status: int, *, expected: bool) -> None:
-        """Note that one of them is gone."""
+        """Record that a frontend has exited, and free its slot."""
         place, began = self._places.pop(pid), self._began.pop(pid)
         self.board.fronts[place].vacate()
         if expected:
@@ -63,4 +63,4 @@ class FrontProcesses:
         how = f"with status {os.WEXITSTATUS(status)}"
         if os.WIFSIGNALED(status):
             how = f"by {signal.Signals(os.WTERMSIG(status)).name}"
-        _log.warning("a front process (%d) was ended %s: another takes its place", pid, how)
+        _log.warning("front-end process %d was terminated %s; restarting it", pid, how)

@@ -1,7 +1,7 @@
-"""Goes on with the encryption of a connection that is served by the owner.
+"""Terminates TLS in a frontend for a connection that the main process serves.
 
-The owner has one end of a pair of sockets, and takes it for the client. If it gives that back, the
-front process goes on from there, with what the owner has not dealt with.
+The main process gets one end of a socket pair and treats it as the client. If it hands that end
+back, the frontend continues with the bytes that the main process has not processed.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _PIECE_BYTES = 64 << 10
 
 
 class Relays:
-    """All of them in one front process."""
+    """The open relays of one frontend."""
 
     def __init__(self, passage: Passage) -> None:
         self._passage = passage
@@ -31,7 +31,7 @@ class Relays:
         self._open: dict[int, Relay] = {}
 
     def serve(self, connection: Connection, heard: bytes, *, stays: bool) -> bytes | None:
-        """Have the owner serve this; gives what it left to be served, or None at the end."""
+        """Relay a connection. Return the unprocessed bytes if it is handed back, otherwise None."""
         near, far = socket.socketpair()
         self._last_number += 1
         number = self._last_number
@@ -46,7 +46,7 @@ class Relays:
             far.close()
 
     def given_back(self, number: int, sock: socket.socket, heard: bytes) -> None:
-        """Let one end: the owner has given its end back, and what it heard last."""
+        """End a relay whose socket the main process has handed back with its unprocessed bytes."""
         relay = self._open.get(number)
         if relay is None:
             sock.close()
@@ -55,19 +55,19 @@ class Relays:
 
 
 class Relay:
-    """Between a client, encrypted, and the owner."""
+    """Copies data between a TLS client and the main process."""
 
     def __init__(self, connection: Connection, near: socket.socket) -> None:
         self._connection = connection
         self._near = near
-        self._is_sending = False  # to the owner
-        self._left: list[bytes] | None = None  # what the owner has not dealt with
-        self._later: list[bytes] = []  # what came after that
+        self._is_sending = False  # to the main process
+        self._left: list[bytes] | None = None  # what the main process has not processed
+        self._later: list[bytes] = []  # what the client sent after the hand-back
 
     def run(self) -> bytes | None:
-        """Pass on what both say, until the owner ends it."""
+        """Copy in both directions until the main process closes its end or hands it back."""
         connection = self._connection
-        connection.deadline = NEVER  # the owner has one
+        connection.deadline = NEVER  # the main process enforces the timeouts
         notice_its_end(connection.sock)
         listening = gevent.spawn(self._listen)
         try:
@@ -76,7 +76,7 @@ class Relay:
         finally:
             listening.kill()
         if self._left is None:
-            connection.sending = True  # the last that happened was an answer
+            connection.sending = True  # the client may still be reading its last response
             return None
         return b"".join((*self._left, *self._later))
 
@@ -95,7 +95,7 @@ class Relay:
             self._near.shutdown(socket.SHUT_WR)
 
     def end(self, far: socket.socket, heard: bytes) -> None:
-        """Take the other end back: what is still in it was not dealt with."""
+        """Take the main process's end back, and collect the bytes that are still unread in it."""
         self._left = left = [heard]
         far.setblocking(False)
         with far:

@@ -1,9 +1,8 @@
-"""The Gunicorn application: one small parent, one worker that is the node, or more around it.
+"""The Gunicorn application: a small parent process and one worker that hosts the node.
 
-The parent only watches. Whatever ends the worker ends the parent, with the worker's status: a node
-that failed is for whoever started it to see, and a stop signal is passed on and waited for. So
-Gunicorn's ways to have two workers at once (reload, re-execution, more workers) are off: one data
-directory has one node.
+The parent only supervises. If the worker exits, the parent exits with the same status, so that a
+service manager sees the failure. A stop signal is forwarded to the worker. Gunicorn's reload,
+re-execution and scaling are disabled, because only one node may use a data directory.
 """
 
 from __future__ import annotations
@@ -42,16 +41,16 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 BACKLOG = 2048
-GRACEFUL_SECONDS = 4  # a worker still there by then is killed: a stop takes at most five seconds
-# What the node itself opens: RocksDB's files, gRPC's sockets, and some.
+GRACEFUL_SECONDS = 4  # then the worker is killed, so that a shutdown takes at most 5 s
+# File descriptors for the node itself: RocksDB's files, peer sockets and a margin.
 RESERVED_FILES = 1024
 
 
 class Guards(NamedTuple):
-    """What clients have to pass.
+    """The security settings of the client port.
 
-    With an ``entrance`` connections are encrypted. ``browsers`` knows by which names, and from
-    which pages, they may ask; without it only by the node's addresses.
+    ``tls_acceptor`` enables TLS. ``origin_policy`` lists the host names and web origins that
+    browsers may use; without it, only the node's own addresses are allowed.
     """
 
     entrance: Entrance | None = None
@@ -66,10 +65,9 @@ def serve(  # noqa: PLR0913, PLR0917 - what a command line brings together
     guards: Guards | None = None,
     fronts: int = 0,
 ) -> int:
-    """Serve until stopped; return the exit status. Takes the bound listening socket over.
+    """Serve until stopped and return the exit status. Takes ownership of the bound socket.
 
-    ``directory`` can be written to, whatever else on this machine can. There will be so many
-    ``fronts``: processes that take connections in (:mod:`anchor.api.frontend`).
+    ``directory`` must be writable; it is the last resort for temporary files.
     """
     limits = raise_file_limit(limits)
     application = NodeApplication(limits, start_node, listener, directory, guards or Guards())
@@ -85,13 +83,13 @@ def serve(  # noqa: PLR0913, PLR0917 - what a command line brings together
 
 
 def fatal(message: str, status: int = 1) -> NoReturn:
-    """End this process at once because it must not go on: one line, and the status."""
+    """Log one line and exit the process immediately with this status."""
     _log.critical("%s", message)
     end_process(status)
 
 
 def raise_file_limit(limits: Limits) -> Limits:
-    """Allow as many open files as may be, and no more connections than that leaves room for."""
+    """Raise the limit on open files as far as needed, and cap the connections to fit it."""
     import dataclasses  # noqa: PLC0415
     import resource  # noqa: PLC0415
 
@@ -110,7 +108,7 @@ def raise_file_limit(limits: Limits) -> Limits:
 
 
 class NodeApplication(BaseApplication):  # type: ignore[misc]
-    """What Gunicorn runs. In the worker it has a store; in the parent it has none."""
+    """The application that Gunicorn runs. Only the worker starts a node."""
 
     store: Store
     key_values: KeyValues
@@ -136,28 +134,28 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         super().__init__()
 
     def have_fronts(self, fronts: FrontProcesses) -> None:
-        """Have front processes besides."""
+        """Add front-end processes to the worker that hosts the node."""
         self.fronts = fronts
         self.cfg.set("workers", 1 + fronts.count)
         self.cfg.set("worker_class", "anchor.api.frontend.workers.OwnerWorker")
 
     @property
     def board(self) -> Board:
-        """Where all processes of the node count, if it has front processes."""
+        """The counters that the node shares with its front-end processes."""
         assert self.fronts is not None  # noqa: S101 - narrows the type
         return self.fronts.board
 
     def load_config(self) -> None:
-        """Settle every setting that matters here, so that no environment variable does."""
+        """Set every relevant option explicitly, so that no environment variable changes it."""
         for name, value in options(self._listener.detach(), self._directory).items():
             self.cfg.set(name, value)
 
     def load(self) -> object:
-        """Start the node and wire the API around it; this happens in the worker."""
-        os.environ.pop("SCRIPT_NAME", None)  # Gunicorn would take it for a prefix of every path
+        """Start the node and create the WSGI application. Runs in the worker."""
+        os.environ.pop("SCRIPT_NAME", None)  # Gunicorn would treat it as a prefix of every path
         try:
             return self._load()
-        except Exception as error:  # noqa: BLE001 - whatever it is, this node did not start
+        except Exception as error:  # noqa: BLE001 - any error means that the node did not start
             _log.debug("the node did not start", exc_info=error)
             fatal(str(error) or type(error).__name__)
 
@@ -188,35 +186,35 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
 
 def place_for_a_file(directory: str) -> str | None:
-    """Where Gunicorn makes a file without a name: in memory, or where there is no other place."""
-    if os.access("/dev/shm", os.W_OK):  # noqa: S108 - what has no name harms nobody
-        return "/dev/shm"  # noqa: S108 - the same
+    """Return a directory for Gunicorn's unlinked heartbeat file, preferably in memory."""
+    if os.access("/dev/shm", os.W_OK):  # noqa: S108 - the file is unlinked at once
+        return "/dev/shm"  # noqa: S108 - as above
     try:
         return tempfile.gettempdir()
-    except FileNotFoundError:  # a container whose root cannot be written
+    except FileNotFoundError:  # a container with a read-only root
         return directory or None
 
 
 def options(listener_fd: int, directory: str = "") -> dict[str, Any]:
-    """Return Gunicorn's settings, each one on purpose."""
+    """Return Gunicorn's settings."""
     return {
         "bind": f"fd://{listener_fd}",
         "backlog": BACKLOG,
         "workers": 1,
         "worker_class": "anchor.api.server.worker.NodeWorker",
         "worker_tmp_dir": place_for_a_file(directory),
-        "control_socket_disable": True,  # or two nodes on a host collide
+        "control_socket_disable": True,  # the sockets of two nodes on one host would collide
         "preload_app": False,
         "max_requests": 0,
-        # Never kill a worker that was silent for long: it was paused, or waits for a disk, and a
-        # Raft node that is slow is no danger to its cluster, whereas a killed one is lost to it.
+        # Never kill an unresponsive worker: it may be paused or waiting for its disk. A slow Raft
+        # node does not harm its cluster, but a killed one is lost to it.
         "timeout": 0,
         "graceful_timeout": GRACEFUL_SECONDS,
-        "http_parser": "python",  # the same one everywhere, whatever else is installed
-        "limit_request_line": 0,  # Source bounds the head as a whole
+        "http_parser": "python",  # do not depend on which parsers are installed
+        "limit_request_line": 0,  # ``Source`` limits the size of the whole request head
         "limit_request_fields": 100,
         "limit_request_field_size": 8190,
-        # There is no proxy to be believed: these would let a client move the path's root.
+        # No proxy is trusted: these headers would let a client change the root path.
         "forwarded_allow_ips": "",
         "forwarder_headers": "",
         "secure_scheme_headers": {},
@@ -227,7 +225,7 @@ def options(listener_fd: int, directory: str = "") -> dict[str, Any]:
 
 
 class QuietLog(Logger):  # type: ignore[misc]
-    """Passes on what Gunicorn warns of; what it chats about becomes debug output."""
+    """Forwards Gunicorn's warnings, and demotes its informational messages to debug level."""
 
     def __init__(self, cfg: object) -> None:
         self.cfg = cfg
@@ -239,11 +237,11 @@ class QuietLog(Logger):  # type: ignore[misc]
         self.cfg = cfg
 
     def info(self, msg: str, *args: object, **kwargs: Any) -> None:  # noqa: ANN401
-        """Say nothing, as a rule."""
+        """Log at debug level."""
         self.error_log.debug(msg, *args, **kwargs)
 
     def debug(self, msg: str, *args: object, **kwargs: Any) -> None:  # noqa: ANN401
-        """Say nothing at all: there is a page of it per start."""
+        """Discard the message: Gunicorn logs a page of them at each start."""
 
     @property
     def access_log_enabled(self) -> bool:
@@ -255,7 +253,7 @@ class QuietLog(Logger):  # type: ignore[misc]
 
 
 class NodeArbiter(Arbiter):  # type: ignore[misc]
-    """Gunicorn's parent process, with one worker, once."""
+    """Gunicorn's parent process. It starts one worker and never restarts it."""
 
     def __init__(self, app: NodeApplication) -> None:
         self.is_stopping = False
@@ -263,7 +261,7 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
         super().__init__(app)
 
     def spawn_worker(self) -> int:
-        """Fork; the child never comes back from here."""
+        """Fork a worker. In the child, this never returns."""
         parent = os.getpid()
         gc_tuning.spare_what_is_inherited()
         try:
@@ -276,7 +274,7 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
         return pid
 
     def reap_workers(self) -> None:
-        """See whether the worker has ended; end with it, unless it was told to."""
+        """Collect the exit status of the workers that have exited."""
         for pid in list(self.WORKERS):
             with contextlib.suppress(ChildProcessError):
                 ended, status = os.waitpid(pid, os.WNOHANG)
@@ -286,7 +284,7 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
                 self.worker_ended(pid, status)
 
     def worker_ended(self, pid: int, status: int) -> None:
-        """End with a worker that was not told to end."""
+        """Halt the parent if the worker exited unexpectedly."""
         if not self.is_stopping:
             code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else 1
             raise HaltServer(_how_it_ended(pid, status), code or 1)
@@ -304,24 +302,24 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
         raise SystemExit(exit_status)
 
     def handle_int(self) -> None:
-        """Stop in order: Ctrl-C is how a person says so."""
+        """Shut down gracefully on Ctrl-C."""
         raise StopIteration
 
     handle_quit = handle_int
 
     def handle_hup(self) -> None:
-        """Stop as the terminal is gone, unless started to outlive it (nohup)."""
+        """Shut down when the terminal closes, unless started with nohup."""
         if not self._survives_hangup:
             raise StopIteration
 
     def handle_ttin(self) -> None:
-        """There is one worker."""
+        """Ignore the signal: the number of workers is fixed."""
 
     handle_ttou = handle_winch = handle_usr1 = handle_usr2 = handle_ttin
 
 
 def _how_it_ended(pid: int, status: int) -> str | None:
-    """Describe an unexpected end; None if the process has said itself what happened."""
+    """Describe an unexpected exit; return None if the worker has logged the reason itself."""
     if os.WIFSIGNALED(status):
         name = signal.Signals(os.WTERMSIG(status)).name
         return f"the node's process {pid} was ended by {name}; stopping"

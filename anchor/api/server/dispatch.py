@@ -66,9 +66,9 @@ _log = logging.getLogger("anchor.api")
 LARGE_RECEIVE_BYTES = 256 << 10
 # Larger bodies are received and processed one per event-loop iteration: each takes milliseconds.
 PACED_BODY_BYTES = 256 << 10
-# Pipelined requests can be served for ever without anybody having to wait for anything.
+# A client that pipelines requests never blocks, so its greenlet yields after this many.
 TURN_REQUESTS = 64
-TOGETHER_BYTES = 16 << 10  # an answer up to this size may be sent together with others
+TOGETHER_BYTES = 16 << 10  # responses up to this size are flushed together with others
 
 _SPELLINGS = {
     name.lower(): name
@@ -92,7 +92,7 @@ _SPELLINGS = {
 
 
 class GunicornWorker(Protocol):
-    """What Gunicorn's path needs of its worker. Not ``alive``: each answer is the last."""
+    """The part of Gunicorn's worker that is used here. Without ``alive``, connections close."""
 
     app: NodeApplication
     alive: bool
@@ -101,11 +101,11 @@ class GunicornWorker(Protocol):
     def handle_request(
         self, listener_name: object, request: Request, client: socket.socket, address: object
     ) -> object:
-        """Call the application; raises StopIteration if the connection shall close."""
+        """Call the application. Raises StopIteration if the connection must close."""
 
 
 class Conversations:
-    """Serves all connections of a worker."""
+    """Serves all client connections of a worker process."""
 
     def __init__(
         self,
@@ -142,25 +142,28 @@ class Conversations:
         connection.answer_taken(payload, close=close)
 
     def keep_date(self) -> None:
-        """Renew the Date line of all answers each second (RFC 9110 §6.6.1), for ever."""
+        """Refresh the Date header of all responses once a second (RFC 9110 §6.6.1).
+
+        Never returns.
+        """
         while True:
             self._date_line = f"Date: {formatdate(usegmt=True)}\r\n".encode()
             gevent.sleep(1 - time.time() % 1)
 
     def hold(self, listener: socket.socket, client: socket.socket, address: object) -> None:
-        """Serve a connection to its end."""
+        """Serve a new connection until it closes."""
         self._hold(listener, Connection(client, address, self.connections))
 
     def _hold(
         self, listener: socket.socket, connection: Connection, heard: bytes | None = None
     ) -> None:
-        """Do so from its beginning, or go on with what has been heard on it."""
+        """Serve a connection. ``received`` is what another process has read from it, if any."""
         place.set(connection.host)
         current_requester.set(connection)
         try:
             if heard is None and len(self.connections) >= self._limits.max_connections:
                 problem = Problem(503, "overloaded", "too many connections", retryable=True)
-                if self._entrance is None:  # or who wants to encrypt could not read it
+                if self._entrance is None:  # a TLS client could not read a plaintext response
                     self._refuse(connection, problem)
                 return
             self.connections.add(connection)
@@ -169,7 +172,7 @@ class Conversations:
             if heard is not None:
                 self._converse(listener, connection, heard)
         except OSError:
-            pass  # the client is gone; there is nobody to tell
+            pass  # the client has disconnected
         except Exception as error:  # noqa: BLE001 - one connection must not harm the others
             _log.error("a connection failed unexpectedly: %r", error, exc_info=error)
         finally:
@@ -186,13 +189,13 @@ class Conversations:
                 if connection.serving:
                     self._refuse(connection, problem)
                 buffer = None
-        if connection.sending:  # the last that happened was an answer
+        if connection.sending:  # the client may still be reading its last response
             connection.linger()
 
     def _serve_one(
         self, listener: socket.socket, connection: Connection, buffer: bytes
     ) -> bytes | None:
-        """Serve one request; return what follows it, or None if the connection shall close."""
+        """Serve one request. Return the bytes that follow it, or None to close the connection."""
         connection.sending = False
         if not buffer:
             connection.serving = False
@@ -217,7 +220,7 @@ class Conversations:
     ) -> bytes | None:
         if connection.served == 1 and buffer.startswith(HTTP2_BEGINS):
             self._door.converse(GrpcLine(connection), buffer)
-            connection.sending = True  # the last that happened: it said goodbye
+            connection.sending = True  # the server has just sent GOAWAY
             return None
         return self._serve_gunicorns_way(listener, connection, buffer)
 
@@ -235,7 +238,7 @@ class Conversations:
                 continue
         return buffer, None
 
-    def _serve_plain(  # noqa: C901, PLR0912 - every small request comes by here; calls cost time
+    def _serve_plain(  # noqa: C901, PLR0912 - the hot path, where calls cost time
         self, connection: Connection, buffer: bytes, plain: Plain
     ) -> bytes | None:
         method, target, asked, body_bytes, head_bytes, close, token = plain
@@ -252,7 +255,7 @@ class Conversations:
         if judge is not None:
             who_asks = judge.who_asks
             caller = who_asks()
-            if (  # mostly it is who was let in last on this connection, and may do the same
+            if (  # usually the caller of this connection's previous request
                 caller.token is not token
                 or caller.version != judge.records.access_version
                 or caller.rights is None
@@ -283,7 +286,7 @@ class Conversations:
             self._stream(connection, answer, close=close)
             return None if close else buffer[end:]
         payload = on_the_wire(answer, self._date_line, without_body=method == b"HEAD", close=close)
-        del answer  # A slow client shall not keep a second copy of a large value.
+        del answer  # A slow client must not keep a second copy of a large value alive.
         if close or len(buffer) > end or len(payload) > TOGETHER_BYTES:
             self._send(connection, payload, is_call=is_call)
         else:
@@ -299,10 +302,10 @@ class Conversations:
         *,
         is_call: bool,
     ) -> Answer | None:
-        """Let somebody in, or say why not."""
+        """Authenticate the caller. Return the error response if that fails."""
         try:
             judge.admit(token, connection.user, what=what)
-        except Exception as error:  # noqa: BLE001 - whatever it is, it becomes an answer
+        except Exception as error:  # noqa: BLE001 - every error becomes a response
             return self._calls.refuse(error, token) if is_call else self._key_values.refuse(error)
         return None
 
@@ -333,7 +336,7 @@ class Conversations:
                 connection.release_response()
 
     def _stream(self, connection: Connection, answer: StreamedAnswer, *, close: bool) -> None:
-        """Send a response in chunks, as fast as the client takes them. Raises OSError."""
+        """Send a response in chunks, as fast as the client reads them. Raises OSError."""
         with closing(Paced(answer.body, connection)) as chunks:
             head = chunked_head(answer, self._date_line, close=close)
             for chunk in chunks:
@@ -362,9 +365,9 @@ class Conversations:
         return b"".join(pieces)
 
     def _refuse(self, connection: Connection, problem: Problem) -> None:
-        """Say as the last thing what was wrong with a request that nobody has understood."""
+        """Send the final error response for a request that could not be parsed."""
         if self._judge is not None:
-            self._judge.forget()  # that was whoever sent the one before
+            self._judge.forget()  # the current caller is that of the previous request
         answer = self._key_values.refuse(problem)
         self._traffic.answered(NO_ROUTE, answer.status)
         connection.send(on_the_wire(answer, self._date_line, without_body=False, close=True))
@@ -382,7 +385,7 @@ class Conversations:
             return None
         except refused.ParseException as error:
             raise what_was_refused(error, buffer) from None
-        # RFC 9110 §6.2: who speaks a later 1.x is answered like one who speaks the latest we know.
+        # RFC 9110 §6.2: a later HTTP/1.x is treated as the latest supported version.
         request.version = min(request.version, (1, 1))
         if _wants_close(request):
             request.force_close()
@@ -407,7 +410,7 @@ class Conversations:
         return rest
 
     def _serve_endlessly(self, connection: Connection, body: GuardedBody) -> None:
-        """Go on with an answer that has no end, without what Gunicorn and Falcon keep."""
+        """Continue a streaming response, after Gunicorn and Falcon have released their state."""
         endless, body.taken_over = body.taken_over, None
         assert endless is not None  # noqa: S101 - narrows the type
         try:
@@ -423,7 +426,7 @@ class Conversations:
         environ: dict[str, Any],
         start_response: Callable[..., Any],
     ) -> Iterable[bytes]:
-        """Call the application; see to the rest of the body, and to spelling, before it answers."""
+        """Call the WSGI application, drain the request body and restore the case of header names."""
         body: GuardedBody = environ["wsgi.input"]
         environ[CERTIFIED] = body.user
         environ[CONNECTION] = body.connection
@@ -444,6 +447,6 @@ class Conversations:
 
 
 def _wants_close(request: Request) -> bool:
-    """RFC 9112 §9.6: ``close`` may stand among other options, in any of several fields."""
+    """Whether ``close`` is among the options of any Connection header (RFC 9112 §9.6)."""
     options = ",".join(value for name, value in request.headers if name == "CONNECTION")
     return "close" in (option.strip(" \t").lower() for option in options.split(","))

@@ -1,8 +1,8 @@
-"""Gunicorn's gevent worker, with a node inside and a short path for the plain request.
+"""Gunicorn's gevent worker, which hosts the node.
 
-The life of the worker: it boots, loads the application (which starts the node), serves until it is
-told to stop, then in this order: no new connections; every answer closes its connection; the node
-stops, handing its leadership over; what is still under way finishes; the process ends.
+The worker loads the application, which starts the node, and serves until it is signalled. It then
+shuts down in this order: stop accepting connections; close each connection after its next response;
+stop the node, which transfers leadership; finish the remaining requests; exit.
 """
 
 from __future__ import annotations
@@ -35,43 +35,43 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 POLL_SECONDS = 0.2
-# How long a thread that has done its part of a handshake waits for Python, if much else is asked.
+# The longest wait of a TLS handshake thread for the GIL while the event loop is busy.
 SWITCH_SECONDS = 0.001
-# Whoever is there already is heard in between, if thousands want to shake hands at once.
+# Limits new TLS connections per loop iteration, so that existing clients are still served.
 ACCEPTED_A_TURN = 16
-# Of the five seconds that a stop may take: what is under way has this long before the node stops,
-# the node this long, and all of it this long.
+# The 5 s allowed for a shutdown: the time for pending requests before the node stops, the time for
+# the node itself, and the total.
 DRAIN_SECONDS = 0.5
 NODE_STOP_SECONDS = 2.5
 STOP_SECONDS = 3.6
 
 
 class NodeWorker(GeventWorker):  # type: ignore[misc]
-    """The process that is the node."""
+    """The process that hosts the node."""
 
     app: NodeApplication
     alive: bool
 
     def init_process(self) -> None:
-        """Tie this process's life to its parent's, then boot as Gunicorn does."""
+        """Arrange to exit with the parent process, then boot."""
         die_with_parent(self.ppid)
         super().init_process()
 
     def patch(self) -> None:
-        """Make the standard library cooperative; what it warns of is for sockets of ssl alone."""
-        # Else each of 25 steps reads what all packages here say of themselves, for those that would
-        # have a part in it: a tenth of a node's start.
+        """Monkey-patch the standard library. The suppressed warning concerns only ssl's sockets."""
+        # Otherwise each of 25 patch steps scans the metadata of all installed packages for plugins,
+        # which takes 10% of a node's start-up time.
         events.notify_and_call_entry_points = events.notify  # type: ignore[attr-defined]
         with warnings.catch_warnings():
             warnings.simplefilter("ignore", MonkeyPatchWarning)
             super().patch()
 
     def is_already_handled(self, respiter: object) -> bool:
-        """Whether the connection is taken over from Gunicorn."""
+        """Whether a streaming response has taken the connection over from Gunicorn."""
         return isinstance(respiter, TakenOver)
 
     def load_wsgi(self) -> None:
-        """Start the node, and put what Gunicorn's path needs around the application."""
+        """Start the node and create the servers for HTTP and gRPC."""
         from anchor.api.auth.authorizer import admit_to_call  # noqa: PLC0415 - as the next one
         from anchor.etcd.grpc import Door  # noqa: PLC0415 - the parent imports this module too
 
@@ -108,15 +108,15 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         return SingleKeys(self.app.store, others, limits.request_timeout, limits.max_value_bytes)
 
     def _connections(self) -> Connections:
-        """Make what holds them."""
+        """Create the registry of open connections."""
         return Connections(self.app.limits)
 
     def _conversations(self) -> type[Conversations]:
-        """Give what serves them."""
+        """Return the class that serves connections."""
         return Conversations
 
     def run(self) -> None:
-        """Serve until told to stop."""
+        """Serve until signalled to stop."""
         gc_tuning.look_at_what_comes()
         gevent.spawn(self.conversations.connections.sweep_for_ever)
         gevent.spawn(self.conversations.keep_date)
@@ -133,7 +133,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         self._stop()
 
     def accept(self) -> list[Acceptor]:
-        """Begin to take connections in."""
+        """Start accepting connections."""
         hold = self.conversations.hold
         servers = [
             Acceptor(listener, handle=partial(hold, listener), spawn="default")
@@ -146,16 +146,16 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         return servers
 
     def _stop(self) -> None:
-        _log.info("stops, as it was told to")
+        _log.info("shutdown requested")
         began = time.monotonic()
         self.door.stop()
-        self.app.store.events.end()  # or whoever waits for one would be waited for
-        self.app.store.watches.end(Stopping("the node is stopping; go on with another"))
+        self.app.store.events.end()  # releases long polls, which would delay the shutdown
+        self.app.store.watches.end(Stopping("the node is stopping; continue with another node"))
         self._drain(began + DRAIN_SECONDS)
         try:
             self.app.store.stop(NODE_STOP_SECONDS)
-        except Exception as error:  # noqa: BLE001 - it is over, one way or the other
-            _log.error("the node did not stop in order: %r", error, exc_info=error)
+        except Exception as error:  # noqa: BLE001 - the process exits in any case
+            _log.error("the node did not stop cleanly: %r", error, exc_info=error)
         self._drain(began + STOP_SECONDS)
 
     def _drain(self, until: float) -> None:
@@ -165,7 +165,7 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
     # ----------------------------------------------------------------- signals
 
     def handle_quit(self, _sig: int, _frame: object) -> None:
-        """Stop in order here too: Ctrl-C reaches this process as well as its parent."""
+        """Shut down gracefully: Ctrl-C reaches this process as well as its parent."""
         self.alive = False
 
     handle_exit = handle_quit

@@ -1,7 +1,6 @@
-"""The calls of ``KV``: reads, writes and transactions of keys, and forgetting their past.
+"""etcd's ``KV`` service: Range, Put, DeleteRange, Txn and Compact.
 
-A plain get and a plain put take the node's shortest way. Whatever reads more than it waits for sees
-one moment all the same: a revision names it.
+A read of many keys is consistent even if it yields, because it reads at one revision.
 """
 
 from __future__ import annotations
@@ -59,7 +58,7 @@ if TYPE_CHECKING:
     from anchor.fsm import SessionResult, Span
 
 MOST_BYTES = 3 << 19
-"""1.5 MiB of a request, as with etcd."""
+"""The size limit of a request: 1.5 MiB, as in etcd."""
 
 # Every member applies a part of a long deletion in one step of its event loop.
 _PART_KEYS, _PART_BYTES = 1000, 2 << 20
@@ -80,7 +79,7 @@ _IMPOSSIBLE = {
 
 
 class Keys:
-    """Does them on a node."""
+    """Implements the service on a node."""
 
     def __init__(self, member: Member, max_value_bytes: int) -> None:
         self._member = member
@@ -89,7 +88,7 @@ class Keys:
         self._timeout = member.timeout_seconds
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse | LargeResponse:
-        """Read keys, as they are or as they were."""
+        """Read keys at the current or an earlier revision."""
         check_range(request)
         self._member.count_revisions()
         consistency = Consistency.STALE if request.serializable else Consistency.LINEARIZABLE
@@ -146,7 +145,10 @@ class Keys:
         return answer_range(request, self._member.header(newest), records, source, context)
 
     def _await_revision(self, revision: int, consistency: Consistency) -> int:
-        """Wait until it can be read here; 0, or less, is the newest. Raises a NodeError."""
+        """Wait until a revision is readable and return it; 0 or less means the newest.
+
+        Raises a NodeError.
+        """
         store = self._store
         store.read(b"", consistency, self._timeout)
         if revision > store.revision and consistency is Consistency.STALE:
@@ -194,7 +196,7 @@ class Keys:
             raise failed(Code.UNAVAILABLE, "request timed out") from None
 
     def _check_previous(self, request: pb.PutRequest | pb.DeleteRangeRequest) -> None:
-        """Raise a NodeError for who may not know what was there: a watch would tell the same."""
+        """Raise a NodeError unless the caller may read the previous values, as a watch would."""
         range_end = request.range_end if isinstance(request, pb.DeleteRangeRequest) else b""
         asked = asked_by(pb.WatchCreateRequest(key=request.key, range_end=range_end))
         if asked is not None:
@@ -203,7 +205,7 @@ class Keys:
     def delete_range(
         self, request: pb.DeleteRangeRequest
     ) -> pb.DeleteRangeResponse | LargeResponse:
-        """Delete keys: all at once, unless they are more than one command may delete."""
+        """Delete keys: atomically, unless they exceed the limit of one command."""
         doomed = delete_of(request)
         _check_size(request.ByteSize())
         self._member.count_revisions()
@@ -232,9 +234,10 @@ class Keys:
     def _delete_in_parts(
         self, request: pb.DeleteRangeRequest
     ) -> pb.DeleteRangeResponse | LargeResponse:
-        """Delete them from the first to the last, each part with a revision of its own.
+        """Delete a range in key order, in parts that each have their own revision.
 
-        What fails on the way leaves some: nobody may take that for nothing.
+        A failure may leave the range partly deleted, so its error must not claim that nothing
+        happened.
         """
         replaced = Replaced(self._store, ReadContext(after_write=True))
         parts: list[Part] = []
@@ -259,7 +262,7 @@ class Keys:
         return answer
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | LargeResponse:
-        """Do one of two lists of operations: all of it, or nothing."""
+        """Evaluate the comparisons and apply one of the two lists of operations atomically."""
         transaction = transaction_of(request)
         size_bytes = request.ByteSize()
         _check_size(size_bytes)
@@ -276,7 +279,7 @@ class Keys:
             raise refusal_of(error) from None
 
     def _transact(self, transaction: Transaction, *, in_parts: bool = False) -> Result:
-        """Have it done; ``in_parts``: what is too large for one command is told, not raised."""
+        """Apply a transaction. With ``in_parts``, "too large" is returned instead of raised."""
         command, keys = encode_command(transaction), keys_of(transaction)
         result = self._store.transact(command, keys, self._timeout)
         if in_parts and isinstance(result, Result) and result.version == Impossible.TOO_LARGE:
@@ -284,7 +287,7 @@ class Keys:
         return _done(result)
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
-        """Forget what was before a revision; the space that it takes is freed a little later."""
+        """Compact the history before a revision. The disk space is reclaimed later."""
         self._member.count_revisions()
         store, revision = self._store, request.revision
         try:
@@ -306,7 +309,7 @@ def _next_part(deleted: list[tuple[bytes, bytes | None]]) -> tuple[bytes, int]:
 
 
 def _is_plain(request: pb.RangeRequest) -> bool:
-    """Whether it asks for a key as it is now, and for nothing else but perhaps a limit."""
+    """Whether the request is for the current value of one key, with no option but a limit."""
     if request.range_end or request.revision > 0 or request.keys_only or request.count_only:
         return False
     return not (
@@ -323,9 +326,9 @@ def _check_size(size_bytes: int, most: int = MOST_BYTES) -> None:
 
 
 def _done(result: Result | SessionResult) -> Result:
-    """Give what was done; raises an EtcdError if it was not."""
+    """Return the result of a successful write, or raise the corresponding EtcdError."""
     if not isinstance(result, Result):
-        raise TypeError(f"a write was answered {result}")
+        raise TypeError(f"unexpected result of a write: {result}")
     if result.status is Status.IMPOSSIBLE:
         raise failed(*_IMPOSSIBLE[Impossible(result.version)])
     return result

@@ -1,7 +1,7 @@
-"""Has a round wait until the hub has looked at everything that has arrived.
+"""Delays a round until the event loop has read everything that has arrived.
 
-What was received and not read yet may belong to the round: to begin without it costs messages and
-an fsync of its own for the rest. With 64 clients, up to a fifth more gets written this way.
+Requests that are still in socket buffers would otherwise need a round, and an fsync, of their own.
+With 64 clients this raises write throughput by up to 20%.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
 
     from anchor.replica.batch_policy import Pace
 
-PATIENCE_SECONDS = 0.003  # with a hub that is never idle
+PATIENCE_SECONDS = 0.003  # the longest wait for an event loop that is never idle
 
 
 class OnceIdle:
-    """A ``Pace`` that begins when another says so, and then once the hub is idle.
+    """A batch policy that waits for another policy, and then for the event loop to be idle.
 
-    ``ask_again`` has to have ``may_begin`` called soon. A single request does not wait.
+    ``recheck`` must arrange for ``may_begin`` to be called soon. A single request never waits.
     """
 
     def __init__(
@@ -35,13 +35,13 @@ class OnceIdle:
         self._pace = pace
         self._ask_again = ask_again
         self._watcher: Any = get_hub().loop.idle()
-        # The loop has no time for idle watchers while every turn brings something.
+        # The loop runs no idle watchers while every iteration has events.
         self._alarm = Alarm(patience_seconds or PATIENCE_SECONDS, self._end_wait)
         self._has_waited = False
         self.round_ended = pace.round_ended
 
     def may_begin(self, waiting: int) -> bool:
-        """Whether to begin with as many as wait now."""
+        """Whether to start a round with this many waiting requests."""
         if self._watcher.active:
             return False
         if self._has_waited:
@@ -56,7 +56,7 @@ class OnceIdle:
         return False
 
     def _end_wait(self) -> None:
-        if self._watcher.active:  # an alarm may be left from the round before
+        if self._watcher.active:  # the timer may be left over from the previous round
             self._watcher.stop()
             self._has_waited = True
             self._ask_again()

@@ -1,18 +1,18 @@
-"""Decides when the next round of writes, or the next question about reads, begins.
+"""The group-commit policy: when to start the next round of writes, or of read-index requests.
 
 Theory of operation
 ===================
 
-Clients that wait for their answers come back together. When a round is done, those it answered
-write again within a moment, while others have been gathering since it began. To begin with these at
-once makes two groups that take turns for ever, each paying for messages and an fsync of its own:
-with 16 clients that costs a third of what a cluster can do. So the next round waits for those that
-were just answered, until nearly all are back or nobody came for a while. It waits for half a round
-at most: then as many would be there that have nothing to do with those answered.
+Clients that get their responses together send their next requests together, while other requests
+have been queueing since the round began. Starting the next round at once would split the clients
+into two alternating groups, each with its own messages and fsync; with 16 clients that costs a
+third of the throughput. So the next round waits until nearly all clients of the last round have
+returned, or until no request has arrived for a while. It waits for at most half the duration of a
+round, because by then as many unrelated requests would have arrived.
 
-Some clients do not come back, or not so soon. After a wait for nothing the next rounds begin at
-once, twice as many each time; after one that was worth it, half as many the next time. So waits in
-vain are few, and a client that is alone never waits.
+Some clients do not return soon. After a fruitless wait, the next rounds start immediately, and
+their number doubles each time; a useful wait halves it. So fruitless waits are rare, and a single
+client never waits.
 """
 
 from __future__ import annotations
@@ -23,17 +23,17 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-ENOUGH = 96  # writes: then what a round costs by itself hardly matters any more
-QUIET_SECONDS = 0.001  # without a newcomer
-PATIENCE_SECONDS = 0.003  # in all
+ENOUGH = 96  # with this many writes, the fixed cost of a round is negligible
+QUIET_SECONDS = 0.001  # without a new request
+PATIENCE_SECONDS = 0.003  # in total
 MOST_ROUNDS_AT_ONCE = 256
 
 
 class Gathering:
-    """The ``Pace`` of one node's writes, or of its reads.
+    """The batch policy of one node's writes, or of its reads.
 
-    When it has somebody wait it calls ``ask_again``, which has to have ``may_begin`` called again
-    in QUIET_SECONDS, if not sooner: a call that comes too soon decides nothing.
+    When it delays a round it calls ``recheck``, which must arrange for ``may_begin`` to be called
+    again within QUIET_SECONDS. An earlier call is harmless.
     """
 
     def __init__(
@@ -41,16 +41,16 @@ class Gathering:
     ) -> None:
         self._ask_again = ask_again
         self._clock = clock
-        self._expected = 0  # so many writes are worth waiting for
+        self._expected = 0  # the number of requests worth waiting for
         self._began = 0.0
         self._patient_until = 0.0
-        self._quiet_at = 0.0  # unless there are more by then than ...
-        self._counted = -1  # ... there were; below 0: nobody has waited yet
+        self._quiet_at = 0.0  # when the wait ends, unless the count has grown
+        self._counted = -1  # the count at the last check; -1 before the first
         self._rounds_at_once = 0
         self._next_at_once = 1
 
     def round_ended(self, answered: int, waiting: int) -> None:
-        """Note how many writes were just answered, and how many wait already."""
+        """Record how many requests have just completed, and how many are already waiting."""
         clients = answered + waiting
         self._expected = min(clients - clients // 10, ENOUGH)
         now = self._clock()
@@ -58,7 +58,7 @@ class Gathering:
         self._counted = -1
 
     def may_begin(self, waiting: int) -> bool:
-        """Whether to begin a round with as many writes as wait now."""
+        """Whether to start a round with this many waiting requests."""
         if waiting < self._expected:
             if self._is_worth_waiting(waiting):
                 return False
@@ -74,7 +74,7 @@ class Gathering:
             return False
         now = self._clock()
         if self._counted < 0 and now >= self._patient_until:
-            return False  # that round ended long ago
+            return False  # the last round ended long ago
         if now >= self._patient_until or (now >= self._quiet_at and waiting == self._counted):
             self._rounds_at_once = self._next_at_once
             self._next_at_once = min(2 * self._next_at_once, MOST_ROUNDS_AT_ONCE)

@@ -1,20 +1,19 @@
-"""Has rounds of writes and reads overlap where members are far apart.
+"""Overlaps rounds of writes and reads when the latency between members is high.
 
 Theory of operation
 ===================
 
-On one machine or in one data centre a round is under way for as long as members work at it. To
-begin another one meanwhile only makes more of that work, so there is one at a time, and whoever
-comes late shares the next (``gathering``).
+Within one data centre, the duration of a round is mostly processing time. Overlapping rounds would
+only add work, so one runs at a time and later requests share the next (``policy.py``).
 
-Between distant sites it is the way that takes the time, and nobody works. Who had to wait for the
-round before theirs would wait half as long again. So from FAR_SECONDS on a round begins every few
-milliseconds, whatever is under way: few enough to have company in each, and that processors hardly
-notice them.
+Between distant sites the duration is mostly network latency, and waiting for the previous round
+would raise a request's latency by 50%. So from a round trip of FAR_SECONDS on, a round starts every
+few milliseconds regardless of those in flight. That interval still batches requests and costs
+little CPU time.
 
-The way of a round is known beforehand: pings are measured all the time, and the shortest of late
-tells the distance (``transport.link``). On a machine that has too much to do, those take long, too.
-So a node that is late itself, compared with them, takes the others to be near.
+The round trip is the shortest recent ping (``transport.link``). Pings are also slow on an
+overloaded machine, so a node whose own timers are late by a comparable time treats its peers as
+near.
 """
 
 from __future__ import annotations
@@ -34,11 +33,11 @@ if TYPE_CHECKING:
     from anchor.transport import Transport
 
 FAR_SECONDS = 0.02
-SPACING_SECONDS = 0.004  # between rounds, at least
-ROUNDS_ON_THE_WAY = 100  # about so many at most, however long that is
-MAX_ROUNDS = 2 * ROUNDS_ON_THE_WAY  # forwarding remembers as many proposals
+SPACING_SECONDS = 0.004  # the minimum interval between rounds
+ROUNDS_ON_THE_WAY = 100  # the target for very long round trips
+MAX_ROUNDS = 2 * ROUNDS_ON_THE_WAY  # forwarding tracks at least this many proposals
 UNKNOWN_US = 1 << 40
-LATENESS_SHARE = 0.2  # of the way: a node that is later than that has measured its own lateness
+LATENESS_SHARE = 0.2  # of the round trip; with more timer lag, the pings are not trusted
 SMOOTHING = 1 / 16
 
 
@@ -50,9 +49,9 @@ def share_a_machine(configuration: Configuration) -> bool:
 
 
 class Spaced:
-    """A ``Pace`` that another one keeps, or, with a ``spacing_seconds``, the clock.
+    """Starts a round every ``interval_seconds``; if that is 0, defers to the wrapped policy.
 
-    It calls ``ask_again`` as ``Gathering`` does.
+    It calls ``recheck`` as ``Gathering`` does.
     """
 
     def __init__(
@@ -66,7 +65,7 @@ class Spaced:
         self.round_ended = pace.round_ended
 
     def may_begin(self, waiting: int) -> bool:
-        """Whether to begin with as many as wait now."""
+        """Whether to start a round with this many waiting requests."""
         if not self.spacing_seconds:
             return self._pace.may_begin(waiting)
         now = self._clock()
@@ -78,20 +77,20 @@ class Spaced:
 
 
 class Distance:
-    """How long the way of this node's rounds is. ``look`` now and then: it sets their paces."""
+    """Sets the policies' interval from the round-trip time. Call ``update`` periodically."""
 
     def __init__(self, replica: Replica, transport: Transport, paces: Iterable[Spaced]) -> None:
         self._replica = replica
         self._transport = transport
         self._paces = tuple(paces)
-        self._late_seconds = 0.0  # of late, on average
+        self._late_seconds = 0.0  # a moving average
 
     def was_late(self, seconds: float) -> None:
-        """So much after its time this node has done something."""
+        """Record how late one of this node's timers fired."""
         self._late_seconds += SMOOTHING * (seconds - self._late_seconds)
 
     def look(self) -> None:
-        """Find out how far the others are."""
+        """Turn pipelining on or off according to the current round-trip time."""
         way_us = self._way_us(self._replica.raft)
         way_seconds = way_us / 1e6 if way_us < UNKNOWN_US else 0.0
         is_far = way_seconds >= max(FAR_SECONDS, self._late_seconds / LATENESS_SHARE)
@@ -101,10 +100,9 @@ class Distance:
         self._replica.let_overlap(MAX_ROUNDS if is_far else ROUNDS_IN_FLIGHT)
 
     def _way_us(self, raft: Raft) -> int:
-        """To the leader and back, and to a majority and back, as far as that is known.
+        """Return the round trip to the leader plus that to a majority, as far as they are known.
 
-        The majority is the one that is nearest to this node: where it is not the leader itself, its
-        leader's may be another one, and hardly nearer.
+        The majority is the one nearest to this node. The leader's may differ, but is hardly nearer.
         """
         if not raft.configuration.voters:
             return 0

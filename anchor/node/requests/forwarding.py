@@ -1,7 +1,7 @@
-"""Passes writes and reads on to the leader, and takes those of other nodes as leader.
+"""Forwards writes and reads to the leader, and serves those of other nodes while leading.
 
-One stream to the leader at a time, opened when there is something to ask. What is unanswered when
-it breaks is in doubt, and the replica asks again.
+There is one stream to the leader at a time, opened on demand. If it breaks, the outcome of the
+outstanding requests is unknown, and the replica sends them again.
 """
 
 from __future__ import annotations
@@ -28,37 +28,37 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.node")
 
-MAX_REQUEST_BYTES = 1 << 20  # batches are joined up to this; a single one may be larger
-MAX_REMEMBERED = 256  # accepted proposals are never answered: the oldest are forgotten
+MAX_REQUEST_BYTES = 1 << 20  # batches are combined up to this size; a single one may be larger
+MAX_REMEMBERED = 256  # accepted proposals get no response, so the oldest are evicted
 
 
 class Forwarding:
-    """Both ends of the forward streams of one node."""
+    """Both ends of a node's forwarding streams."""
 
     def __init__(
         self, replica: Replica, transport: Transport, is_behind: Callable[[], bool] = lambda: False
     ) -> None:
-        """``is_behind`` says whether this node's own clients wait until it has tidied its disk."""
+        """``is_behind`` returns whether local writes are waiting for disk space to be reclaimed."""
         self._is_behind = is_behind
         self._replica = replica
         self._transport = transport
         self._stream: ForwardStream | None = None
         self._number = 0
-        # By the number of the request: the replica's question, or the batches handed over.
+        # By request number: the replica's read-index request, or the forwarded batches.
         self._questions: dict[int, int] = {}
         self._proposals: OrderedDict[int, Sequence[Batch]] = OrderedDict()
         self.renewals = Renewals(replica, self._renew)
 
-    # ----------------------------------------------------------------- as one who asks
+    # ----------------------------------------------------------------- as a follower
 
     def writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
-        """Hand these to the leader, in as few messages as their size allows."""
+        """Send batches to the leader, in as few messages as their size allows."""
         part: list[Batch] = []
         size_bytes = 0
         for batch in batches:
             if part and size_bytes + len(batch.payload) > MAX_REQUEST_BYTES:
                 if not self._propose(leader_id, part):
-                    # What comes later must not overtake it.
+                    # Later batches must not overtake the failed ones.
                     self._replica.writes_refused(batches[batches.index(batch) :])
                     return
                 part, size_bytes = [], 0
@@ -116,7 +116,7 @@ class Forwarding:
         self.renewals.abandon()
 
     def answered(self, leader_id: str, response: ForwardResponse) -> None:
-        """The leader answered: a read index, the TTLs of renewals, or a refusal."""
+        """Handle the leader's response: a read index, the TTLs of renewals, or a rejection."""
         if self._stream is None or self._stream.leader_id != leader_id:
             return
         question = self._questions.pop(response.number, None)
@@ -131,16 +131,16 @@ class Forwarding:
             self.renewals.answered(response.number, response.ttls_ms)
 
     def broken(self, leader_id: str) -> None:
-        """The stream to the leader is gone."""
+        """Handle the loss of the stream to the leader."""
         if self._stream is not None and self._stream.leader_id == leader_id:
             self._forget()
             self._stream = None
             self._replica.lost_touch()
 
-    # ----------------------------------------------------------------- as one who is asked
+    # ----------------------------------------------------------------- as the leader
 
     def asked(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
-        """Another node asks this one as its leader."""
+        """Serve a request from a node that considers this one the leader."""
         if request.read_index:
             self._replica.read_index_for(
                 request.sender,
@@ -149,11 +149,11 @@ class Forwarding:
             )
             return
         try:
-            # A batch that nobody can apply would stop every member once it is committed.
+            # An invalid batch would stop every member once it is committed.
             for batch in request.batches:
                 check_batch(batch)
             if self._is_behind() and may_wait(request.batches):
-                reply(self._refusal(request.number, "overloaded"))  # it asks again, and again
+                reply(self._refusal(request.number, "overloaded"))  # the follower retries
                 return
             proposed = self._replica.propose_for(request.sender, request.batches, request.judged_by)
             if request.renewals and request.batches:
@@ -165,9 +165,9 @@ class Forwarding:
         except JudgedEarly:
             reply(self._refusal(request.number, RightsChanged.code))
         except NoRoom as error:
-            # Where others have more room than the leader, it is about to hand over: ask again.
+            # If only the leader's disk is full, it is about to transfer leadership: retry.
             reply(self._refusal(request.number, "overloaded" if error.own else DiskFull.code))
-            _log.debug("refused what %s forwarded: %s", request.sender, error)
+            _log.debug("rejected the writes that %s forwarded: %s", request.sender, error)
         except Refused:
             reply(self._refusal(request.number, "overloaded"))
 
@@ -191,7 +191,7 @@ class Forwarding:
 
 
 def _reason(code: str) -> NodeError | None:
-    """Why asking again soon is of no use, if the leader says so."""
+    """Return the error for a rejection that a prompt retry cannot overcome, otherwise None."""
     if code == RightsChanged.code:
         return RightsChanged("rights have changed meanwhile; nothing was written")
     if code == DiskFull.code:
