@@ -1,5 +1,5 @@
-# Alerts for Prometheus on anchor's own metrics. The job's name, "anchor", is yours to change; add
-# this file to `rule_files`, and the nodes' HTTP addresses to a scrape job of that name:
+# Prometheus alert rules for anchor. Add this file to `rule_files`, and the nodes' HTTP addresses to a
+# scrape job. The rules assume that the job is named "anchor":
 #
 #   scrape_configs:
 #     - job_name: anchor
@@ -7,8 +7,8 @@
 #       static_configs:
 #         - targets: [host1:8001, host2:8001, host3:8001]
 #
-# critical: clients cannot write, or one more failure and they cannot. warning: it can wait until
-# somebody is awake.
+# critical: clients cannot write, or will not be able to after one more failure.
+# warning: can wait until working hours.
 
 groups:
   - name: anchor
@@ -19,10 +19,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No node of {{ $labels.job }} knows a leader, so nobody can write.
+          summary: "{{ $labels.job }} has no leader, so writes fail."
           description: >-
-            A majority of the voters is down, or cannot reach each other. GET /events of any node
-            says what it saw.
+            A majority of the voters is down or partitioned. GET /events on any node shows what
+            happened.
 
       - alert: AnchorTakesNoWrites
         expr: |
@@ -33,11 +33,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: There is no room for writes to {{ $labels.job }}.
+          summary: "{{ $labels.job }} rejects writes for lack of space."
           description: >-
-            The data takes more than --quota-bytes (delete something, or start the nodes with a
-            higher one), or the disks of half the nodes or more are full (delete something, or make
-            them larger) or do not answer.
+            The data exceeds --quota-bytes, or the disks of at least half the nodes are full or
+            unresponsive. Delete keys, raise the quota, or enlarge the disks.
 
       - alert: AnchorNoMoreFailures
         expr: |
@@ -47,10 +46,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: If one more node of {{ $labels.job }} fails, nobody can write.
+          summary: "{{ $labels.job }} loses its quorum if one more node fails."
           description: >-
-            The leader reaches no more members than a majority needs. Bring back those that are
-            down, or replace them.
+            The leader reaches only a bare majority. Restart or replace the members that are down.
 
       - alert: AnchorNodeDown
         expr: up{job="anchor"} == 0
@@ -58,7 +56,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer."
+          summary: "{{ $labels.instance }} does not respond."
 
       - alert: AnchorNotReady
         expr: anchor_server_ready == 0 unless on (job, instance) anchor_server_is_learner == 1
@@ -66,8 +64,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} is not fit to serve: {{ $labels.check }}."
-          description: GET /readyz?verbose of the node says why.
+          summary: "{{ $labels.instance }} is not ready: {{ $labels.check }}."
+          description: GET /readyz?verbose on the node gives the reason.
 
       - alert: AnchorLeaderChangesOften
         expr: increase(anchor_server_leader_changes_seen_total[15m]) >= 4
@@ -76,8 +74,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has seen {{ $value | humanize }} leaders in 15 minutes."
           description: >-
-            Its disk, its network or its processor is too slow for --election-timeout, or was for a
-            while. Clients wait for about that long each time.
+            The disk, network or CPU is, or was, too slow for --election-timeout. Each election
+            delays clients by about that timeout.
 
       - alert: AnchorWritesFail
         expr: sum by (job, instance, reason) (rate(anchor_server_proposals_failed_total[5m])) > 0
@@ -98,8 +96,7 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            One write in a hundred through {{ $labels.instance }} takes
-            {{ $value | humanizeDuration }} or more.
+            The p99 write latency through {{ $labels.instance }} is {{ $value | humanizeDuration }}.
 
       - alert: AnchorDiskSlow
         expr: |
@@ -109,22 +106,21 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} to make a write
-            durable.
-          description: Every write waits for that on a majority of nodes.
+            The p99 fsync latency of {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+          description: Every write waits for an fsync on a majority of nodes.
 
       - alert: AnchorDiskFillsUp
         expr: |
           anchor_disk_free_bytes < 2 * anchor_disk_reserve_bytes
           or (
             predict_linear(anchor_disk_free_bytes[1h], 4 * 3600) < anchor_disk_reserve_bytes
-            and anchor_disk_free_bytes offset 50m  # an hour says something, a minute does not
+            and anchor_disk_free_bytes offset 50m  # require about an hour of samples
           )
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full soon: it takes no writes then."
+          summary: The disk of {{ $labels.instance }} will soon be too full for writes.
 
       - alert: AnchorQuotaNearlyUsed
         expr: |
@@ -134,7 +130,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The data on {{ $labels.instance }} takes more than 90 % of its quota."
+          summary: The data on {{ $labels.instance }} uses more than 90% of its quota.
 
       - alert: AnchorNoBackups
         expr: |
@@ -144,10 +140,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} makes no backups any more."
+          summary: Backups of {{ $labels.job }} have stopped.
           description: >-
-            No node has a good one that is younger than two times --backup-every. GET /status of the
-            nodes says why, under "backup".
+            No node has a valid backup newer than twice --backup-every. See "backup" in GET /status
+            of each node.
 
       - alert: AnchorBackupFails
         expr: anchor_backup_failing == 1
@@ -157,8 +153,8 @@ groups:
         annotations:
           summary: "Backups fail on {{ $labels.instance }}: {{ $labels.step }}."
           description: >-
-            The folder of --backup-to cannot be written to, a backup cannot be made, or the command
-            of --backup-then fails. GET /status of the node says why, under "backup".
+            The --backup-to directory is not writable, the backup itself fails, or the --backup-then
+            command fails. See "backup" in GET /status of the node.
 
       - alert: AnchorMemberBehind
         expr: |
@@ -167,17 +163,18 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.to }} lacks {{ $value | humanize }} entries, and does not catch up."
+          summary: >-
+            {{ $labels.to }} lags by {{ $value | humanize }} entries and is not catching up.
 
       - alert: AnchorMemberTakenOut
         expr: increase(anchor_server_dead_members_removed_total[1h]) > 0
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} took a member out that nobody had heard of for long."
+          summary: "{{ $labels.instance }} automatically removed a dead member."
           description: >-
-            GET /events of that node says which one. The cluster has one member less until another
-            node joins.
+            GET /events on that node names the member. The cluster has one member fewer until
+            another node joins.
 
       - alert: AnchorStarved
         expr: histogram_quantile(0.99, rate(anchor_server_hub_lag_seconds_bucket[5m])) > 0.25
@@ -185,8 +182,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} comes {{ $value | humanizeDuration }} late to its work."
-          description: It gets too little of the processor, or has too much to do.
+          summary: The event loop of {{ $labels.instance }} lags by {{ $value | humanizeDuration }}.
+          description: The node is overloaded or gets too little CPU time.
 
       - alert: AnchorEventLoopStalls
         expr: anchor_event_loop_stall_max_seconds{clock="cpu"} > 0.1
@@ -206,7 +203,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has nearly as many files and connections open as it may."
+          summary: "{{ $labels.instance }} uses over 90% of its file descriptor limit."
 
       - alert: AnchorCertificateExpires
         expr: anchor_tls_certificate_days_left < 30

@@ -1,8 +1,8 @@
-"""Count together: any number of programs add to one counter, and none is lost or counted twice.
+"""A shared counter: concurrent programs increment it, and no increment is lost or repeated.
 
     python examples/counter.py localhost:8001,localhost:8002 [KEY [TIMES]]
 
-Start it in several terminals at once, and kill a node meanwhile. Each adds TIMES (100).
+Run it in several terminals at once, and kill a node meanwhile. Each run adds TIMES (100).
 """
 
 import sys
@@ -17,11 +17,11 @@ THREADS = 4
 
 
 def increment(client: Client, key: str) -> int:
-    """Add one, and return the count: no one else gets the same.
+    """Add one and return the new count, which no other caller gets.
 
-    Compare and set: the write is refused if anybody wrote the key since we read it. It goes in a
-    session, so the client may send it again after a lost answer and it still counts once. Without
-    that, a retry would find its own first try, take it for somebody else's, and count again.
+    This is a compare-and-swap: the write fails if the key changed after the read. The client sends
+    it in a session, so a retry after a lost response still counts once. Without the session, the
+    retry would mistake its own first attempt for another client's write and count again.
     """
     while True:
         entry = client.entry(key)
@@ -29,18 +29,18 @@ def increment(client: Client, key: str) -> int:
         try:
             client.put_if(key, str(count + 1), mod_index)
         except PreconditionFailed:
-            continue  # somebody was faster: look again
+            continue  # another client won; read again
         return count + 1
 
 
 def main(endpoints: str, key: str = "visits", times: str = "100") -> int:
-    """Add to the counter from several threads, and say where it got to."""
+    """Increment the counter from several threads and print the result."""
     with Client(endpoints) as client, ThreadPoolExecutor(THREADS) as pool:
         adding = [pool.submit(increment, client, key) for _ in range(int(times))]
         try:
             counts = [each.result() for each in adding]
-        except CommitUnknown as error:  # no majority answered until the deadline
-            print(f"one of ours may count or not: {error}", file=sys.stderr)
+        except CommitUnknown as error:  # no quorum before the deadline
+            print(f"the outcome of an increment is unknown: {error}", file=sys.stderr)
             return 1
     print(f"{key}: we added {len(counts)}, the last of them made it {max(counts)}")
     return 0

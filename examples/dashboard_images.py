@@ -1,8 +1,7 @@
-"""Draw the dashboard of a real cluster as SVG: one that is well, and one that lost its leader.
+"""Render the dashboard of a real cluster as SVG, before and after a failover.
 
-Three nodes are started and given work for some minutes; then the leader is killed (kill -9), and
-the others choose another. In a checkout, with the Python that ``python3 -m tests --environment``
-prints:
+The script starts three nodes, runs a load for some minutes, and then kills the leader. Run it in a
+checkout, with the Python that ``python3 -m tests --environment`` prints:
 
     python examples/dashboard_images.py
 """
@@ -40,15 +39,15 @@ HERE = Path(__file__).resolve().parent
 COLUMNS, LINES = 100, 30
 CLIENTS = 6
 AFTER_SECONDS = 12.0
-"""So long after the new leader was elected the second picture is taken."""
+"""Time between the election of the new leader and the second image."""
 
 CELL_WIDTH, CELL_HEIGHT = 8.4, 18.0
 MARGIN = 14.0
 BACKGROUND, FOREGROUND = "#15181e", "#d0d0d0"
 FONTS = "ui-monospace,SFMono-Regular,Menlo,Consolas,'DejaVu Sans Mono','Liberation Mono',monospace"
 
-# Parts of a cell that a character fills: left, top, right, bottom, from 0 to 1. Drawn as shapes,
-# they meet their neighbours whatever font there is.
+# The part of a cell that a block character fills: left, top, right, bottom, from 0 to 1. Drawn as
+# shapes, these characters join up in any font.
 SHAPES = {
     **{character: (0, 1 - eighths / 8, 1, 1) for eighths, character in enumerate("▁▂▃▄▅▆▇█", 1)},
     "▀": (0, 0, 1, 0.5),
@@ -58,7 +57,7 @@ SHAPES = {
 
 
 def svg_of(picture: Picture, theme_name: str = "dark") -> str:
-    """Draw a picture as it looks on a terminal with 256 colours."""
+    """Render a canvas as it looks on a 256-colour terminal."""
     width = picture.width * CELL_WIDTH + 2 * MARGIN
     height = picture.height * CELL_HEIGHT + 2 * MARGIN
     rows = "\n".join(
@@ -110,7 +109,7 @@ def _rectangle(x: int, y: int, sides: tuple[float, float, float, float], fill: s
 
 
 def _text(cells: list[tuple[int, str]], y: int, fill: str, *, is_bold: bool) -> Iterator[str]:
-    """Write each word where it belongs, as wide as its cells."""
+    """Place each word at its column, stretched to the width of its cells."""
     for is_blank, part in itertools.groupby(cells, key=lambda cell: cell[1] == " "):
         if is_blank:
             continue
@@ -124,7 +123,7 @@ def _text(cells: list[tuple[int, str]], y: int, fill: str, *, is_bold: bool) -> 
 
 
 def _hex(colour: int) -> str:
-    """Give one of xterm's 256 colours as HTML has it."""
+    """Convert one of xterm's 256 colours to HTML notation."""
     if colour >= 232:
         level = 8 + 10 * (colour - 232)
         return f"#{level:02x}{level:02x}{level:02x}"
@@ -137,14 +136,14 @@ def _hex(colour: int) -> str:
 
 
 def free_ports(count: int) -> list[int]:
-    """Find ports that nobody listens on now."""
+    """Return ports that are currently free."""
     with ExitStack() as stack:
         probes = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
         return [probe.getsockname()[1] for probe in probes]
 
 
 class Cluster:
-    """Three nodes, each a process of its own."""
+    """Three node processes."""
 
     def __init__(self, directory: Path) -> None:
         ports = free_ports(6)
@@ -162,7 +161,7 @@ class Cluster:
                 )
 
     def stop(self) -> None:
-        """Stop those that are left."""
+        """Stop the remaining nodes."""
         for process in self.processes.values():
             process.terminate()
         for process in self.processes.values():
@@ -170,8 +169,8 @@ class Cluster:
 
 
 def work(endpoints: list[str], is_over: threading.Event) -> None:
-    """Read and write orders, now more, now less, until it is over."""
-    rng = random.Random()  # noqa: S311 - no secret
+    """Read and write keys at a varying rate until ``stopped`` is set."""
+    rng = random.Random()  # noqa: S311 - not used for secrets
     with Client(endpoints, timeout=5) as client:
         while not is_over.wait(rng.expovariate(30 + 15 * math.sin(time.monotonic() / 25))):
             key = f"orders/{rng.randrange(5000):04}"
@@ -183,9 +182,9 @@ def work(endpoints: list[str], is_over: threading.Event) -> None:
 
 
 def main() -> None:
-    """Start a cluster, watch it, kill its leader, and keep two pictures."""
+    """Start a cluster, kill its leader, and save an image before and after."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
-    parser.add_argument("--seconds", type=float, default=300.0, help="of work before the first")
+    parser.add_argument("--seconds", type=float, default=300.0, help="of load before the kill")
     parser.add_argument("directory", type=Path, nargs="?", default=HERE)
     asked = parser.parse_args()
     is_over = threading.Event()

@@ -1,8 +1,8 @@
-"""Lead, or wait until one can: one at a time of all that run this.
+"""Leader election: of all processes that run this program, one leads at a time.
 
     python examples/leader_election.py localhost:8001,localhost:8002 NAME
 
-Start it under two names; then kill the one that leads, or pause it (Ctrl-Z, fg).
+Start it under two names, then kill the leader or pause it (Ctrl-Z, fg).
 """
 
 import sys
@@ -21,7 +21,7 @@ with Client(endpoints) as client:
         with client.election("leader", ttl=5).campaign(name) as leading:
             print(f"{name} leads, token {leading.token}", flush=True)
             while not leading.lost:
-                # While this one leads, or not at all: it may be paused right here.
+                # The condition fences the write, in case this process was paused and lost the lead.
                 client.txn(if_=[leading.condition], then=[Key("work").put(f"done by {name}")])
                 time.sleep(0.5)
         print(f"{name} does not lead any more", flush=True)

@@ -1,12 +1,12 @@
-"""Speak to anchor over gRPC, as any language can: it takes the calls that etcd's clients make.
+"""Use anchor through etcd's gRPC API, as a program in any language can.
 
     cd examples
     pip install grpcio-tools
     python -m grpc_tools.protoc -I ../proto/etcd/v3 --python_out . --grpc_python_out . etcd.proto
     python over_grpc.py localhost:8001
 
-The third line makes the stubs; other languages make theirs of the same file. The program puts up a
-job, takes it unless somebody has it, and tells all that happened.
+The third command generates the stubs; other languages generate theirs from the same file. The
+program creates a job, claims it unless another worker has, and prints the resulting events.
 """
 
 import sys
@@ -26,27 +26,27 @@ from etcd_pb2 import (
 )
 from etcd_pb2_grpc import KVStub, LeaseStub, WatchStub
 
-# All keys that begin so: up to the first that does not, as "0" comes after "/".
+# The range of keys with the prefix "jobs/": "0" is the character after "/".
 JOBS = {"key": b"jobs/", "range_end": b"jobs0"}
 
 
 def main(address: str) -> None:
-    """Make one call after the other."""
+    """Make the calls in sequence."""
     with grpc.insecure_channel(address) as channel:
         keys, leases, watches = KVStub(channel), LeaseStub(channel), WatchStub(channel)
 
-        # Each change gives the store its next revision.
+        # Each change increments the store's revision.
         written = keys.Put(PutRequest(key=b"jobs/7", value=b"paint the fence"))
         print("put at revision", written.header.revision)
 
         for pair in keys.Range(RangeRequest(**JOBS)).kvs:
             print("found", pair.key.decode(), "=", pair.value.decode())
 
-        # What is written with a lease is deleted 10 seconds after we were last heard of: a job is
-        # free again if we die. LeaseKeepAlive says that we live.
+        # A key attached to this lease is deleted 10 seconds after the last LeaseKeepAlive, so the
+        # job becomes free again if this worker dies.
         lease = leases.LeaseGrant(LeaseGrantRequest(TTL=10))
 
-        # All of a transaction is done, or nothing. A key that is not there was created at 0.
+        # A transaction is atomic. A key that does not exist has create_revision 0.
         owner = b"jobs/7/owner"
         is_free = Compare(key=owner, target=Compare.CREATE, create_revision=0)
         take = RequestOp(request_put=PutRequest(key=owner, value=b"worker 3", lease=lease.ID))
@@ -55,7 +55,7 @@ def main(address: str) -> None:
 
         leases.LeaseRevoke(LeaseRevokeRequest(ID=lease.ID))
 
-        # A watch tells what has happened since a revision, then what happens, until we leave.
+        # A watch replays the events since a revision, then streams new ones until it is cancelled.
         follow = WatchCreateRequest(**JOBS, start_revision=written.header.revision)
         for news in watches.Watch(iter([WatchRequest(create_request=follow)])):
             for event in news.events:
@@ -69,5 +69,5 @@ if __name__ == "__main__":
         sys.exit(__doc__)
     try:
         main(sys.argv[1])
-    except grpc.RpcError as error:  # after UNAVAILABLE nobody knows whether a write was done
+    except grpc.RpcError as error:  # after UNAVAILABLE, the outcome of a write is unknown
         sys.exit(f"{error.code().name}: {error.details()}")

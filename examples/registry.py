@@ -1,11 +1,12 @@
-"""A service registry: who is there, and when that changes.
+"""A service registry: register instances, list them, and watch them change.
 
     python examples/registry.py localhost:8001,localhost:8002 register web 10.0.0.7:80
     python examples/registry.py localhost:8001,localhost:8002 instances web
     python examples/registry.py localhost:8001,localhost:8002 follow web db
 
-What registers says so again every 5 seconds; 15 seconds after the last time it is gone. The first
-two use the client that blocks, the third the one for asyncio, to follow several services at once.
+An instance renews its registration every 5 seconds and expires 15 seconds after the last renewal.
+The first two commands use the blocking client. The third uses the asyncio client to watch several
+services at once.
 """
 
 import asyncio
@@ -22,18 +23,18 @@ TTL_SECONDS = 15.0
 
 
 def register(client: Client, service: str, address: str) -> None:
-    """Say that an instance is there, for the next 15 seconds."""
+    """Register an instance for the next 15 seconds."""
     client.put(f"services/{service}/{address}", "", ttl=TTL_SECONDS)
 
 
 def instances(client: Client, service: str) -> list[str]:
-    """Give the addresses of those that are there; of a thousand, the first ones."""
+    """Return the addresses of the registered instances (the first page only)."""
     prefix = f"services/{service}/"
     return [entry.key.decode().removeprefix(prefix) for entry in client.keys(prefix).entries]
 
 
 async def follow(client: aio.Client, service: str) -> AsyncIterator[set[str]]:
-    """Give who is there now, and again whenever somebody comes or goes."""
+    """Yield the registered addresses now and after every change."""
     prefix = f"services/{service}/"
     async with client.watch(prefix=prefix) as changes:
         page = await client.keys(prefix, revision=changes.revision)
@@ -41,13 +42,13 @@ async def follow(client: aio.Client, service: str) -> AsyncIterator[set[str]]:
         yield set(there)
         async for change in changes:
             address = change.key.decode().removeprefix(prefix)
-            if (address in there) is (change.value is None):  # else it only said so again
+            if (address in there) is (change.value is None):  # otherwise only a renewal
                 there ^= {address}
                 yield set(there)
 
 
 async def print_all(endpoints: str, services: list[str]) -> None:
-    """Follow several services at once, until Ctrl-C."""
+    """Watch several services at once, until Ctrl-C."""
 
     async def print_one(service: str) -> None:
         async for there in follow(client, service):
@@ -59,7 +60,7 @@ async def print_all(endpoints: str, services: list[str]) -> None:
 
 
 def main(endpoints: str, verb: str, *words: str) -> None:
-    """Do what the command line says."""
+    """Run the command."""
     if verb == "follow":
         asyncio.run(print_all(endpoints, list(words)))
         return

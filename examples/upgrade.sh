@@ -1,18 +1,18 @@
 #!/usr/bin/env bash
-# Takes a cluster over to another version of anchor.pyz by ssh: one host at a time, the leader last,
-# and the next one only once all are fit to serve again (/readyz). It stops at the first host that
-# does not come back. Going back to the version before is the same, with its file.
+# Rolling upgrade over ssh: one host at a time, the leader last, and each only after all nodes are
+# ready again (/readyz). It stops at the first host that does not become ready. To downgrade, run it
+# with the older file.
 #
 #   examples/upgrade.sh ./anchor.pyz host1 host2 host3
 #
-# The file has to run here too: it asks the nodes how they are. On the hosts a service runs it, as
-# `anchor.pyz install` makes it, and whom ssh lets in may use sudo. What is different there is said
-# in the environment:
+# The file must also run on this machine, where it checks the nodes. The script assumes a service
+# created by `anchor.pyz install`, and an ssh user who may use sudo. Environment variables override
+# the defaults:
 #
-#   AT=https://HOST:8001                       where clients reach each node (HOST:8001)
-#   PROGRAM=/usr/local/bin/anchor.pyz          the file there
-#   RESTART='sudo systemctl restart anchor'    what starts the node anew, and need not wait for it
-#   PATIENCE=5m                                how long that may take
+#   AT=https://HOST:8001                       each node's client endpoint (HOST:8001)
+#   PROGRAM=/usr/local/bin/anchor.pyz          the file's path on the hosts
+#   RESTART='sudo systemctl restart anchor'    the restart command; it need not wait for the node
+#   READY_TIMEOUT=5m                           how long a node may take to become ready
 set -euo pipefail
 
 if [ $# -lt 2 ]; then
@@ -23,8 +23,9 @@ anchor=$(realpath "$1")
 hosts=("${@:2}")
 at=${AT:-HOST:8001}
 program=${PROGRAM:-/usr/local/bin/anchor.pyz}
-# A version from before it told systemd when it is up would be waited for without end.
+# --no-block, because systemd would wait forever for an old version that never reports readiness.
 restart=${RESTART:-sudo systemctl stop anchor && sudo systemctl start --no-block anchor}
+ready_timeout=${READY_TIMEOUT:-${PATIENCE:-5m}} # PATIENCE is the variable's former name
 
 endpoints=$(for host in "${hosts[@]}"; do printf '%s,' "${at//HOST/$host}"; done)
 
@@ -32,35 +33,35 @@ are_ready() { "$anchor" ready --wait "$1" --endpoints "${endpoints%,}" >/dev/nul
 
 leads() { "$anchor" status --endpoints "${at//HOST/$1}" | awk 'NR == 2 { exit $3 != "leader" }'; }
 
-# shellcheck disable=SC2029 # what is said in the environment here is meant for there
-bring() { # bring HOST: lay the file beside the one there, and see whether it runs
+# shellcheck disable=SC2029 # the variables are meant to expand locally
+upload() { # upload HOST: copy the new file next to the current one, and check that it runs
     ssh "$1" "sudo sh -c 'cat >$program.new && chmod 755 $program.new'" <"$anchor" &&
         ssh -n "$1" "export SHIV_ROOT=\$(mktemp -d) && $program.new --version && rm -r \$SHIV_ROOT"
 }
 
-take() { # take HOST: have the node run it; the file before stays beside it
+activate() { # activate HOST: restart with the new file, keeping the old one as .before
     ssh -n "$1" "sudo mv $program $program.before && sudo mv $program.new $program && $restart"
 }
 
-nothing_done() {
-    echo "Nothing was changed: mend $1 first." >&2
+abort() {
+    echo "Nothing was changed: fix $1 first." >&2
     exit 1
 }
 
-are_ready 0s || nothing_done that
+are_ready 0s || abort "the cluster"
 for host in "${hosts[@]}"; do
-    bring "$host" || nothing_done "$host"
+    upload "$host" || abort "$host"
 done
 
 while [ ${#hosts[@]} -gt 0 ]; do
     for host in "${hosts[@]}"; do
         leads "$host" || break
     done
-    echo "$host goes over"
-    if ! take "$host" || ! are_ready "${PATIENCE:-5m}"; then
+    echo "Upgrading $host"
+    if ! activate "$host" || ! are_ready "$ready_timeout"; then
         cat >&2 <<END
-$host has not come back; the others stay as they are. Its log: ssh $host journalctl -u anchor
-The version before is back there with:
+$host did not become ready; the upgrade has stopped. Its log: ssh $host journalctl -u anchor
+To roll this host back:
   ssh $host "sudo mv $program.before $program && $restart"
 END
         exit 1
@@ -71,4 +72,4 @@ END
     done
     hosts=("${left[@]}")
 done
-echo "All run $("$anchor" --version)."
+echo "All hosts run $("$anchor" --version)."

@@ -1,11 +1,11 @@
-"""Follow a configuration that is kept in a key, and act on each change.
+"""Watch a configuration that is stored in a key, and act on each change.
 
     python examples/watch_config.py localhost:8001,localhost:8002 KEY
 
 Meanwhile, from another terminal: ./anchor.pyz put KEY '{"workers": 4}'
 
-A program that has its configuration goes on with it while the cluster cannot be reached: what a
-moment of trouble must never do is to take the configuration away.
+While the cluster is unreachable, the program keeps its last configuration. An outage must never
+look like a deleted configuration.
 """
 
 import json
@@ -20,11 +20,10 @@ from anchor.client import Client, ClientError, Entry
 
 
 def changes(client: Client, key: str) -> Iterator[Entry | None]:
-    """Give what the key has now, then what it has after each change; None if it is not there.
+    """Yield the key's current entry, then its entry after each change (None if absent).
 
-    None is skipped, none comes twice, and none is older than the one before, whichever nodes fail
-    meanwhile. It begins anew only if there is no cluster yet, or one that has forgotten changes
-    which came while it could not be reached.
+    No change is skipped, repeated or reordered, whichever nodes fail. The watch restarts only if
+    the cluster is not up yet, or has compacted changes that the program missed during an outage.
     """
     while True:
         try:
@@ -38,12 +37,12 @@ def changes(client: Client, key: str) -> Iterator[Entry | None]:
 
 
 def go_on(error: ClientError) -> None:
-    """Say why no news will come for a while."""
+    """Report why updates are interrupted."""
     print(f"going on with what we have: {error}", file=sys.stderr, flush=True)
 
 
 def main(endpoints: str, key: str) -> None:
-    """Print each configuration; keep the last good one when a new one makes no sense."""
+    """Print each configuration. An invalid one is ignored, so the last valid one stays."""
     with Client(endpoints) as client:
         for entry in changes(client, key):
             if entry is None:

@@ -1,8 +1,7 @@
-"""The manual that travels with the program: a page for each topic, in ``anchor/manual``.
+"""The manual that ships with the program: one Markdown page per topic, in ``anchor/manual``.
 
-The pages are Markdown, and their links work where a code host shows them. For a terminal they
-become text: tables turn into columns, and a link says which page to ask for. A new file is a new
-page; its first line, ``# Name: what it is about``, is all that ``help`` and the README know of it.
+For a terminal, tables become columns and links name the ``help`` page to open. Every file is a
+page. Its first line, ``# Title: summary``, supplies the summary that ``help`` and the README list.
 """
 
 from __future__ import annotations
@@ -18,16 +17,16 @@ if TYPE_CHECKING:
 
 DIRECTORY = Path(__file__).parent.parent / "manual"
 WIDTH = 80
-_LEFT_MAX = 38  # columns for what stands left of a text that has to be wrapped
+_LEFT_MAX = 38  # maximum indent of a table's wrapped last column
 
 _FENCE = re.compile(r"^ *```.*\n", re.MULTILINE)
-_UNSEEN = re.compile(r"^ *(?:!\[|<!--).*\n", re.MULTILINE)  # pictures, and marks for programs
+_UNSEEN = re.compile(r"^ *(?:!\[|<!--).*\n", re.MULTILINE)  # images and comments
 _LINK = re.compile(r"\[([^]]+)\]\(([^)#]*)(?:#[^)]*)?\)")
 _TABLE = re.compile(r"(?:^\|.*\n)+", re.MULTILINE)
 
 
 def pages() -> dict[str, str]:
-    """Name all pages, with what each is about."""
+    """Return the summary of each page, by name."""
     found = {}
     for path in sorted(DIRECTORY.glob("*.md")):
         with path.open(encoding="utf-8") as file:
@@ -36,12 +35,12 @@ def pages() -> dict[str, str]:
 
 
 def page(name: str) -> str:
-    """Give one of them as text for a terminal."""
+    """Return a page as text for a terminal."""
     return as_text((DIRECTORY / f"{name}.md").read_text(encoding="utf-8")).rstrip()
 
 
 def page_through(text: str) -> None:
-    """Show it with ``$PAGER``, or another one if that is not on this machine."""
+    """Show text in ``$PAGER``, or in the default pager if that program is not installed."""
     import pydoc  # noqa: PLC0415 - only a page on a terminal needs it
     from shutil import which  # noqa: PLC0415 - the same
 
@@ -53,8 +52,8 @@ def page_through(text: str) -> None:
 
 
 def as_text(markdown: str) -> str:
-    """Make what is for a browser readable as it stands."""
-    parts = _FENCE.split(markdown)  # between two fences is code
+    """Convert Markdown to text for a terminal."""
+    parts = _FENCE.split(markdown)  # odd parts are code blocks
     shown = [_code(part) if number % 2 else _prose(part) for number, part in enumerate(parts)]
     return re.sub(r"\n{3,}", "\n\n", "".join(shown))
 
@@ -80,8 +79,8 @@ def _set_table(table: re.Match[str]) -> str:
 
 
 def _columns(rows: Sequence[list[str]]) -> Iterator[str]:
-    """The last column is wrapped, those before it are names."""
-    head, _, *body = rows  # the second is a line of dashes
+    """Yield the lines of a table. Only the last column is wrapped."""
+    head, _, *body = rows  # the second row is the separator
     shown = [head, *body] if head[-1] else body
     names = [[cell.replace("`", "") for cell in row[:-1]] for row in shown]
     widths = [max(map(len, column)) for column in zip(*names, strict=True)]

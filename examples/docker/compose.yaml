@@ -1,17 +1,17 @@
-# Three nodes on one machine, from a checkout and with nothing but Docker:
+# Three nodes on one machine, built from a checkout. Only Docker is needed:
 #
 #   docker compose -f examples/docker/compose.yaml up --wait
 #   curl -X POST localhost:8001/kv/mykey -d myvalue
 #   curl localhost:8003/kv/mykey
 #
-# A container of another service finds them as node1:8001, node2:8001 and node3:8001. For three
-# machines take what one node has here, with --advertise and --peers that the others can dial.
+# Other containers reach the nodes at node1:8001, node2:8001 and node3:8001. For three machines, run
+# one of these services on each, with --advertise and --peers addresses that the others can reach.
 
 name: anchor
 
 x-node: &node
   image: anchor
-  pull_policy: never  # the first one makes it, for all
+  pull_policy: never  # node1 builds the image for all three
   command: [--bootstrap-expect, "3", --peers, "node1:7001,node2:7001,node3:7001"]
   restart: unless-stopped
   read_only: true
@@ -24,7 +24,7 @@ services:
     pull_policy: build
     build: {context: ../.., dockerfile: examples/docker/Dockerfile}
     environment: {ANCHOR_ID: node1, ANCHOR_ADVERTISE: node1}
-    ports: ["127.0.0.1:8001:8001"]  # for this machine only: nobody is asked who they are
+    ports: ["127.0.0.1:8001:8001"]  # loopback only, because there is no authentication
     volumes: ["node1:/data"]
   node2:
     <<: *node

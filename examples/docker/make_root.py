@@ -1,7 +1,7 @@
-"""Make the root of the image: anchor unpacked, the Python that runs it, and nothing else.
+"""Build the image's root file system: anchor unpacked, its Python, and nothing else.
 
-It runs in a ``python:…-slim`` while the image is built, and fills /image. It takes the
-``anchor.pyz`` that lies beside it, or makes one where it lies in a checkout.
+This runs in ``python:…-slim`` during the image build and fills /image. It uses the ``anchor.pyz``
+next to it, or builds one if it runs in a checkout.
 """
 
 from __future__ import annotations
@@ -14,11 +14,10 @@ import sys
 import sysconfig
 from pathlib import Path
 
-USER = 65532  # as the Dockerfile has it
+USER = 65532  # must match the Dockerfile
 OR_ELSE = "or let Docker build it: docker build -t anchor -f examples/docker/Dockerfile ."
 
-# Of Python's library a node needs no tools for developers, and nothing that would bring a library
-# of the system which anchor does not use.
+# Omit developer tools, and modules that would pull in system libraries that anchor does not use.
 UNWANTED = shutil.ignore_patterns(
     *("__pycache__", "site-packages", "dist-packages", "config-*", "test", "idlelib", "lib2to3"),
     *("ensurepip", "tkinter", "turtle*", "pydoc_data", "venv"),
@@ -34,12 +33,12 @@ from anchor.__main__ import main
 sys.exit(main())
 """
 
-# For HEALTHCHECK: a node that answers is alive, also if it answers that it wants TLS.
+# For HEALTHCHECK. Any HTTP response counts as alive, including the one that demands TLS.
 ALIVE = """\
 #!{python} -IS
 import os, socket, sys
-told = os.environ.get
-port = int(told("ANCHOR_HTTP_PORT") or int(told("ANCHOR_PORT") or 7001) + 1000)
+getenv = os.environ.get
+port = int(getenv("ANCHOR_HTTP_PORT") or int(getenv("ANCHOR_PORT") or 7001) + 1000)
 with socket.create_connection(("127.0.0.1", port), 4) as connection:
     connection.send(b"GET /livez HTTP/1.1\\r\\nHost: localhost\\r\\n\\r\\n")
     sys.exit(not connection.recv(5) == b"HTTP/")
@@ -47,8 +46,8 @@ with socket.create_connection(("127.0.0.1", port), 4) as connection:
 
 
 def main(root: Path) -> None:
-    """Fill the directory."""
-    for name in ("lib", "lib64"):  # which are below /usr, under both names
+    """Fill the root directory."""
+    for name in ("lib", "lib64"):  # symbolic links into /usr
         if Path("/", name).is_symlink():
             (root / "usr" / name).mkdir(parents=True)
             (root / name).symlink_to(f"usr/{name}")
@@ -57,7 +56,7 @@ def main(root: Path) -> None:
     copy_python(root)
     copy_libraries(root)
     write_programs(root, f"/{packages.relative_to(root)}")
-    # Whoever mounts a volume there finds it writable.
+    # A volume mounted on /data inherits its owner and mode.
     for directory, mode in (("data", 0o700), ("tmp", 0o1777)):
         (root / directory).mkdir()
         (root / directory).chmod(mode)
@@ -65,7 +64,7 @@ def main(root: Path) -> None:
 
 
 def find_file() -> Path:
-    """Find ``anchor.pyz``, or make it."""
+    """Return the path of ``anchor.pyz``, building it in a checkout."""
     here = Path(__file__).resolve().parent
     file = here / "anchor.pyz"
     build = here.parent.parent / "build_zipapp.py"
@@ -77,18 +76,18 @@ def find_file() -> Path:
 
 
 def unpack(file: Path, packages: Path) -> None:
-    """Let it unpack itself, which also sees to it that it is for this Python."""
-    cache = Path("/tmp/unpacked")  # noqa: S108 - nobody else is here
+    """Run the file so that it unpacks itself, which also checks the Python version."""
+    cache = Path("/tmp/unpacked")  # noqa: S108 - private to the build
     command: list[str | Path] = [sys.executable, file, "--version"]
     environment = {**os.environ, "SHIV_ROOT": str(cache)}
     if subprocess.run(command, env=environment, check=False).returncode:  # noqa: S603 - ours
-        sys.exit(f"say what Python it is for by --build-arg PYTHON=3.N, {OR_ELSE}")
+        sys.exit(f"select the file's Python version with --build-arg PYTHON=3.N, {OR_ELSE}")
     (unpacked,) = cache.glob("*/site-packages")
     shutil.copytree(unpacked, packages)
 
 
 def copy_python(root: Path) -> None:
-    """Copy the interpreter and its library, compiled: nobody can write there later."""
+    """Copy the interpreter and its library, precompiled because the image is read-only."""
     python = Path(sys.executable).resolve()
     copy(python, root)
     (root / python.relative_to("/")).with_name("python3").symlink_to(python.name)
@@ -100,21 +99,21 @@ def copy_python(root: Path) -> None:
 
 
 def copy_libraries(root: Path) -> None:
-    """Copy what all of that is linked with, and what the dashboard has to know of terminals."""
+    """Copy the linked shared libraries, the locale and the dashboard's terminfo files."""
     needed = run("ldd", sys.executable, *root.rglob("*.so"))
     if missing := re.findall(r"(\S+) => not found", needed):
         sys.exit(f"there is no {', '.join(sorted(set(missing)))} here")
     for library in set(re.findall(r"(/\S+) \(0x", needed)):
         if not library.startswith(str(root)):
             copy(Path(library), root)
-    # Where Debian 12 has descriptions of terminals, and where later ones do.
+    # Debian 12 and later releases keep terminfo in different directories.
     for known in ("lib/terminfo", "usr/share/terminfo", "usr/lib/locale/C.utf8"):
         if Path("/", known).exists():
             shutil.copytree(Path("/", known), root / known, symlinks=True)
 
 
 def write_programs(root: Path, packages: str) -> None:
-    """Write what is started in the image, and how names are looked up there."""
+    """Write the image's executables, nsswitch.conf and passwd."""
     python = str(Path(sys.executable).resolve())
     for name, text in (("anchor", ANCHOR), ("alive", ALIVE)):
         program = root / "usr/local/bin" / name
@@ -127,14 +126,14 @@ def write_programs(root: Path, packages: str) -> None:
 
 
 def copy(file: Path, root: Path) -> None:
-    """Copy a file to the same place below the root."""
+    """Copy a file to the same path below the root."""
     target = root / file.relative_to("/")
     target.parent.mkdir(parents=True, exist_ok=True)
     shutil.copy(file, target)
 
 
 def run(*command: str | Path) -> str:
-    """Run a program that has to succeed, and says why if it does not; what it says else."""
+    """Run a program and return its output, or exit if it fails."""
     done = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)  # noqa: S603 - ours
     if done.returncode:
         sys.exit(f"{Path(command[0]).name} has failed: {done.returncode}")

@@ -1,62 +1,62 @@
-# What can be set, and what it is where nobody says anything. `anchor.pyz help kubernetes` tells how to
-# scale, upgrade and mend.
+# The chart's values and their defaults. `anchor.pyz help kubernetes` covers scaling, upgrades and
+# repairs.
 
-# Members, 1 to 9. Three survive the loss of one, five of two; an even number gains nothing.
+# Members, 1 to 9. Three tolerate one failure and five tolerate two; an even number adds nothing.
 replicas: 3
 
 image:
-  repository: anchor         # as `docker build -t anchor examples/docker` names it
-  tag: latest                # name a version, or an upgrade changes nothing
+  repository: anchor         # the name from `docker build -t anchor examples/docker`
+  tag: latest                # use a version tag, or `helm upgrade` restarts nothing
   pullPolicy: IfNotPresent
   pullSecrets: []            # [{name: NAME}]
 
-# Flags of the nodes, without their dashes (`anchor.pyz help flags`), like {quota-bytes: 4GiB}. When
-# they change, the pods are made anew, one after the other.
+# Node flags without the dashes (`anchor.pyz help flags`), such as {quota-bytes: 4GiB}. A change
+# causes a rolling restart.
 settings: {}
 
-# Whose volume is lost comes back as a new member, as soon as nothing can be lost by it.
+# Automatically replace a member that lost its volume, as soon as that cannot lose data.
 replaceLost: true
 
-# Encrypt, and let in who has a token or a certificate. The chart makes the certificates, unless they
-# come from somewhere else: one of these, for good.
+# Enable TLS and require a token or a client certificate. The chart issues the certificates unless
+# you set one of the sources below. The source cannot be changed later.
 secure: false
 certificates:
-  secret: ""                 # made of what `anchor.pyz secure new` made; see `help kubernetes`
-  issuer: {}                 # of cert-manager, like {kind: ClusterIssuer, name: NAME}
+  secret: ""                 # a Secret with the files of `anchor.pyz secure new`; see `help kubernetes`
+  issuer: {}                 # a cert-manager issuer, such as {kind: ClusterIssuer, name: NAME}
   tlsSecret: ""              # any Secret with tls.crt, tls.key and ca.crt
-  adminSecret: ""            # for the last two: with admin.token and admin.hash, if not the chart's own; Argo CD needs it
+  adminSecret: ""            # with issuer or tlsSecret: your own admin.token and admin.hash; required for Argo CD
 
 volume:
-  size: 8Gi                  # cannot be changed here later
+  size: 8Gi                  # cannot be changed through the chart later
   storageClass: ""           # the cluster's default
   accessModes: [ReadWriteOnce]
 
 resources:
   requests: {cpu: 250m, memory: 256Mi}
-  limits: {memory: 2Gi}      # none on the processor: a node that is held up loses its leadership
+  limits: {memory: 2Gi}      # no CPU limit: a throttled leader loses its leadership
 
-# Between hosts, and between zones: ScheduleAnyway prefers it, DoNotSchedule insists.
+# Spreading over hosts and zones: ScheduleAnyway prefers it, DoNotSchedule requires it.
 spread: {hosts: ScheduleAnyway, zones: ScheduleAnyway}
 
-# More of the pods' spec, like {nodeSelector: {disk: fast}, priorityClassName: NAME}.
+# Additional pod spec fields, such as {nodeSelector: {disk: fast}, priorityClassName: NAME}.
 pod: {}
 
-# Only nodes reach the nodes' own port. `clients` may say who reaches the other one: [] is everybody.
+# Only members can reach the peer port. `clients` restricts the client port; [] allows every source.
 networkPolicy: {enabled: true, clients: []}
 
-# For Prometheus' operator: a ServiceMonitor, the alerts, and a dashboard for Grafana.
+# For the Prometheus Operator: a ServiceMonitor, alert rules and a Grafana dashboard.
 monitoring:
   enabled: false
-  labels: {}                 # that the operator looks for, like {release: prometheus}
+  labels: {}                 # labels that the operator selects, such as {release: prometheus}
 
-# A copy of all data, from outside.
+# Scheduled backups, made by a CronJob.
 backup:
-  schedule: ""               # like "0 */6 * * *"; never without it
+  schedule: ""               # such as "0 */6 * * *"; empty disables backups
   keep: 28
-  size: 8Gi                  # of the volume for them
-  volume: {}                 # another one, like {persistentVolumeClaim: {claimName: NAME}}
-  then: {}                   # a container that takes the file elsewhere: {image: TOOL, args: [put, $(BACKUP)]}
+  size: 8Gi                  # size of the backup volume
+  volume: {}                 # an existing volume instead, such as {persistentVolumeClaim: {claimName: NAME}}
+  then: {}                   # a container that uploads the file: {image: TOOL, args: [put, $(BACKUP)]}
 
-# How many members there were before an upgrade. Helm sees that for itself, but for tools that only
-# render: `helm template`, Argo CD.
+# The number of members before an upgrade. Helm looks it up; set it for tools that only render the
+# chart, such as `helm template` and Argo CD.
 replicasBefore: null

@@ -1,8 +1,8 @@
 # Three members.
-# Made of examples/helm by `python3 -m tests.kubernetes --render examples/kubernetes`.
+# Generated from examples/helm by `python3 -m tests.kubernetes --render examples/kubernetes`.
 ---
-# What depends on the number of members. It is no part of the pods' own text, so that another number
-# makes none of them anew: who is in a cluster needs it no more.
+# The settings that depend on the member count. They are kept out of the pod template so that scaling
+# restarts no pod; a node that has joined no longer needs them.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -15,7 +15,7 @@ data:
   bootstrap-expect: "3"
   replace-lost: "true"
 ---
-# Who drains hosts takes one member at a time.
+# Draining hosts evicts one member at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -55,7 +55,7 @@ spec:
               app.kubernetes.io/component: member
     - ports: [{port: http}]
 ---
-# For clients: any node that is ready takes any request.
+# For clients. Any ready node serves any request.
 apiVersion: v1
 kind: Service
 metadata:
@@ -71,7 +71,7 @@ spec:
   ports:
     - {name: http, port: 8001, targetPort: http}
 ---
-# For the nodes: a name for each, and one for all. They find each other before any of them is ready.
+# For peers: one DNS name per pod and one for all. Nodes must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:
@@ -101,14 +101,14 @@ metadata:
 spec:
   replicas: 3
   serviceName: anchor-peers
-  # All at once: a cluster is founded when all are there, and in order the first would wait for ever.
+  # Bootstrapping needs all pods, so with ordered start-up the first would wait forever.
   podManagementPolicy: Parallel
   selector:
     matchLabels:
       app.kubernetes.io/name: anchor
       app.kubernetes.io/instance: anchor
       app.kubernetes.io/component: member
-  # A pod that goes leaves its data.
+  # Deleting a pod keeps its data.
   persistentVolumeClaimRetentionPolicy: {whenScaled: Retain, whenDeleted: Retain}
   volumeClaimTemplates:
     - metadata:
@@ -123,7 +123,7 @@ spec:
         app.kubernetes.io/instance: anchor
         app.kubernetes.io/component: member
     spec:
-      enableServiceLinks: false  # or a Service's address turns up as ANCHOR_PORT
+      enableServiceLinks: false  # otherwise Kubernetes sets ANCHOR_PORT to the Service's URL
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -177,7 +177,7 @@ spec:
           ports:
             - {name: peers, containerPort: 7001}
             - {name: http, containerPort: 8001}
-          startupProbe:  # a node with much to read from its disk may take minutes
+          startupProbe:  # opening a large data directory can take minutes
             httpGet: {path: /livez, port: http, scheme: HTTP}
             periodSeconds: 1
             timeoutSeconds: 5
@@ -192,7 +192,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Until everybody knows that this pod gets no new requests, it serves on.
+          # Keep serving until the Service has stopped routing new requests to this pod.
           lifecycle: {preStop: {sleep: {seconds: 3}}}
           resources:
             limits:

@@ -1,7 +1,7 @@
 # A backup every six hours.
-# Made of examples/helm by `python3 -m tests.kubernetes --render examples/kubernetes`.
+# Generated from examples/helm by `python3 -m tests.kubernetes --render examples/kubernetes`.
 ---
-# All data in one file, checked while it arrives.
+# Saves all data to one file, which is verified during the download.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -23,7 +23,7 @@ spec:
             app.kubernetes.io/instance: anchor
             app.kubernetes.io/component: job
         spec:
-          enableServiceLinks: false  # or a Service's address turns up as ANCHOR_PORT
+          enableServiceLinks: false  # otherwise Kubernetes sets ANCHOR_PORT to the Service's URL
           securityContext:
             runAsNonRoot: true
             runAsUser: 65532
@@ -87,7 +87,7 @@ metadata:
     app.kubernetes.io/name: anchor
     app.kubernetes.io/instance: anchor
   annotations:
-    helm.sh/resource-policy: keep  # whoever uninstalls the chart may want them most
+    helm.sh/resource-policy: keep  # backups survive an uninstall
 spec:
   accessModes: [ReadWriteOnce]
   resources: {requests: {storage: "8Gi"}}

@@ -1,9 +1,9 @@
-# For Prometheus' operator. It takes the alerts so:
+# For the Prometheus Operator. To install the alert rules as well:
 #
 #   (printf '%s\n' 'apiVersion: monitoring.coreos.com/v1' 'kind: PrometheusRule' \
 #      'metadata: {name: anchor}' 'spec:'; sed 's/^/  /' examples/alerts.yml) | kubectl apply -f -
 #
-# Made of examples/helm by `python3 -m tests.kubernetes --render examples/kubernetes`.
+# Generated from examples/helm by `python3 -m tests.kubernetes --render examples/kubernetes`.
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

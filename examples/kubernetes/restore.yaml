@@ -1,5 +1,5 @@
-# Begin anew from a backup that backup.yaml, or the chart's backup.schedule, has made. What there was
-# is deleted, so see first that the backup is there. NAME is that of its file:
+# Restores the cluster from a backup made by backup.yaml or the chart's backup.schedule. These steps
+# delete the current data, so check first that the backup exists. NAME is the backup's file name:
 #
 #   kubectl scale statefulset anchor --replicas=0
 #   kubectl delete pvc data-anchor-0 data-anchor-1 data-anchor-2
@@ -7,7 +7,7 @@
 #   kubectl wait --for=condition=complete --timeout=1h job/anchor-restore
 #   kubectl scale statefulset anchor --replicas=3
 #
-# The first member has all data then, and the others join it. Writes succeed once all three vote.
+# The first member then holds all data, and the others join it. Writes succeed once all three vote.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

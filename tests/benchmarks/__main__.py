@@ -1,23 +1,21 @@
-"""``python -m tests.benchmarks``: anchor and etcd in turn, the same load, and the ratios.
+"""``python -m tests.benchmarks``: run the same load on anchor and etcd, and print the ratios.
 
-Needs wrk. Where there is neither etcd nor Debian's package of it, only our own figures are printed.
-Set FILE_UNDER_TEST to measure a built file instead of the sources. What the machine does beside it
-blurs the rates, and less so the ratios: give it a quiet one.
+Needs wrk. Without etcd or its Debian package, only anchor is measured. Set FILE_UNDER_TEST to
+measure a built file instead of the sources. Use a quiet machine: other load distorts the rates and,
+to a lesser degree, the ratios.
 
-``--etcd-api`` has etcd's own client for Go ask both, over gRPC. Each client has a connection.
+``--etcd-api`` uses etcd's Go client over gRPC on both stores, with one connection per client.
 
-``--encrypted`` compares nodes that encrypt and judge tokens with such that do neither, on
-connections that stay open: what it takes to open them is taken off (``measuring.measure_open``;
-``tests.benchmarks.crowd`` measures that). Each cluster runs alone. Processor time says more than
-the rate, which has the load's own encryption in it where all share the machine.
+``--encrypted`` compares a cluster with TLS and tokens against one without, one cluster at a time.
+The cost of opening connections is subtracted (``tests.benchmarks.tls_connections`` measures it).
+CPU time is the better metric here, because the load generator's own TLS work lowers the rate.
 
-``--distance 200ms`` lays lines of that length (there and back) between the members, and has clients
-that pause between their requests, each as it likes. They count latency, in round trips.
+``--distance 200ms`` adds this round-trip time between the members and measures latency, with
+clients that pause randomly between requests.
 
-``--against COMMIT`` compares with another version of anchor instead, in short runs, since few
-percent matter there. With ``--limit 3`` the exit status is 1 if in any case a request costs over
-3 % more processor time than with that version: what others do on the machine touches that least.
-Where it does all the same, there are up to four times as many runs, until it is clear.
+``--against COMMIT`` compares with another version of anchor, in many short runs. With ``--limit 3``
+the exit status is 1 if any case needs over 3% more CPU time per request than that version. While
+the result is inconclusive, up to four times as many runs are made.
 """
 
 from __future__ import annotations
@@ -48,13 +46,14 @@ if TYPE_CHECKING:
     from tests.benchmarks.cases import Case
     from tests.benchmarks.measuring import Measured
 
-MORE_RUNS = 4  # times as many, where a limit is close
-# With --against. Two clusters of the same code differ by several percent as long as they live.
+MORE_RUNS = 4  # multiplies the run count while the comparison with a limit is inconclusive
+# With --against, restart the clusters regularly: two clusters of the same code differ by several
+# percent for as long as they run.
 RUNS_A_LIFE = 5
 
 
 def main() -> int:
-    """Run what is asked for, alternating, and print the medians as they come."""
+    """Run the requested cases, alternating between the stores, and print the medians."""
     arguments = parse()
     if arguments.trace:
         trace()
@@ -86,34 +85,34 @@ def main() -> int:
 
 
 def parse() -> argparse.Namespace:
-    """Read the command line; ``sources`` are those of the version to compare with."""
+    """Parse the command line. ``sources`` is set to the code of the version to compare with."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runs", type=int, help="of each case: 5, or 25 with --against")
-    parser.add_argument("--seconds", type=int, help="of each run: 3, or 1 with --against")
+    parser.add_argument("--runs", type=int, help="per case: 5, or 25 with --against")
+    parser.add_argument("--seconds", type=int, help="per run: 3, or 1 with --against")
     parser.add_argument("--cases", help="goals, all, none, or such as write:64:spread,read:1")
     parser.add_argument("--etcd-api", dest="cases", action="store_const", const="etcd-api")
-    parser.add_argument("--moments", action="store_true", help="failover, a million keys…")
+    parser.add_argument("--moments", action="store_true", help="also failover, load, memory")
     parser.add_argument("--distance", type=_whole_ms, default=0, metavar="TIME", help="see above")
     parser.add_argument("--without-etcd", action="store_true")
-    parser.add_argument("--trace", action="store_true", help="draw where the time of a write goes")
+    parser.add_argument("--trace", action="store_true", help="show the timeline of one write")
     parser.add_argument(
-        "--encrypted", action="store_true", help="compare encrypted connections with plain ones"
+        "--encrypted", action="store_true", help="compare TLS with plaintext connections"
     )
     parser.add_argument("--against", metavar="COMMIT", help="compare with this version, not etcd")
     parser.add_argument("--limit", type=float, metavar="PERCENT", help="see above; with --against")
-    parser.add_argument("--json", type=Path, help="write all figures to this file")
+    parser.add_argument("--json", type=Path, help="write all results to this file")
     parser.add_argument("--chart", type=Path, help="draw the ratios into this SVG file")
     arguments = parser.parse_args()
     usual = "apart" if arguments.distance else "goals"
     arguments.cases = arguments.cases or ("encrypted" if arguments.encrypted else usual)
     runs, seconds = (25, 1) if arguments.against else (5, 3)
     if arguments.distance:
-        runs, seconds = 1, 10  # what each waits for hardly differs
+        runs, seconds = 1, 10  # latency hardly varies between runs
     arguments.runs, arguments.seconds = arguments.runs or runs, arguments.seconds or seconds
     if arguments.chart and arguments.against:
         parser.error("--chart draws a comparison with etcd: leave out --against")
     if arguments.encrypted and (arguments.against or arguments.moments):
-        parser.error("--encrypted compares requests of this version: leave out the rest")
+        parser.error("--encrypted cannot be combined with --against or --moments")
     if arguments.limit is not None and not arguments.against:
         parser.error("--limit is for a comparison with another version: give --against too")
     if arguments.against:
@@ -130,7 +129,7 @@ def _whole_ms(text: str) -> int:
 
 
 def stores_of(arguments: argparse.Namespace, directory: Path) -> list[Store]:
-    """Give ours, and what it is compared with, if there is anything."""
+    """Return anchor and the store to compare it with, if there is one."""
     stores: list[Store] = [Anchor(directory / "anchor")]
     if arguments.encrypted:
         stores = [Anchor(directory / "anchor").encrypt(directory / "certificates")]
@@ -144,19 +143,19 @@ def stores_of(arguments: argparse.Namespace, directory: Path) -> list[Store]:
 
 
 def cases_for(stores: Sequence[Store], name: str) -> tuple[Case, ...]:
-    """Give the cases of this name that are worth measuring on these stores."""
+    """Return the named cases, without duplicates if there is no etcd."""
     cases, has_etcd = cases_of(name), any(isinstance(store, Etcd) for store in stores)
     return without_etcd(cases) if name == "goals" and not has_etcd else cases
 
 
 def compare(stores: Sequence[Store], arguments: argparse.Namespace, report: Report) -> None:
-    """Measure all cases on all stores in turn."""
+    """Measure every case on every store, alternating between the stores."""
     for store in stores:
         report.add(
-            "MiB when idle", store.name, median(map(resident_mebibytes, store.node_processes()))
+            "idle memory (MiB)", store.name, median(map(resident_mebibytes, store.node_processes()))
         )
     cases = cases_for(stores, arguments.cases)
-    # Reads find what they ask for: a miss costs something else.
+    # Load the keys first, because a miss has a different cost.
     for store in stores if cases else ():
         store.load(0, max(case.keys for case in cases))
     for case in cases:
@@ -167,7 +166,7 @@ def compare(stores: Sequence[Store], arguments: argparse.Namespace, report: Repo
                 for store in stores:
                     store.stop()
                     store.start_again()
-                    measure(store, case, arguments.seconds)  # it has to read its disk first
+                    measure(store, case, arguments.seconds)  # warm the caches
             for store in stores if run % 2 else stores[::-1]:
                 report.measured(case, store.name, run_once(store, stores, case, arguments))
         report.say_case(case)
@@ -179,33 +178,33 @@ def compare(stores: Sequence[Store], arguments: argparse.Namespace, report: Repo
 def run_once(
     store: Store, stores: Sequence[Store], case: Case, arguments: argparse.Namespace
 ) -> Measured:
-    """Run a case on one store; with ``--encrypted`` alone, on connections that are open."""
+    """Run a case on one store. With ``--encrypted``, stop the other and exclude handshakes."""
     if not arguments.encrypted:
         return measure(store, case, arguments.seconds)
     for each in stores:
         each.stop()
     store.start_again()
-    measure(store, case, arguments.seconds)  # it has to read its disk first
+    measure(store, case, arguments.seconds)  # warm the caches
     return measure_open(store, case, arguments.seconds)
 
 
 def is_open(report: Report, case: Case, limit: float | None) -> bool:
-    """Whether there is a limit, and more runs may tell on which side of it we are."""
+    """Return whether a limit is set and more runs are needed to decide it."""
     return limit is not None and report.is_open(case, limit)
 
 
 def measure_moments(stores: Sequence[Store], runs: int, report: Report) -> None:
-    """Look what they do when nobody asks, kill leaders, then load a million keys."""
+    """Measure idle CPU, failover time, and loading and restarting with a million keys."""
     for store in stores:
-        report.add("% of a processor when idle", store.name, moments.idle_percent(store))
+        report.add("idle CPU (% of a core)", store.name, moments.idle_percent(store))
     for _ in range(runs):
         for store in stores:
             seconds = moments.failover_seconds(store)
-            report.add("s until a write after kill -9 of the leader", store.name, seconds)
+            report.add("first write after kill -9 of the leader (s)", store.name, seconds)
     for store in stores:
         for what, figure in moments.load_many(store).items():
             report.add(what, store.name, figure)
-        report.add("s to restart with them", store.name, moments.restart_seconds(store))
+        report.add("restart with 1,000,000 keys (s)", store.name, moments.restart_seconds(store))
 
 
 if __name__ == "__main__":

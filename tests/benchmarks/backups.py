@@ -1,9 +1,8 @@
-"""``python -m tests.benchmarks.backups``: what a backup that is under way costs those who write.
+"""``python -m tests.benchmarks.backups``: the effect of a running backup on writes.
 
-The same three nodes, with a million keys, take writes in turns: while no backup is made, and while
-one is made after the other. First by a node that follows, then by the one that leads. Needs wrk;
-give it a quiet machine. On a busy one only the processor time that the nodes take for a write, what
-makes the backup aside, says anything.
+Three nodes with a million keys take writes, alternately with and without continuous backups. A
+follower makes the backups first, then the leader. Needs wrk and a quiet machine. On a busy machine
+only the nodes' CPU time per write, which excludes the backup process, is meaningful.
 """
 
 from __future__ import annotations
@@ -33,14 +32,14 @@ WARM_SECONDS = 20
 
 
 class Run(NamedTuple):
-    """What clients saw, and what the nodes took of the processor for each write."""
+    """Write throughput, and the nodes' CPU time per write."""
 
     writes_per_second: float
     cpu_microseconds_per_write: float
 
 
 class Keeping(Anchor):
-    """A cluster of which ``node1`` makes backups as long as the folder is there."""
+    """A cluster in which ``node1`` makes backups whenever the backup directory exists."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -51,7 +50,7 @@ class Keeping(Anchor):
         self._maker: NodeProcess = self._cluster.nodes[0]
 
     def lead(self, *, by_maker: bool) -> None:
-        """Let the one lead that makes them, or another one."""
+        """Transfer leadership to the node that makes the backups, or to another node."""
         wanted = self._cluster.nodes[0 if by_maker else 1]
 
         def leads() -> bool:
@@ -63,23 +62,23 @@ class Keeping(Anchor):
         eventually(f"{wanted.node_id} leads", leads)
 
     def begin(self) -> None:
-        """Return when one is being written."""
+        """Enable backups and wait until one is being written."""
         self._folder.mkdir()
         eventually("a backup is written", lambda: any(self._folder.glob(".*.part")), 120)
 
     def end(self) -> None:
-        """Return when none is."""
+        """Disable backups and wait until none is running."""
         self._folder.rename(self._folder.with_name("away"))
         for file in self._folder.with_name("away").iterdir():
             file.unlink()
         self._folder.with_name("away").rmdir()
-        for maker in self._makers():  # it takes its time
+        for maker in self._makers():  # do not wait for it to finish
             with suppress(ProcessLookupError):
                 os.kill(maker, signal.SIGTERM)
         eventually("none is under way", lambda: not self._makers())
 
     def settle(self) -> None:
-        """Return when the nodes have put in order what was written before."""
+        """Wait until the nodes have finished their background work."""
 
         def rests() -> bool:
             before = self._own_cpu_seconds()
@@ -89,30 +88,30 @@ class Keeping(Anchor):
         eventually("the nodes are done with what was written", rests, 120)
 
     def run(self, case: Case, seconds: int) -> Run:
-        """Write for so long."""
+        """Run the write load."""
         before = self._own_cpu_seconds()
         rate = measure(self, case, seconds).rate
         return Run(rate, 1e6 * (self._own_cpu_seconds() - before) / (rate * seconds))
 
     def _own_cpu_seconds(self) -> float:
-        """What the nodes have used, without what makes the backups."""
+        """Return the nodes' CPU time, excluding backup processes."""
         workers = [children_of(process)[0] for process in self.node_processes()]
         return sum(
             cpu_seconds(worker) - sum(map(cpu_seconds, children_of(worker))) for worker in workers
         )
 
     def _makers(self) -> list[int]:
-        """The process that makes a backup, if one does."""
+        """Return the PIDs of running backup processes."""
         assert self._maker.process is not None
         node, *_ = children_of(self._maker.process.pid)
         return children_of(node)
 
 
 def main() -> int:
-    """Print the rates of both, and their ratio."""
+    """Print the rates with and without backups, and their ratio."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--runs", type=int, default=5, help="of each")
-    parser.add_argument("--seconds", type=int, default=10, help="of each run")
+    parser.add_argument("--runs", type=int, default=5, help="per configuration")
+    parser.add_argument("--seconds", type=int, default=10, help="per run")
     parser.add_argument("--keys", type=int, default=MANY_KEYS)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
@@ -131,7 +130,7 @@ def main() -> int:
 
 
 def compare(store: Keeping, case: Case, arguments: argparse.Namespace, maker: str) -> None:
-    """Measure in turns."""
+    """Alternate runs with and without backups, and print the medians."""
     pairs = []
     for number in range(arguments.runs):
         runs = {}

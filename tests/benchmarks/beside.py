@@ -1,7 +1,7 @@
-"""``python -m tests.benchmarks.beside``: what a small write waits beside somebody's large job.
+"""``python -m tests.benchmarks.interference``: latency of small writes during a large request.
 
-One node, one client that writes a few bytes again and again, and beside it one job after another,
-each as long as it takes. ``--against REVISION`` does the same with an older version, in turn.
+One client writes a few bytes repeatedly to a single node while large requests run one after
+another. ``--against REVISION`` also measures an older version, alternating with this one.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ IDLE_SECONDS = 3.0
 
 
 class Job:
-    """A large request, and what has to be there for it."""
+    """A large request. An empty path means an idle period."""
 
     def __init__(self, name: str, path: str, body: bytes = b"", accept: str = "*/*") -> None:
         self.name = name
@@ -39,7 +39,7 @@ class Job:
         self._headers = {"Content-Type": NDJSON, "Accept": accept}
 
     def __call__(self, port: int) -> None:
-        """Do it to its end."""
+        """Send the request and read the whole response."""
         if not self._path:
             time.sleep(IDLE_SECONDS)
             return
@@ -54,7 +54,7 @@ class Job:
 
 
 def lines(*texts: str) -> bytes:
-    """Join them."""
+    """Join lines into a request body."""
     return "\n".join(texts).encode()
 
 
@@ -73,7 +73,7 @@ JOBS = [
 
 
 def fill(port: int) -> None:
-    """Write what the jobs read."""
+    """Write the data that the jobs read."""
     with Client(f"127.0.0.1:{port}", timeout=600) as client:
         for prefix in ("small", "gone"):
             client.load(lines(*(f'{{"key":"{prefix}/{i:06}","value":"v"}}' for i in range(KEYS))))
@@ -84,7 +84,7 @@ def fill(port: int) -> None:
 
 @contextmanager
 def writing(port: int) -> Iterator[list[float]]:
-    """Write beside whatever happens; gives how many ms each write took."""
+    """Write in the background during the block, and yield the list of latencies in ms."""
     took_ms: list[float] = []
     over = threading.Event()
 
@@ -106,7 +106,7 @@ def writing(port: int) -> Iterator[list[float]]:
 
 
 def measure(port: int, job: Callable[[int], None]) -> tuple[float, list[float]]:
-    """Do a job beside the writer: its seconds, and the writer's waits."""
+    """Run a job during the writes, and return its duration and the write latencies."""
     with writing(port) as took_ms:
         began = time.perf_counter()
         job(port)

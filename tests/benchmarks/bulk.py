@@ -1,7 +1,7 @@
-"""``python -m tests.benchmarks.bulk``: how many keys a second ``POST /kv`` and an export take.
+"""``python -m tests.benchmarks.bulk``: keys per second of an import and of an export.
 
-A new cluster for each run, since keys that are there already cost more. Beside the rate stands the
-CPU time of all nodes for each key: it says more where others use the machine too.
+Each run uses a new cluster, because overwriting costs more. The nodes' CPU time per key is printed
+too; it is more reliable than the rate on a shared machine.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from tests.cluster.processes import Cluster
 
 
 class Run(NamedTuple):
-    """Keys a second, and CPU time for each."""
+    """Import and export rates in keys per second, and CPU time per imported key."""
 
     loaded: float
     exported: float

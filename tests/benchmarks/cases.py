@@ -1,4 +1,4 @@
-"""What is measured: each case is one kind of work, by so many clients, at some of the nodes."""
+"""The benchmark cases: a workload, a number of clients, and the nodes that they connect to."""
 
 from __future__ import annotations
 
@@ -16,25 +16,26 @@ _KINDS = {
     "read": "linearizable reads",
     "lease": "lease reads",
     "stale": "stale reads",
-    "mixed": "9 reads to a write",
+    "mixed": "9 reads per write",
     "put": "puts by etcd's client",
     "range": "linearizable ranges by etcd's client",
     "grant": "leases granted and revoked by etcd's client",
-    "watch": "events of 16 writers to etcd's client",
+    "watch": "events from 16 writers to etcd's client",
     "write-or-put": "writes, each by its own protocol",
     "read-or-range": "linearizable reads, each by its own protocol",
 }
 ETCD_KINDS = frozenset({"put", "range", "grant", "watch"})
-"""Both stores are asked by the same program, over gRPC."""
+"""Workloads that the same gRPC client runs on both stores."""
 OWN_KINDS = {"write-or-put": ("write", "put"), "read-or-range": ("read", "range")}
-"""Each store is asked as is usual for it: ours over HTTP, etcd by its client for Go."""
-_PLACES = {"leader": "", "follower": " of a follower", "spread": " of all nodes"}
+"""Workloads over each store's native protocol: HTTP for anchor, the Go client for etcd."""
+_PLACES = {"leader": "", "follower": " on a follower", "spread": " on all nodes"}
 
 
 class Case(NamedTuple):
-    """``kind``: write, read (linearizable), lease, stale, or mixed: nine reads to a write.
+    """One benchmark case.
 
-    And those of ``ETCD_KINDS`` and ``OWN_KINDS``; a watch has as many watchers as clients.
+    ``kind`` is write, read (linearizable), lease, stale, mixed (nine reads per write), or a key of
+    ``ETCD_KINDS`` or ``NATIVE_KINDS``. For a watch, ``clients`` is the number of watchers.
     """
 
     kind: str
@@ -42,16 +43,16 @@ class Case(NamedTuple):
     place: str = "leader"
     value_bytes: int = SMALL_BYTES
     keys: int = KEYS
-    pause_ms: int = 0  # of each client after an answer, on average: then they are independent
+    pause_ms: int = 0  # mean pause after each response; makes the clients independent
 
     def asked_of(self, *, etcd: bool) -> Case:
-        """Give what is asked of one of the two stores."""
+        """Return the concrete case to run on anchor or on etcd."""
         kinds = OWN_KINDS.get(self.kind)
         return self if kinds is None else self._replace(kind=kinds[etcd])
 
     @property
     def short_name(self) -> str:
-        """What it is called below a heading that says who asks."""
+        """The name without the protocol, for use below a heading that states it."""
         return re.sub(r" (by|to) etcd's client|, each by its own protocol", "", str(self))
 
     def __str__(self) -> str:
@@ -63,7 +64,7 @@ class Case(NamedTuple):
 
 
 class Goal(NamedTuple):
-    """A ratio that a case has to reach: at least for a rate, at most for anything else."""
+    """A target ratio: a minimum for a rate, a maximum for any other metric."""
 
     case: Case
     figure: str  # rate, p50_ms, p99_ms or cpu_seconds
@@ -98,7 +99,7 @@ ENCRYPTED_GOALS = (
     Goal(Case("lease", 64), "rate", 0.85),
     Goal(Case("lease", 64), "cpu_seconds", 1 / 0.85),
 )
-"""To nodes that neither encrypt nor judge."""
+"""Relative to a cluster without TLS and authorization."""
 
 APART = tuple(
     Case(kind, clients, place, keys=1000, pause_ms=300)
@@ -108,7 +109,7 @@ APART = tuple(
 )
 
 APART_GOALS = tuple(Goal(case, "p50_ms", 1.05) for case in APART)
-"""Where members are far apart."""
+"""For members with a long round-trip time between them."""
 
 ALL = tuple(
     [
@@ -126,12 +127,12 @@ ALL = tuple(
 
 
 def cases_of(name: str) -> tuple[Case, ...]:
-    """Those of a name, like ``goals``; or such as ``write:192:spread:1024,read:1``."""
+    """Return a named set of cases, or parse a list like ``write:192:spread:1024,read:1``."""
     return _NAMED[name] if name in _NAMED else tuple(map(_case, name.split(",")))
 
 
 def without_etcd(cases: tuple[Case, ...]) -> tuple[Case, ...]:
-    """Give what is asked of ours, each once: some cases differ only in how etcd is asked."""
+    """Return anchor's side of the cases, without those that differ only for etcd."""
     return tuple(dict.fromkeys(case.asked_of(etcd=False) for case in cases))
 
 

@@ -1,4 +1,4 @@
-"""The ratios to etcd as bars, for the manual."""
+"""Draws the throughput ratios to etcd as a bar chart for the manual."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from tests.benchmarks.report import Report
 
 _WIDTH, _LEFT, _RIGHT, _BAR, _GAP, _HEAD = 760, 270, 60, 20, 12, 42
-# Readable on a white page and on a dark one.
+# Readable on light and dark backgrounds.
 _STYLE = (
     "text{font:13px system-ui,sans-serif;fill:#57606a}.head{font-weight:600;font-size:15px}"
     ".figure{font-weight:600}.bar{fill:#2f81f7}.less{fill:#d4802b}"
@@ -21,14 +21,14 @@ _STYLE = (
 
 
 def draw(report: Report) -> str:
-    """How many times etcd's requests per second each case does, as SVG."""
+    """Return an SVG of each case's request rate relative to etcd."""
     ratios = {case: median(report.ratios(case)) for case in report.cases if report.ratios(case)}
     groups = {
-        "Requests per second, both over HTTP; etcd = 1": [
+        "HTTP on both (etcd's JSON gateway); etcd = 1": [
             case for case in ratios if case.kind not in ETCD_KINDS | OWN_KINDS.keys()
         ],
-        "anchor over HTTP, etcd by its own client": [c for c in ratios if c.kind in OWN_KINDS],
-        "Both by etcd's client": [case for case in ratios if case.kind in ETCD_KINDS],
+        "anchor over HTTP, etcd over gRPC": [c for c in ratios if c.kind in OWN_KINDS],
+        "gRPC on both (etcd's Go client)": [case for case in ratios if case.kind in ETCD_KINDS],
     }
     scale = (_WIDTH - _LEFT - _RIGHT) / max([1.0, *ratios.values()])
     parts, y = [], 0

@@ -1,8 +1,8 @@
-"""``python -m tests.benchmarks.crowd``: what new encrypted connections cost, and who waits beside.
+"""``python -m tests.benchmarks.tls_connections``: the cost of new TLS connections.
 
-First ``openssl`` opens one connection after the other, and the nodes' processor time tells how many
-a core can take in a second. Then thousands come at once, and none finishes its handshake: a client
-that has been there before tells how long its answers took, without them and beside them.
+First ``openssl`` opens connections one after another, and the nodes' CPU time gives the handshakes
+per second and core. Then thousands of connections arrive at once and never finish their handshakes,
+while an established client measures its latency.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ from tests.benchmarks.stores import Anchor
 from tests.benchmarks.wrk import cpu_seconds
 
 PAUSE_SECONDS = 0.01
-FRIEND_SECONDS = 12  # longer than the crowd is there
+FRIEND_SECONDS = 12  # longer than the burst lasts
 PATIENCE_SECONDS = 60.0
 
 
 def connections_a_core(store: Anchor, address: str, version: str, seconds: int) -> float:
-    """Connect again and again; how often a second of processor time is enough for."""
+    """Connect repeatedly and return the handshakes per second of the nodes' CPU time."""
     before = sum(map(cpu_seconds, store.node_processes()))
     told = subprocess.run(
         ["openssl", "s_time", "-connect", address, "-new", "-time", str(seconds), version],
@@ -49,7 +49,7 @@ def connections_a_core(store: Anchor, address: str, version: str, seconds: int) 
 
 
 def waits_of_a_friend(address: str, certificates: Path) -> list[float]:
-    """Ask again and again on one connection; gives how many ms each answer took."""
+    """Send reads on one connection and return their latencies in ms."""
     trust = ssl.create_default_context(cafile=certificates / AUTHORITY_FILE)
     token = (certificates / ADMIN_TOKEN_FILE).read_text().strip()
     fields = {"Authorization": f"Bearer {token}", "X-Consistency": "lease"}
@@ -67,7 +67,7 @@ def waits_of_a_friend(address: str, certificates: Path) -> list[float]:
 
 
 def crowd(address: str, count: int) -> float:
-    """Come with so many, of which half say hello; gives how long the last to be ended was there."""
+    """Open ``count`` connections, half with a ClientHello, and return the longest lifetime."""
     hello = ssl.MemoryBIO()
     with suppress(ssl.SSLWantReadError):
         ssl.create_default_context().wrap_bio(
@@ -96,10 +96,10 @@ def crowd(address: str, count: int) -> float:
 
 
 def main() -> int:
-    """Print a line for each figure."""
+    """Print one line per measurement."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--count", type=int, default=5000, help="of those that come at once")
-    parser.add_argument("--seconds", type=int, default=5, help="for each version of TLS")
+    parser.add_argument("--count", type=int, default=5000, help="connections in the burst")
+    parser.add_argument("--seconds", type=int, default=5, help="per TLS version")
     arguments = parser.parse_args()
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
@@ -111,14 +111,14 @@ def main() -> int:
             address = urlsplit(store.urls()[0]).netloc
             for version in ("-tls1_2", "-tls1_3"):
                 rate = connections_a_core(store, address, version, arguments.seconds)
-                print(f"{version[1:]}: {rate:.0f} new connections a second and core", flush=True)
+                print(f"{version[1:]}: {rate:.0f} new connections per second and core", flush=True)
             for count in (0, arguments.count):
                 friend = pool.submit(waits_of_a_friend, address, certificates)
                 seconds = crowd(address, count)
                 took_ms = friend.result()
                 print(
-                    f"beside {count} that came at once, each ended within {seconds:.1f} s: "
-                    f"an answer took {median(took_ms):.1f} ms, {max(took_ms):.1f} at most",
+                    f"burst of {count} connections, all closed within {seconds:.1f} s: "
+                    f"read latency {median(took_ms):.1f} ms, {max(took_ms):.1f} at most",
                     flush=True,
                 )
         finally:

@@ -1,6 +1,6 @@
-"""Sites that are far apart, on one machine: whoever calls a node's peer port does so over a relay.
+"""Simulates distant sites on one machine by putting a delaying relay before each peer port.
 
-Each node has a line of its own, as a site has. Clients are at the node that they ask.
+Each node has its own link. Client connections are not delayed.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ BYTES_PER_SECOND = 12_500_000  # 100 Mbit/s
 
 @contextmanager
 def links(round_trip_ms: int) -> Iterator[Callable[[int], int]]:
-    """Give what lays a line of this length to a port, and says where that begins."""
+    """Yield a function that starts a relay to a port and returns the relay's own port."""
     relays: list[subprocess.Popen[bytes]] = []
 
     def link_to(port: int) -> int:

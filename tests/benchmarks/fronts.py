@@ -1,9 +1,9 @@
-"""``python -m tests.benchmarks.fronts``: what more cores, and front processes, do for a node.
+"""``python -m tests.benchmarks.frontends``: the effect of more cores and of frontends.
 
-Three nodes, each a cluster of its own, take turns under the same load: one on one core, one on two,
-and one on two with ``--workers``. Their clients have the same cores. What counts is the processor
-time of a request: that of the node's own process says how much one node can do where there are
-cores enough, and that of the others how many of them it can keep busy. Needs wrk, and two cores.
+Three single-node clusters take the same load in turn: on one core, on two, and on two with
+``--workers``. The clients share those cores. The main process's CPU time per request bounds a
+node's throughput, and the frontends' share shows how many of them it can keep busy. Needs wrk and
+two cores.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.cli.config.default_workers import workers_for
 from tests.benchmarks.stores import VALUE
 from tests.benchmarks.wrk import cpu_seconds, run_wrk
 from tests.cluster.processes import Cluster, children_of, running_cluster
@@ -34,30 +33,23 @@ _SCRIPTS = {
 
 
 class Setup(NamedTuple):
-    """What a node has."""
+    """A node's cores and frontend count."""
 
     cores: int
     workers: int
 
 
 class Served(NamedTuple):
-    """Requests a second, and µs of processor time of each: the node's own, and the others'."""
+    """Requests per second, and CPU µs per request in the main process and in the frontends."""
 
     rate: float
     own_us: float
     others_us: float
 
-    def rate_on(self, cores: int) -> float:
-        """Work out what it does at most where each process, as many as by default, has a core.
-
-        At most: more front processes gather fewer requests each, which costs the node's own more.
-        """
-        return 1e6 / max(self.own_us, self.others_us / workers_for(cores))
-
 
 @contextmanager
 def on_cores(count: int) -> Iterator[None]:
-    """Have what is started meanwhile run on so many cores."""
+    """Restrict the processes started during the block to ``count`` cores."""
     cores = os.sched_getaffinity(0)
     os.sched_setaffinity(0, sorted(cores)[:count])
     try:
@@ -67,7 +59,7 @@ def on_cores(count: int) -> Iterator[None]:
 
 
 def measure(cluster: Cluster, script: str, clients: int, seconds: int) -> Served:
-    """Have so many clients ask for so long."""
+    """Run one load and return its result."""
     (node,) = cluster.nodes
     assert node.process is not None
     own, *fronts = children_of(node.process.pid)
@@ -85,7 +77,7 @@ def measure(cluster: Cluster, script: str, clients: int, seconds: int) -> Served
 def compare(
     clusters: dict[Setup, Cluster], script: str, clients: int, asked: argparse.Namespace
 ) -> list[Served]:
-    """Give the medians of each."""
+    """Return the median result of each cluster."""
     found: dict[Setup, list[Served]] = {setup: [] for setup in clusters}
     for _ in range(asked.runs):
         for setup, cluster in clusters.items():
@@ -96,7 +88,7 @@ def compare(
 
 @contextmanager
 def running(setup: Setup) -> Iterator[Cluster]:
-    """Give a node that has the keys."""
+    """Yield a running single-node cluster with the keys loaded."""
     lines = "\n".join(json.dumps({"key": f"key{n + 1}", "value": VALUE}) for n in range(KEYS))
     as_lines = {"Content-Type": "application/x-ndjson"}
     with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
@@ -126,9 +118,9 @@ def main() -> int:
                 figures[case] = compare(clusters, script, clients, asked)
                 for (cores, workers), served in zip(clusters, figures[case], strict=True):
                     print(
-                        f"{case}, cores {cores}, --workers {workers}: {served.rate:,.0f} a second; "
-                        f"{served.own_us:.1f} µs of the node's own process, "
-                        f"{served.others_us:.1f} µs of the others",
+                        f"{case}, cores {cores}, --workers {workers}: {served.rate:,.0f}/s; "
+                        f"{served.own_us:.1f} µs in the main process, "
+                        f"{served.others_us:.1f} µs in the frontends",
                         flush=True,
                     )
     if asked.json:

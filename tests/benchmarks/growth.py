@@ -1,12 +1,11 @@
-"""``python -m tests.benchmarks.growth``: whether more keys, larger values and so on make it slow.
+"""``python -m tests.benchmarks.growth``: throughput with more keys, larger values and so on.
 
-Each row of the table is a cluster that has more than the first one in one respect. Both are there
-at the same time, and are asked in turns, so that a busy machine slows both alike. They are warm:
-each has served for a while. Processor time a request says more than the rate where others use the
-machine.
+Each row is a cluster that differs from the baseline in one respect. The row's cluster and a
+baseline cluster run at the same time, are warmed up, and are measured alternately, so that other
+load slows both alike. On a shared machine, CPU time per request is more reliable than the rate.
 
-What is loaded lies in a directory of its own until the row is measured, and may be loaded before:
-``--prepare`` does no more than that. Needs wrk; 10 GB of disk, and 5 GB of memory.
+The loaded data is kept in a directory until the row is measured; ``--prepare`` only loads it. Needs
+wrk, 10 GB of disk and 5 GB of memory.
 """
 
 from __future__ import annotations
@@ -33,13 +32,13 @@ from tests.cluster.processes import eventually
 
 KINDS = ("write", "read", "lease")
 CLIENTS = 64
-WARM_SECONDS = 5  # at least
+WARM_SECONDS = 5  # minimum
 LOADED_AT_ONCE = 250_000  # keys
-FEWEST = "fewest"  # the store of the first row
+FEWEST = "baseline"
 
 
 class Row(NamedTuple):
-    """What is in a cluster, and who is there beside those that ask."""
+    """A cluster's data, open watches and TLS setting."""
 
     name: str
     keys: int = 10_000
@@ -48,11 +47,11 @@ class Row(NamedTuple):
     is_encrypted: bool = False
 
     def case(self, kind: str) -> Case:
-        """What is measured there."""
+        """Return the benchmark case for this row."""
         return Case(kind, CLIENTS, value_bytes=self.value_bytes, keys=self.keys)
 
 
-FIRST = Row("10,000 keys, as beside it")
+FIRST = Row("10,000 keys (baseline)")
 ROWS = {
     "10k": FIRST,
     "1m": Row("1 million keys", 1_000_000),
@@ -61,13 +60,13 @@ ROWS = {
     "1m-1k-values": Row("1 million values of 1 KiB", 1_000_000, 1 << 10),
     "64k-values": Row("values of 64 KiB", value_bytes=1 << 16),
     "watches": Row("1,000 watches", watches=1000),
-    "tls": Row("encrypted, with tokens", is_encrypted=True),
+    "tls": Row("TLS and tokens", is_encrypted=True),
 }
-"""Ten million values of 1 KiB would take 60 GB on three nodes, and of 64 KiB four thousand."""
+"""Ten million values would take 60 GB on three nodes at 1 KiB each, and 4 TB at 64 KiB."""
 
 
 def prepared(row: Row, directory: Path) -> Anchor:
-    """Give a cluster that has these keys, and does not run. A load that broke off goes on."""
+    """Return a stopped cluster that holds the row's keys. An interrupted load is resumed."""
     file, loaded = directory / "loaded.json", 0
     ports: list[int] = []
     if file.exists():
@@ -90,25 +89,25 @@ def prepared(row: Row, directory: Path) -> Anchor:
 
 
 def _is_idle(store: Anchor) -> bool:
-    """Whether the nodes use next to nothing of a processor: tables are merged after a load."""
+    """Return whether the nodes are idle. RocksDB compacts for a while after a load."""
     before = sum(map(cpu_seconds, store.node_processes()))
     time.sleep(0.5)
     return sum(map(cpu_seconds, store.node_processes())) - before < 0.1
 
 
 def warm(store: Anchor, row: Row) -> None:
-    """Write until most blocks of the tables were asked for, and lie in memory: each has dozens."""
+    """Write until most table blocks, each of which holds dozens of keys, are cached."""
     written = 0.0
     while written < max(1, row.keys // 20):
         written += WARM_SECONDS * measure(store, row.case("write"), WARM_SECONDS).rate
 
 
 def compare(row: Row, directory: Path, asked: argparse.Namespace) -> Report:
-    """Measure a row, and beside it a cluster like that of the first."""
+    """Measure a row against a baseline cluster."""
     report = Report(FEWEST)
     rows = {FEWEST: FIRST, OURS: row}
     stores = {name: prepared(each, directory / name) for name, each in rows.items()}
-    run_once = measure_open if row.is_encrypted else measure  # to open them costs something else
+    run_once = measure_open if row.is_encrypted else measure  # exclude TLS handshakes
     try:
         for name, store in stores.items():
             store.start_again()
@@ -122,8 +121,8 @@ def compare(row: Row, directory: Path, asked: argparse.Namespace) -> Report:
                         report.measured(Case(kind, CLIENTS), name, figures)
         for name, store in stores.items():
             memory = map(resident_mebibytes, store.node_processes())
-            report.add("MiB of a node", name, median(memory))
-            report.add("s until a node is back", name, restart_seconds(store))
+            report.add("memory per node (MiB)", name, median(memory))
+            report.add("restart (s)", name, restart_seconds(store))
     finally:
         for store in stores.values():
             store.stop()
@@ -134,11 +133,11 @@ def main() -> int:
     """Load, measure, and print one row."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("row", choices=ROWS)
-    parser.add_argument("--runs", type=int, default=3, help="of each kind of request")
-    parser.add_argument("--seconds", type=int, default=2, help="of each run")
+    parser.add_argument("--runs", type=int, default=3, help="per kind of request")
+    parser.add_argument("--seconds", type=int, default=2, help="per run")
     parser.add_argument("--directory", type=Path, help="where to keep what is loaded")
     parser.add_argument("--prepare", action="store_true", help="load only; needs --directory")
-    parser.add_argument("--json", type=Path, help="write all figures to this file")
+    parser.add_argument("--json", type=Path, help="write all results to this file")
     asked = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         directory = asked.directory or Path(name)

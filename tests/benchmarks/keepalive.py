@@ -1,7 +1,7 @@
-"""A load of many clients, each of which knows which answers are its own.
+"""A load generator in which each connection has its own sequence of requests.
 
-wrk is the better load where all requests are alike, but it does not tell a script whose turn it is,
-so with it each client needs a thread. Here one process serves all of them, at about its cost.
+wrk does not tell a script which connection a request is for, so per-client state would need one
+thread per client. This generator serves all clients in one process, at about wrk's cost.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _ANSWER_BYTES = 4096
 
 
 class Clients:
-    """So many clients of one node, each with a connection that it keeps."""
+    """Clients of one node, each with a persistent connection."""
 
     def __init__(self, url: str, count: int) -> None:
         address = urlsplit(url)
@@ -41,7 +41,7 @@ class Clients:
             client.close()
 
     def run(self, requests: Sequence[Iterator[bytes]], seconds: float) -> Figures:
-        """Let each send its next request when it has the answer to the one before, all 200."""
+        """Run the clients with one request in flight each. Every response must be a 200."""
         clients: dict[int, tuple[socket.socket, Callable[[], bytes]]] = {
             client.fileno(): (client, each.__next__)
             for client, each in zip(self._sockets, requests, strict=True)

@@ -1,4 +1,4 @@
-"""On what all this is measured: read from the machine, for the manual."""
+"""Describes the benchmark machine for the manual."""
 
 from __future__ import annotations
 
@@ -9,18 +9,20 @@ import subprocess
 import sys
 from pathlib import Path
 
+from anchor.settings import VERSION
 from tests.benchmarks.stores import Etcd
 
 
 def describe() -> str:
-    """Say what the hardware is, and the versions of what takes part."""
+    """Return the hardware and the versions of the software involved."""
     about = Path("/proc/cpuinfo").read_text()
-    is_systems = sys.base_prefix == "/usr"  # others may be built without optimizations
+    is_systems = sys.base_prefix == "/usr"  # other builds may lack optimizations
     parts = {
         f"{len(os.sched_getaffinity(0))} cores": processor(about),
         f"{os.sysconf('SC_PAGE_SIZE') * os.sysconf('SC_PHYS_PAGES') / 2**30:.0f} GiB": "of memory",
         "Linux": ".".join(platform.release().split(".")[:2]),
         "Python": platform.python_version() + (" of the distribution" if is_systems else ""),
+        "anchor": VERSION,
         "etcd": _version(Etcd.program() or "etcd", "--version"),
         "wrk": _version("wrk", "-v"),
     }
@@ -29,7 +31,7 @@ def describe() -> str:
 
 
 def processor(about: str) -> str:
-    """Give its name, of what ``/proc/cpuinfo`` tells, without its maker's signs."""
+    """Return the processor's name from ``/proc/cpuinfo``, without trademark signs."""
     found = re.search(r"^model name\s*: (.*)", about, re.MULTILINE)
     name = found[1] if found else platform.machine()
     plain = re.sub(r"\((?:R|TM)\)|\b(?:CPU|Processor)\b|@", " ", name, flags=re.IGNORECASE)
@@ -37,7 +39,7 @@ def processor(about: str) -> str:
 
 
 def _version(*command: str) -> str:
-    """Ask a program for it; nothing where it is not there."""
+    """Return a program's version, or "" if it is not installed."""
     try:
         said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""One case on one store: what the clients saw, and what it cost the machine."""
+"""Measures one case on one store: what the clients observe, and the resources used."""
 
 from __future__ import annotations
 
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
 
 _SYNCS = ",".join(
     f"syscalls:sys_enter_{call}"
-    for call in ("fsync", "fdatasync", "io_submit")  # the last is how anchor has the kernel do it
+    for call in ("fsync", "fdatasync", "io_submit")  # anchor syncs its log with io_submit
 )
 
 
-_OPENING_SECONDS = 2  # more than all connections take to open
+_OPENING_SECONDS = 2  # longer than opening all connections takes
 
 
 class Measured(NamedTuple):
-    """Rates are requests per second; the last three are for 1,000 requests, of all nodes.
+    """The result of a run. The last three fields are per 1,000 requests, summed over all nodes.
 
-    ``sent_kib`` is what went over loopback, the clients' part included. ``syncs`` is None where
-    ``perf`` cannot count them.
+    ``rate`` is in requests per second. ``sent_kib`` is the loopback traffic, including the
+    clients'. ``syncs`` is None if ``perf`` cannot count them.
     """
 
     rate: float
@@ -48,7 +48,7 @@ class Measured(NamedTuple):
 
 
 class _Run(NamedTuple):
-    """What one run came to, all in all; ``seconds`` as the clients took it."""
+    """The totals of one run. ``seconds`` is the duration that the clients measured."""
 
     requests: float
     seconds: float
@@ -58,7 +58,7 @@ class _Run(NamedTuple):
     clients: list[Figures]
 
     def per_second(self) -> Measured:
-        """Say it as rates."""
+        """Convert the totals to rates."""
         thousands = self.requests / 1000
         return Measured(
             self.requests / self.seconds,
@@ -72,16 +72,16 @@ class _Run(NamedTuple):
 
 
 def measure(store: Store, case: Case, seconds: int) -> Measured:
-    """Run a case for so long."""
+    """Run a case for the given time."""
     return _count(store, case, seconds).per_second()
 
 
 def measure_open(store: Store, case: Case, seconds: int) -> Measured:
-    """Run it for so long on connections that are open already.
+    """Run a case, excluding the cost of opening connections.
 
-    Clients of wrk open theirs as they begin. So they run twice, for a little while and for as much
-    longer as was asked for, and what the first run did and used is taken off the second: what is
-    left has nobody's beginning in it. The latencies are those of the second run as a whole.
+    wrk opens its connections when it starts. So the case runs twice, briefly and then ``seconds``
+    longer, and the first run's totals are subtracted from the second's. The latencies are those of
+    the whole second run.
     """
     short, long = (
         _count(store, case, each) for each in (_OPENING_SECONDS, _OPENING_SECONDS + seconds)
@@ -104,7 +104,7 @@ def _count(store: Store, case: Case, seconds: int) -> _Run:
     with _counted_syncs(store) as syncs:
         figures = _run(store, urls[case.place], case, seconds)
     requests = sum(each.requests for each in figures)
-    assert requests, f"nobody was answered within {seconds} s: the machine is too busy"
+    assert requests, f"no response within {seconds} s: the machine is too busy"
     return _Run(
         requests,
         requests / sum(each.rate for each in figures),
@@ -116,7 +116,7 @@ def _count(store: Store, case: Case, seconds: int) -> _Run:
 
 
 def _run(store: Store, urls: list[str], case: Case, seconds: int) -> list[Figures]:
-    """Let the clients share the nodes, at the same time."""
+    """Run the load, with the clients divided among the URLs."""
     case = case.asked_of(etcd=isinstance(store, Etcd))
     if case.kind in ETCD_KINDS:
         return [run_etcd_load(urls, case, seconds)]
@@ -139,7 +139,7 @@ def _loopback_bytes() -> int:
 
 @contextlib.contextmanager
 def _counted_syncs(store: Store) -> Iterator[list[int]]:
-    """Give a list that has how often the nodes called fsync, at the end, if that can be known."""
+    """Yield a list that receives the nodes' sync count after the block, if perf is available."""
     counted: list[int] = []
     if shutil.which("perf") is None:
         yield counted
@@ -167,7 +167,7 @@ def _counted_syncs(store: Store) -> Iterator[list[int]]:
 
 
 def resident_mebibytes(process_id: int) -> float:
-    """The resident memory of a process and its children."""
+    """Return the resident memory of a process and its children."""
     own = re.search(r"VmRSS:\s+(\d+)", Path(f"/proc/{process_id}/status").read_text())
     return (int(own[1]) if own else 0) / 1024 + sum(
         map(resident_mebibytes, children_of(process_id))

@@ -1,4 +1,4 @@
-"""What is measured once in a while rather than per second: failover, loading, memory."""
+"""Measurements other than request rates: idle CPU, failover, bulk load, memory and restart."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ IDLE_SECONDS = 10
 
 
 def idle_percent(store: Store) -> float:
-    """What a node uses of a processor while nobody asks."""
+    """Return an idle node's CPU use, in percent of a core."""
     processes = store.node_processes()
     before = sum(map(cpu_seconds, processes))
     time.sleep(IDLE_SECONDS)
@@ -27,7 +27,7 @@ def idle_percent(store: Store) -> float:
 
 
 def failover_seconds(store: Store) -> float:
-    """From kill -9 of the leader to the first write that another node has done."""
+    """Return the time from killing the leader to the first successful write."""
     _, survivor, _ = store.urls()
     store.kill_leader()
     killed_at = time.monotonic()
@@ -38,18 +38,18 @@ def failover_seconds(store: Store) -> float:
 
 
 def load_many(store: Store) -> dict[str, float]:
-    """Load a million keys: how fast, and what a node holds in memory then."""
+    """Load a million keys, and return the rate and a node's memory afterwards."""
     began = time.monotonic()
     store.load(0, MANY_KEYS)
     rate = MANY_KEYS / (time.monotonic() - began)
     memory = median(map(resident_mebibytes, store.node_processes()))
-    return {"loaded keys/s": rate, "MiB with 1,000,000 keys": memory}
+    return {"bulk load (keys/s)": rate, "memory with 1,000,000 keys (MiB)": memory}
 
 
 def restart_seconds(store: Store) -> float:
-    """Kill the leader of many keys, and see how long it takes until the cluster is whole again."""
+    """Kill the leader, and return the time from restarting it until the cluster is healthy."""
     store.kill_leader()
-    eventually("somebody else leads", lambda: len(store.urls()) == 2)
+    eventually("another node leads", lambda: len(store.urls()) == 2)
     began = time.monotonic()
     store.start_again()
     return time.monotonic() - began

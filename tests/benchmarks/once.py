@@ -1,9 +1,9 @@
-"""``python -m tests.benchmarks.once``: what it costs to write exactly once.
+"""``python -m tests.benchmarks.exactly_once``: the cost of exactly-once writes.
 
-Writes in sessions (one for each client), and then writes with an idempotency key, are compared with
-writes without them by the same clients on the same connections. The two take turns of a moment
-each: a disk has good and bad seconds, and both shall have their share of them. No two clusters are
-quite alike either, so there are some, one after the other. FILE_UNDER_TEST measures a built file.
+Writes in sessions (one per client), and then writes with idempotency keys, are compared with plain
+writes on the same connections. The kinds alternate in short rounds, so that both see the disk's
+fast and slow periods. Several clusters are measured in sequence, because no two perform quite
+alike. Set FILE_UNDER_TEST to measure a built file.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ from tests.benchmarks.wrk import Figures, cpu_seconds
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-KINDS = ("session", "key")  # what keys leave behind slows the others down
-WRITTEN_AHEAD = 400  # requests of each client for each second
+KINDS = ("session", "key")  # in this order, because stored idempotency keys slow later runs
+WRITTEN_AHEAD = 400  # requests per client and second
 
 _PUT = b"PUT /kv/key%%d HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n%%b\r\n%b" % (
     len(VALUE),
@@ -38,7 +38,7 @@ _PUT = b"PUT /kv/key%%d HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n%%b
 
 
 def open_sessions(url: str, count: int) -> list[str]:
-    """Open so many sessions at a node."""
+    """Open sessions on a node and return their IDs."""
     connection = http.client.HTTPConnection(url.removeprefix("http://"))
     sessions = []
     for _ in range(count):
@@ -51,8 +51,8 @@ def open_sessions(url: str, count: int) -> list[str]:
 
 
 def requests_of(kind: str, session: str, seed: int) -> Iterator[bytes]:
-    """What one client sends: writes of this kind, for ever."""
-    keys = random.Random(f"{kind} {seed}")  # or one kind would write what the other just wrote
+    """Yield one client's endless sequence of writes."""
+    keys = random.Random(f"{kind} {seed}")  # each kind uses its own key sequence
     sequence = 0
     fields = b""
     while True:
@@ -67,14 +67,14 @@ def requests_of(kind: str, session: str, seed: int) -> Iterator[bytes]:
 
 
 class WrittenAhead:
-    """Requests that are put together before they are needed: clients share the machine."""
+    """Builds requests in advance, because the clients share the CPU with the nodes."""
 
     def __init__(self, requests: Iterator[bytes]) -> None:
         self._requests = requests
         self._ready: deque[bytes] = deque()
 
     def have(self, count: int) -> None:
-        """Put requests together until so many are ready."""
+        """Build requests until ``count`` are ready."""
         self._ready.extend(islice(self._requests, max(0, count - len(self._ready))))
 
     def __iter__(self) -> Iterator[bytes]:
@@ -85,23 +85,23 @@ class WrittenAhead:
 
 
 class Turn(NamedTuple):
-    """One turn of one kind. What the nodes spend does not depend on what else the machine does."""
+    """One round of one kind. Unlike the rate, CPU time does not depend on other load."""
 
     figures: Figures
-    cpu_seconds: float  # of all three nodes together
+    cpu_seconds: float  # summed over the three nodes
 
 
 class Total(NamedTuple):
-    """All turns of one kind on one cluster."""
+    """All rounds of one kind on one cluster."""
 
     rate: float
     p50_ms: float
     p99_ms: float
-    cpu_us: float  # for each write
+    cpu_us: float  # per write
 
     @classmethod
     def of(cls, turns: list[Turn]) -> Total:
-        """Add them up; the latencies are the medians of theirs."""
+        """Sum the rounds. The latencies are the medians over the rounds."""
         figures = [turn.figures for turn in turns]
         requests = sum(each.requests for each in figures)
         return cls(
@@ -114,7 +114,7 @@ class Total(NamedTuple):
 
 def measure(store: Anchor, arguments: argparse.Namespace) -> dict[str, tuple[Total, Total]]:
     """Compare each kind with plain writes, on a cluster that was just started."""
-    store.load(0, KEYS)  # or whoever comes later would find more there
+    store.load(0, KEYS)  # otherwise later rounds would see more keys
     url, count = store.urls()[0], arguments.clients
     clients = Clients(url, count)
     sessions = open_sessions(url, count)
@@ -136,7 +136,7 @@ def measure(store: Anchor, arguments: argparse.Namespace) -> dict[str, tuple[Tot
     for kind in KINDS:
         turns: dict[str, list[Turn]] = {"plain": [], kind: []}
         for number in range(arguments.turns):
-            # Neither shall always come after the other.
+            # Alternate which kind goes first.
             for each in ("plain", kind) if number % 2 else (kind, "plain"):
                 turns[each].append(take_turn(each))
         found[kind] = Total.of(turns["plain"]), Total.of(turns[kind])
@@ -145,7 +145,7 @@ def measure(store: Anchor, arguments: argparse.Namespace) -> dict[str, tuple[Tot
 
 
 def report(kind: str, totals: list[tuple[Total, Total]]) -> None:
-    """Print the medians of all clusters, and how they compare with the plain writes beside them."""
+    """Print the medians over all clusters, and the ratios to plain writes."""
     rates = sorted(total.rate / plain.rate for plain, total in totals)
     costs = [total.cpu_us / plain.cpu_us for plain, total in totals]
     for name, place in (("plain", 0), (kind, 1)):
@@ -165,8 +165,8 @@ def main() -> int:
     """Measure some clusters, and print medians and ratios."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--clusters", type=int, default=7)
-    parser.add_argument("--turns", type=int, default=60, help="of each kind, on each cluster")
-    parser.add_argument("--seconds", type=float, default=0.15, help="that a turn takes")
+    parser.add_argument("--turns", type=int, default=60, help="rounds per kind and cluster")
+    parser.add_argument("--seconds", type=float, default=0.15, help="per round")
     parser.add_argument("--clients", type=int, default=64)
     arguments = parser.parse_args()
     clusters = []

@@ -1,9 +1,8 @@
-"""``python -m tests.benchmarks.overload``: more than a cluster can do, and what becomes of it.
+"""``python -m tests.benchmarks.overload``: behaviour under more load than a cluster can serve.
 
-Each case lets thousands of clients ask as fast as they are answered, for much longer than it takes
-to fill every queue. What has to hold is written beside each figure, and the exit code is 1 where
-something does not: the leader leads on, whoever is turned away is told when to come again, memory
-has a bound, and a client that comes when the crowd has left is served at once. Needs wrk, and
+In each case, thousands of clients send requests without pause for much longer than it takes to fill
+every queue. The exit code is 1 unless the leader keeps its term, every rejection has a Retry-After
+header, memory stays bounded, and a client is served promptly after the load ends. Needs wrk, and
 ``ulimit -n`` above the number of clients.
 """
 
@@ -24,17 +23,17 @@ from tests.benchmarks.stores import VALUE
 from tests.cluster.processes import Cluster, children_of
 
 CROWD = 9_900
-"""A node takes 10,000 connections; somebody else has to get in afterwards."""
+"""A node accepts 10,000 connections, and another client must be able to connect afterwards."""
 
 MEMORY_MIB_MAX = 700
 RECOVERY_SECONDS_MAX = 5.0
-"""What the crowd asked before it left is done first: ten thousand requests."""
+"""The node first works off up to 10,000 requests that the load left behind."""
 
 _MEBIBYTE = 1 << 20
 
 
 class Case(NamedTuple):
-    """So many clients, and what each asks for."""
+    """A number of clients and the request that they send."""
 
     name: str
     clients: int
@@ -73,7 +72,7 @@ end
 
 
 def press(case: Case, port: int, seconds: int) -> tuple[int, int, int]:
-    """Let all clients ask; give how many answers were good, said to come again, or were neither."""
+    """Run the load and count successes, rejections with Retry-After, and other responses."""
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
         script.write(_SCRIPT % (_MEBIBYTE, case.request))
         script.flush()
@@ -89,13 +88,13 @@ def press(case: Case, port: int, seconds: int) -> tuple[int, int, int]:
 
 
 def peak_mebibytes(process_id: int) -> int:
-    """The most memory that a process or one of its children ever had."""
+    """Return the highest peak memory among a process and its children."""
     own = re.search(r"VmHWM:\s+(\d+)", Path(f"/proc/{process_id}/status").read_text())
     return max(int(own[1]) >> 10 if own else 0, *map(peak_mebibytes, children_of(process_id)), 0)
 
 
 def try_case(case: Case, cluster: Cluster, seconds: int) -> bool:
-    """Try one on the leader, and print a line; whether all held."""
+    """Run a case on the leader, print one line, and return whether all checks passed."""
     leader = cluster.leader()
     before = leader.status()
     good, away, odd = press(case, leader.http_port, seconds)
@@ -108,22 +107,22 @@ def try_case(case: Case, cluster: Cluster, seconds: int) -> bool:
     assert after
     memory = max(peak_mebibytes(node.process.pid) for node in cluster.nodes if node.process)
     verdicts = {
-        "leads on": after["term"] == before["term"],
-        f"{odd} odd answers": odd == 0,
+        "same leader": after["term"] == before["term"],
+        f"{odd} unexpected responses": odd == 0,
         f"{memory} MiB": memory <= MEMORY_MIB_MAX,
         f"a write {recovery:.2f} s later": recovery <= RECOVERY_SECONDS_MAX,
     }
     shown = ", ".join(what if holds else f"{what} (NO)" for what, holds in verdicts.items())
     print(
         f"{case.clients:6} clients, {case.name:16} {good / seconds:7.0f}/s done, "
-        f"{away / seconds:6.0f}/s turned away; {shown}",
+        f"{away / seconds:6.0f}/s rejected; {shown}",
         flush=True,
     )
     return all(verdicts.values())
 
 
 def main() -> int:
-    """Try all cases on one cluster, one after the other."""
+    """Run all cases on one cluster."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seconds", type=int, default=15)
     arguments = parser.parse_args()

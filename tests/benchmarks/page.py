@@ -1,13 +1,12 @@
-"""``python -m tests.benchmarks.page``: the manual's page on performance, its chart, all anew.
+"""``python -m tests.benchmarks.page``: regenerate the manual's performance page and its chart.
 
-It measures piece by piece, which takes three quarters of an hour in all, and writes what it has
-after each: tables and sentences between their marks in the page and in the README, and the chart.
-What was measured on this machine before is not measured again, so an interrupted run goes on. A
-piece that cannot run here leaves the figures that are there. ``python -m tests.benchmarks.page
-growth`` does so with one part alone.
+The jobs take about 45 minutes in all. After each one, the tables and sentences between the page's
+markers and the chart are rewritten. Results from the same machine and version are reused, so an
+interrupted run resumes. If a job cannot run here, its old results stay on the page. ``python -m
+tests.benchmarks.page growth`` measures one section only.
 
-Give it a quiet machine. ``--prepare`` loads large stores, which needs none: that takes time, and
-10 GB of disk until they are measured.
+Use a quiet machine. ``--prepare`` only loads the large data sets, which does not need a quiet
+machine; they take 10 GB of disk until they are measured.
 """
 
 from __future__ import annotations
@@ -29,18 +28,16 @@ if TYPE_CHECKING:
 
     from tests.benchmarks.pieces import Result
 
-PAGE, README, CHART = (
-    ROOT / name for name in ("anchor/manual/performance.md", "README.md", "examples/speed.svg")
-)
-DIRECTORY = Path("/var/tmp/anchor-benchmarks")  # noqa: S108 - it shall outlive a restart
+PAGE, CHART = ROOT / "anchor/manual/performance.md", ROOT / "examples/speed.svg"
+DIRECTORY = Path("/var/tmp/anchor-benchmarks")  # noqa: S108 - must survive a reboot
 MACHINE = "machine"
 _MARKED = re.compile(r"(?<=<!-- measured: )([\w-]+)( -->\n)(.*?)(\n *<!-- end -->)", re.DOTALL)
 
 
 class Part(NamedTuple):
-    """A part of a page that is written here, of the results of these pieces.
+    """A generated section of the page, and the jobs whose results it needs.
 
-    If it is a table with a row for each, those that are there will do.
+    A table with one row per job is written as soon as any result exists.
     """
 
     write: Callable[[Mapping[str, Result]], str]
@@ -50,15 +47,14 @@ class Part(NamedTuple):
 
 GROWTH = tuple(name for name in PIECES if name.startswith("growth-"))
 PARTS = {
-    "headline": Part(sentences.headline, ("writes", "reads")),
-    "beside-etcd": Part(tables.beside_etcd, ("writes", "reads")),
-    "own-protocols": Part(tables.beside_etcd, ("own-protocols",)),
-    "alone": Part(tables.alone, ("writes", "reads", "etcd-puts", "etcd-ranges")),
+    "http": Part(tables.beside_etcd, ("writes", "reads")),
+    "native-protocols": Part(tables.beside_etcd, ("own-protocols",)),
+    "latency": Part(tables.alone, ("writes", "reads", "etcd-puts", "etcd-ranges")),
     "more-cores": Part(tables.more_cores, ("fronts",)),
-    "owner": Part(tables.owner, ("fronts",)),
-    "moments": Part(tables.moments, ("moments",)),
+    "frontend-cpu": Part(tables.owner, ("fronts",)),
+    "lifecycle": Part(tables.moments, ("moments",)),
     "etcd-api": Part(tables.beside_etcd, ("etcd-puts", "etcd-ranges")),
-    "far-apart": Part(tables.far_apart, ("far-writes", "far-reads")),
+    "wan": Part(tables.far_apart, ("far-writes", "far-reads")),
     "growth": Part(tables.growth, GROWTH, has_row_for_each=True),
     "sessions": Part(sentences.sessions, ("sessions-16", "sessions-64")),
     "backups": Part(sentences.backups, ("backups",)),
@@ -69,7 +65,10 @@ DRAWN = ("writes", "reads", "own-protocols", "etcd-puts", "etcd-ranges")
 
 
 def written(page: str, parts: Mapping[str, str], machine: str) -> str:
-    """Put these parts in their places; others stay, and say so if they are of another machine."""
+    """Return the page with these sections replaced.
+
+    The other sections stay, and are labelled with their machine if that is a different one.
+    """
     before = next((found[3] for found in _MARKED.finditer(page) if found[1] == MACHINE), "")
     now = textwrap.fill(f"Measured on {machine}.", sentences.WIDTH)
 
@@ -87,7 +86,7 @@ def written(page: str, parts: Mapping[str, str], machine: str) -> str:
 
 
 def parts_of(results: Mapping[str, Result]) -> dict[str, str]:
-    """Write all parts for which there is what they take."""
+    """Render every section for which the required results exist."""
     written = {}
     for name, part in PARTS.items():
         there = {piece: results[piece] for piece in part.pieces if piece in results}
@@ -97,28 +96,27 @@ def parts_of(results: Mapping[str, Result]) -> dict[str, str]:
 
 
 def write_all(results: Mapping[str, Result], machine: str) -> None:
-    """Write the pages and the chart."""
+    """Write the page and the chart."""
     parts = parts_of(results)
-    for path in (PAGE, README):
-        path.write_text(written(path.read_text(), parts, machine))
+    PAGE.write_text(written(PAGE.read_text(), parts, machine))
     if results.keys() >= set(DRAWN):
         CHART.write_text(draw(tables.whole({name: results[name] for name in DRAWN})))
 
 
 def pieces_of(names: Sequence[str]) -> list[str]:
-    """Give the pieces of these parts; each may be named itself too. All, if nothing is named."""
+    """Return the jobs of the named sections or jobs, or all jobs if no name is given."""
     found = [PARTS[name].pieces if name in PARTS else (name,) for name in names or PIECES]
     return list(dict.fromkeys(piece for pieces in found for piece in pieces))
 
 
 def main() -> int:
-    """Measure what is missing, and print what is written of it; 1 if something could not be."""
+    """Run the missing jobs and print their sections. Return 1 if a job could not run."""
     parser = argparse.ArgumentParser(description=__doc__)
     names = ", ".join(dict.fromkeys([*PARTS, *PIECES]))
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {names}")
-    parser.add_argument("--anew", action="store_true", help="measure again what is there")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {names}")
+    parser.add_argument("--force", action="store_true", help="rerun jobs that have results")
     parser.add_argument("--prepare", action="store_true", help="see above")
-    parser.add_argument("--list", action="store_true", help="say what is there; measure nothing")
+    parser.add_argument("--list", action="store_true", help="only list the stored results")
     parser.add_argument("--directory", type=Path, default=DIRECTORY, help="for the results")
     asked = parser.parse_args()
     if unknown := set(asked.names) - PARTS.keys() - PIECES.keys():
@@ -132,7 +130,7 @@ def main() -> int:
         return 0
     failed = 0
     for name in pieces:
-        if name in there and not asked.anew:
+        if name in there and not asked.force:
             continue
         try:
             if asked.prepare:
@@ -142,7 +140,7 @@ def main() -> int:
             print(f"{name}: {there[name].seconds:.0f} s", flush=True)
         except CannotRunError as error:
             failed += 1
-            print(f"{name}: the page keeps its old figures: {error}", flush=True)
+            print(f"{name}: the page keeps its old results: {error}", flush=True)
         write_all(there, machine)
     for part, text in parts_of(there).items():
         if not set(pieces).isdisjoint(PARTS[part].pieces):

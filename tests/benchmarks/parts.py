@@ -1,10 +1,9 @@
-"""``python -m tests.benchmarks.parts``: what writes cost where they are applied and answered.
+"""``python -m tests.benchmarks.write_stages``: CPU time per write in each processing stage.
 
-Without a cluster: batches are applied to a state on disk, as each member does, checked, as the
-leader does with those of others, and requests are answered, as the node does that got them. The
-figures are microseconds of CPU a write. All kinds take turns in short rounds, and the cheapest
-rounds count, so that it hardly matters what else the machine does. Each round has as many batches
-as go to the disk together.
+No cluster runs. The stages are handling the request (on the node that receives it), validating a
+forwarded batch (on the leader), and applying it to a state on disk (on every member). Results are
+in CPU microseconds per write. The kinds of write alternate in short rounds and only the fastest
+rounds count, so other load hardly matters. A round has as many batches as one disk write.
 """
 
 from __future__ import annotations
@@ -45,13 +44,13 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 KINDS = ("plain", "ttl", "session", "key")
-KEYS = 5000  # so that they are soon all there
-SIZES = (1, 20, 60)  # of the batches
+KEYS = 5000  # few enough that all soon exist
+SIZES = (1, 20, 60)  # commands per batch
 SESSIONS = 64
 
 
 class Asker(FakeStore):
-    """A store that keeps the command of each write, and answers it at once."""
+    """A store that records each write's command and responds immediately."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -60,7 +59,7 @@ class Asker(FakeStore):
 
     @property
     def revision(self) -> int:
-        """One of a state in which changes have them."""
+        """A revision of a state that has revisions enabled."""
         return 7
 
     def write(
@@ -69,13 +68,13 @@ class Asker(FakeStore):
         key: bytes | None,  # noqa: ARG002
         timeout_seconds: float,  # noqa: ARG002
     ) -> Result | SessionResult:
-        """Keep it."""
+        """Record the command."""
         self.command = command
         return self.result
 
 
 class Kind:
-    """Writes of one kind: as requests, as commands, and a state that they are applied to."""
+    """One kind of write: its requests, its commands, and the state that they are applied to."""
 
     def __init__(self, name: str, directory: Path) -> None:
         self.name = name
@@ -90,7 +89,7 @@ class Kind:
         self._sessions = [f"{number:016x}{7:016x}" for number in numbers]
 
     def requests(self, count: int) -> list[bytes]:
-        """The next ones, of a client each in turn."""
+        """Return the next requests, cycling through the clients."""
         requests = []
         query = "?ttl=15s" if self.name == "ttl" else ""
         for number in range(self._sequence, self._sequence + count):
@@ -111,9 +110,9 @@ class Kind:
         return requests
 
     def answer(self, requests: list[bytes]) -> list[bytes]:
-        """Do all that a node does with the last ones from receiving to sending, but for waiting.
+        """Parse the requests and encode their responses, without waiting for Raft.
 
-        Gives the commands that it would hand on.
+        Returns the commands that the node would propose.
         """
         return [self._answer(request) for request in requests]
 
@@ -126,7 +125,7 @@ class Kind:
         return self._asker.command
 
     def apply(self, batches: list[bytes]) -> list[Result | SessionResult]:
-        """Apply them, each by itself."""
+        """Apply the batches one at a time."""
         results: list[Result | SessionResult] = []
         for batch in batches:
             index = self.machine.applied_index + 1
@@ -139,7 +138,7 @@ class Kind:
 
 
 class Costs:
-    """What each round cost, by part and kind."""
+    """The cost of each round, by stage and kind."""
 
     def __init__(self) -> None:
         self._us: dict[tuple[str, str], list[float]] = {}
@@ -147,7 +146,7 @@ class Costs:
     def of(
         self, part: str, kind: Kind, act: Callable[[list[bytes]], T], given: list[bytes], count: int
     ) -> T:
-        """Do something with a round of so many writes, and note what it costs."""
+        """Run a stage on a round of ``count`` writes, and record its cost."""
         before = time.thread_time()
         outcome = act(given)
         cost_us = 1e6 * (time.thread_time() - before) / count
@@ -155,23 +154,23 @@ class Costs:
         return outcome
 
     def report(self) -> None:
-        """Print what the cheapest twentieth of the rounds cost at most."""
+        """Print the 5th percentile of the rounds' costs."""
         cheap = {what: sorted(costs)[len(costs) // 20] for what, costs in self._us.items()}
         for part in dict.fromkeys(part for part, _ in cheap):
             print(f"{part:9}", *(f"  {kind} {cheap[part, kind]:5.2f} us" for kind in KINDS))
 
 
 def check(batches: list[bytes]) -> None:
-    """Do what the leader does with the batches of others."""
+    """Validate batches as the leader does with forwarded ones."""
     for batch in batches:
         check_batch(batch)
 
 
 def measure(kind: Kind, costs: Costs) -> None:
-    """One round of everything."""
+    """Run one round of every stage and batch size."""
     for size in SIZES:
         count = size * ENTRIES_A_WRITE
-        commands = costs.of("answer", kind, kind.answer, kind.requests(count), count)
+        commands = costs.of("handle", kind, kind.answer, kind.requests(count), count)
         firsts = range(0, len(commands), size)
         batches = [encode_batch(0, 0, commands[first : first + size]) for first in firsts]
         costs.of(f"check {size}", kind, check, batches, count)
@@ -180,7 +179,7 @@ def measure(kind: Kind, costs: Costs) -> None:
 
 
 def main() -> int:
-    """Run all kinds in turn."""
+    """Run all kinds alternately."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=100)
     arguments = parser.parse_args()

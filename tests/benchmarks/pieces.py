@@ -1,7 +1,7 @@
-"""What the page on performance is made of: pieces that are measured one by one.
+"""The benchmark jobs behind the performance page, and the cache of their results.
 
-Each is a command that takes two minutes or so. What it came to lies in a directory until it is
-measured anew, with the machine that it was measured on: so an interrupted run goes on where it was.
+Each job is a command that takes about two minutes. Its result is stored with a description of the
+machine, so that an interrupted run can resume.
 """
 
 from __future__ import annotations
@@ -13,19 +13,20 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+import tests
 from tests.benchmarks.growth import LOADED_AT_ONCE, ROWS
 from tests.benchmarks.report import ETCD, Report
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+ROOT = Path(tests.__file__).resolve().parent.parent
 
 
 class Piece(NamedTuple):
-    """A command for ``python -m``. ``--json`` has it write its figures; else what it prints counts.
+    """A command for ``python -m``. Its result is its ``--json`` file, or else its output.
 
-    What is large is loaded into a directory, which can be done before.
+    A large job loads its data into a directory, which can be done in advance.
     """
 
     command: str
@@ -35,7 +36,7 @@ class Piece(NamedTuple):
 
 
 class Result(NamedTuple):
-    """What a piece came to, on which machine, and how long it took."""
+    """A job's output and data, with the machine and the duration of the run."""
 
     machine: str
     seconds: float
@@ -43,7 +44,7 @@ class Result(NamedTuple):
     figures: dict[str, Any]
 
     def report(self) -> Report:
-        """Give the figures as they were measured."""
+        """Return the data as a report."""
         report = Report()
         report.take_in(self.figures)
         return report
@@ -76,12 +77,16 @@ PIECES = {
     "moments": _beside_etcd("--runs 3 --cases none --moments"),
     "etcd-puts": _beside_etcd("--runs 4 --cases put:1,put:64,put:256,grant:64"),
     "etcd-ranges": _beside_etcd("--runs 4 --cases range:1,range:64,range:256,watch:16"),
-    "fronts": Piece("tests.benchmarks.fronts"),
+    "fronts": Piece("tests.benchmarks.frontends"),
     "far-writes": _far("write"),
     "far-reads": _far("read"),
     **{f"growth-{name}": _growth(name) for name in ROWS},
-    "sessions-16": Piece("tests.benchmarks.once --clusters 3 --clients 16", has_figures=False),
-    "sessions-64": Piece("tests.benchmarks.once --clusters 3 --clients 64", has_figures=False),
+    "sessions-16": Piece(
+        "tests.benchmarks.exactly_once --clusters 3 --clients 16", has_figures=False
+    ),
+    "sessions-64": Piece(
+        "tests.benchmarks.exactly_once --clusters 3 --clients 64", has_figures=False
+    ),
     "backups": Piece("tests.benchmarks.backups --runs 2 --seconds 5", has_figures=False),
     "upgrade": Piece("tests.kubernetes upgrade", has_figures=False),
     "image": Piece("tests.packaging.image", has_figures=False),
@@ -89,11 +94,11 @@ PIECES = {
 
 
 class CannotRunError(Exception):
-    """A piece cannot be measured here; says why in a line."""
+    """A job cannot run on this machine. The message says why."""
 
 
 class Results:
-    """Those that are there, in a directory."""
+    """The stored results, in a directory."""
 
     def __init__(self, directory: Path, machine: str) -> None:
         directory.mkdir(parents=True, exist_ok=True)
@@ -101,20 +106,20 @@ class Results:
         self._machine = machine
 
     def get(self, name: str) -> Result | None:
-        """Give what was measured on this machine."""
+        """Return a job's result if it was measured on this machine."""
         file = self._directory / f"{name}.json"
         if not file.exists():
             return None
-        result = Result(**json.loads(file.read_text()))
-        return result if result.machine == self._machine else None
+        stored = json.loads(file.read_text())
+        return Result(**stored) if stored["machine"] == self._machine else None
 
     def prepare(self, name: str) -> None:
-        """Load what is large."""
+        """Load the data of a large job."""
         if PIECES[name].is_large:
             self._run([*self._command(name), "--prepare"])
 
     def measure(self, name: str) -> Result:
-        """Run it, and keep what it comes to."""
+        """Run a job and store its result."""
         piece, command = PIECES[name], self._command(name)
         figures = self._directory / f"{name}.figures"
         if piece.has_figures:
@@ -139,7 +144,7 @@ class Results:
     def _run(command: list[str]) -> str:
         ran = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
         if ran.returncode:
-            lines = (ran.stdout + ran.stderr).strip().splitlines() or ["it said nothing"]
+            lines = (ran.stdout + ran.stderr).strip().splitlines() or ["no output"]
             raise CannotRunError(lines[-1])
         return ran.stdout
 

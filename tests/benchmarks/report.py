@@ -1,4 +1,4 @@
-"""All figures of a run: as a table, as JSON, and against what was to be reached."""
+"""The results of a benchmark run: printed, as JSON, and compared with the goals."""
 
 from __future__ import annotations
 
@@ -12,16 +12,13 @@ OURS, ETCD, PLAIN = "anchor", "etcd", "plain"
 
 
 def likely_medians(ratios: list[float]) -> tuple[float, float]:
-    """Give between which two the median of very many would be, 19 times out of 20.
-
-    By the sign test: each of these, in order of size, is as likely above it as below.
-    """
+    """Return a 95% confidence interval for the median of sorted ratios, by the sign test."""
     outside = max(0, int(len(ratios) / 2 - 0.98 * len(ratios) ** 0.5))
     return ratios[outside], ratios[-1 - outside]
 
 
 class Report:
-    """Takes figures in as they are measured. ``theirs`` is the store that ours is compared with."""
+    """Collects results. ``theirs`` names the store that anchor is compared with."""
 
     def __init__(self, theirs: str = ETCD) -> None:
         self.theirs = theirs
@@ -29,21 +26,21 @@ class Report:
         self.moments: dict[str, dict[str, list[float]]] = {}
 
     def measured(self, case: Case, store: str, figures: Measured) -> None:
-        """One run of a case."""
+        """Record one run of a case."""
         self.cases.setdefault(case, {}).setdefault(store, []).append(figures)
 
     def add(self, what: str, store: str, figure: float) -> None:
-        """Something that is not measured per second."""
+        """Record a measurement that is not a request rate."""
         self.moments.setdefault(what, {}).setdefault(store, []).append(figure)
 
     def ratios(self, case: Case, figure: str = "rate") -> list[float]:
-        """Ours to theirs, run by run, in order of size."""
+        """Return the sorted per-run ratios of anchor to the other store."""
         runs = self.cases.get(case, {})
         pairs = zip(runs.get(OURS, []), runs.get(self.theirs, []), strict=False)
         return sorted(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
 
     def say_case(self, case: Case) -> None:
-        """Print the medians of a case, and the ratio."""
+        """Print a case's medians and ratios."""
         print(case, flush=True)
         for store, runs in self.cases[case].items():
             rate, p50, p99, errors, cpu, sent, syncs = (
@@ -62,7 +59,7 @@ class Report:
                 print(f"  {figure:11} {median(ratios):.3f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
 
     def say_moments(self) -> None:
-        """Print the medians of what is not measured per second."""
+        """Print the medians of the measurements that are not request rates."""
         for what, stores in self.moments.items():
             figures = [f"{store} {median(found):,.2f}" for store, found in stores.items()]
             ratio = ""
@@ -71,7 +68,7 @@ class Report:
             print(f"{what}: {', '.join(figures)}{ratio}", flush=True)
 
     def say_goals(self) -> None:
-        """Print which of the goals that were measured are reached."""
+        """Print whether each measured goal is reached."""
         goals = {ETCD: GOALS + ETCD_GOALS + APART_GOALS, PLAIN: ENCRYPTED_GOALS}
         for case, figure, wanted in goals.get(self.theirs, ()):
             ratios = self.ratios(case, figure)
@@ -83,14 +80,14 @@ class Report:
                 print(f"{word}: {figure} of {case}: {found:.2f}, to be {sign} {wanted:.3g}")
 
     def is_open(self, case: Case, percent: float) -> bool:
-        """Whether more runs may still tell on which side of a limit the processor time is."""
+        """Return whether the confidence interval of the CPU time ratio contains the limit."""
         least, most = likely_medians(self.ratios(case, "cpu_seconds"))
         return least <= 1 + percent / 100 < most
 
     def dearer(self, percent: float) -> list[str]:
-        """Give the cases in which a request of ours costs over so much more processor time.
+        """Describe the cases whose CPU time per request rose by more than ``percent``.
 
-        Not judged by throughput: that is the machine's too, and whatever else it does.
+        Throughput is not used, because it depends on the machine's other load.
         """
         found = []
         for case in self.cases:
@@ -100,11 +97,11 @@ class Report:
             )
             if more > percent:
                 likely = f"(likely {least:+.1f} to {most:+.1f} %)"
-                found.append(f"{case}: {more:+.1f} % of processor time {likely}")
+                found.append(f"{case}: {more:+.1f} % CPU time {likely}")
         return found
 
     def take_in(self, written: dict[str, Any]) -> None:
-        """Add what another report gave ``as_json``."""
+        """Add the results that another report's ``as_json`` returned."""
         for each in written["cases"]:
             for store, runs in each["runs"].items():
                 for run in runs:
@@ -115,7 +112,7 @@ class Report:
                     self.add(what, store, figure)
 
     def as_json(self) -> dict[str, Any]:
-        """All of it, run by run."""
+        """Return all results, run by run."""
         return {
             "cases": [
                 {

@@ -1,88 +1,68 @@
-"""From what a benchmark prints to a sentence of the manual's page on performance."""
+"""Turns the output of benchmarks into sentences for the performance page."""
 
 from __future__ import annotations
 
 import re
 import textwrap
-from statistics import median
 from typing import TYPE_CHECKING
-
-from tests.benchmarks.cases import Case
-from tests.benchmarks.report import OURS
-from tests.benchmarks.tables import number
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from tests.benchmarks.pieces import Result
 
-WIDTH, README_WIDTH = 80, 100
+WIDTH = 80
 
 
 def sessions(results: Mapping[str, Result]) -> str:
-    """What it costs to write in sessions."""
+    """Describe the cost of writing in sessions."""
     few, many = _found(r"\nsession .*\n  ratio: rate ([\d.]+)", results)
     return item(
-        f"Of writes in sessions 16 clients do {100 * few:.0f} % as many as of plain ones, and 64, "
-        f"who have no processor left, {100 * many:.0f} %: `python -m tests.benchmarks.once`."
+        f"Writes in sessions reach {100 * few:.0f}% of the throughput of plain writes with 16 "
+        f"clients, and {100 * many:.0f}% with 64, which saturate the CPU: "
+        "`python -m tests.benchmarks.exactly_once`."
     )
 
 
 def backups(results: Mapping[str, Result]) -> str:
-    """What writers notice of a backup."""
+    """Describe the effect of a backup on writes."""
     follower, leader = _found(r"writes_per_second: .* ratio ([\d.]+)", results)
     return item(
-        f"While a node backs up a million keys, others write {100 * follower:.0f} % as much as "
-        f"ever, and {100 * leader:.0f} % if it leads: `python -m tests.benchmarks.backups`."
+        f"During a backup of a million keys, write throughput is {100 * follower:.0f}% of normal "
+        f"if a follower makes it, and {100 * leader:.0f}% if the leader does: "
+        "`python -m tests.benchmarks.backups`."
     )
 
 
 def upgrade(results: Mapping[str, Result]) -> str:
-    """How long pods take to go over to another version."""
+    """Describe the duration of a rolling upgrade on Kubernetes."""
     (seconds, gap) = _found(
         r"three pods in ([\d.]+) s; longest gap for writers ([\d.]+) s", results
     )
     return item(
-        f"Three pods go over to another version in {seconds:.0f} s, and no writer waits for longer "
+        f"A rolling upgrade of three pods takes {seconds:.0f} s, and no writer waits longer "
         f"than {gap:.1f} s: `python3 -m tests.kubernetes upgrade`."
     )
 
 
 def image(results: Mapping[str, Result]) -> str:
-    """How soon a container answers."""
-    (seconds,) = _found(r"first answer: ([\d.]+) s", results)
+    """Describe a container's start-up time."""
+    (seconds,) = _found(r"first response: ([\d.]+) s", results)
     return item(
-        f"In a container a node gives its first answer {seconds:.1f} s after it was started: "
+        f"A container serves its first response {seconds:.1f} s after it starts: "
         "`python -m tests.packaging.image`."
     )
 
 
-def headline(results: Mapping[str, Result]) -> str:
-    """The figures that the README has."""
-    rates, ratios = [], []
-    for case, piece in ((Case("write", 64), "writes"), (Case("read", 64), "reads")):
-        report = results[piece].report()
-        rates.append(number(median(run.rate for run in report.cases[case][OURS])))
-        ratios.append(f"{median(report.ratios(case)):.1f}")
-    cores = results["writes"].machine.partition(" of ")[0]
-    return item(
-        f"On {cores}, which three nodes share with their 64 clients: {rates[0]} writes, {rates[1]} "
-        "linearizable reads a second, each write synced to three disks; "
-        f"{' and '.join(dict.fromkeys(ratios))} times what etcd does there over HTTP. "
-        "[More figures](anchor/manual/performance.md).",
-        README_WIDTH,
-    )
-
-
-def item(text: str, width: int = WIDTH) -> str:
-    """Write one of a list."""
+def item(text: str) -> str:
+    """Format a Markdown list item."""
     return textwrap.fill(
-        text, width, initial_indent="- ", subsequent_indent="  ", break_on_hyphens=False
+        text, WIDTH, initial_indent="- ", subsequent_indent="  ", break_on_hyphens=False
     )
 
 
 def _found(pattern: str, results: Mapping[str, Result]) -> list[float]:
-    """Give all numbers that the pattern finds in what was printed."""
+    """Return all numbers that the pattern captures in the jobs' output."""
     said = "\n".join(result.said for result in results.values())
     found = re.findall(pattern, said)
     assert found, said

@@ -1,4 +1,4 @@
-"""The two stores under load: how each is started, and how clients speak to it."""
+"""The stores under test, anchor and etcd: how to start each one and send it requests."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 VALUE = "v" * SMALL_BYTES
-_VARIETY = 1 << 17  # of these letters all values but the small ones are cut
+_VARIETY = 1 << 17  # larger values are slices of this many random letters
 _LETTERS = "".join(random.Random(7).choices(string.ascii_letters + string.digits, k=_VARIETY))
-"""Values that are all alike would be packed to nothing on the disk."""
+"""Identical values would compress to almost nothing on disk."""
 
 _LUA_HEAD = """
 function init(args) math.randomseed(os.time() + tonumber(tostring({}):sub(8, 14), 16) % 100000) end
@@ -52,46 +52,46 @@ end
 
 
 class Store(Protocol):
-    """A three-node cluster that clients can be pointed at."""
+    """A three-node cluster under test."""
 
     name: str
 
     def place_apart(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
-        """Before it starts: have members reach each other by the ports that ``link_to`` gives."""
+        """Route peer traffic through the relays that ``link_to`` starts. Call before ``start``."""
 
     def start(self) -> None:
-        """Start it, and return when it serves."""
+        """Start the cluster and wait until it serves."""
 
     def stop(self) -> None:
-        """End all of it."""
+        """Kill all nodes."""
 
     def urls(self) -> list[str]:
-        """Where the nodes answer, the leader first."""
+        """Return the client URLs, the leader's first."""
 
     def node_processes(self) -> list[int]:
-        """The process of each node."""
+        """Return the PID of each node."""
 
     def script(self, kind: str, value_bytes: int = SMALL_BYTES, keys: int = KEYS) -> str:
-        """What wrk sends: the kind of a ``cases.Case``."""
+        """Return the wrk script for the ``kind`` of a ``cases.Case``."""
 
     def load(self, first: int, count: int) -> None:
-        """Write so many keys, from this number on, as fast as the store takes them."""
+        """Write ``count`` keys, numbered from ``first``, as fast as possible."""
 
     def write_once(self, url: str) -> bool:
-        """Whether a write through this node was done."""
+        """Try one write through a node and return whether it succeeded."""
 
     def kill_leader(self) -> None:
-        """Kill -9; ``start_again`` brings it back."""
+        """Send SIGKILL to the leader."""
 
     def stop_leader(self) -> None:
-        """End it as for an upgrade; ``start_again`` brings it back."""
+        """Stop the leader gracefully, as for an upgrade."""
 
     def start_again(self) -> None:
-        """Start whoever has ended, and return when the cluster is whole."""
+        """Start the stopped nodes and wait until the cluster is healthy."""
 
 
 class Anchor:
-    """Three nodes of ours."""
+    """A three-node anchor cluster."""
 
     def __init__(
         self,
@@ -100,9 +100,10 @@ class Anchor:
         sources: Path | None = None,
         ports: Sequence[int] = (),
     ) -> None:
-        """``sources`` are those of another version (``tests.released.versions``).
+        """Prepare the cluster.
 
-        ``ports`` are those of a store that was in this directory before.
+        ``sources`` selects another version (see ``tests.released.versions``). ``ports`` reuses the
+        ports of an earlier cluster in the same directory.
         """
         self.name = name
         self._cluster = Cluster(directory, 3, sources=sources, ports=ports)
@@ -110,7 +111,7 @@ class Anchor:
             node.directory.parent.mkdir(parents=True, exist_ok=True)
 
     def encrypt(self, directory: Path) -> Anchor:
-        """Have it encrypt all connections, and ask for a token; certificates go there."""
+        """Enable TLS and token authentication, with certificates created in ``directory``."""
         nodes = self._cluster.nodes
         made_in(directory, *(node.node_id for node in nodes))
         trust = ssl.create_default_context(cafile=directory / AUTHORITY_FILE)
@@ -121,7 +122,7 @@ class Anchor:
         return self
 
     def place_apart(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
-        """Have each say that it is at the other end of its link."""
+        """Make each node advertise the address of its relay."""
         timeout = f"--election-timeout={max(1000, 5 * round_trip_ms)}ms"
         for node in self._cluster.nodes:
             node._flags += (f"--advertise={node.host}:{link_to(node.port)}", timeout)
@@ -135,22 +136,22 @@ class Anchor:
         self._cluster.kill_all()
 
     def urls(self) -> list[str]:
-        """Where the nodes answer, the leader first."""
+        """Return the client URLs, the leader's first."""
         leader = self._cluster.leader()
         running = [node for node in self._cluster.nodes if node.process is not None]
         return [_url(node) for node in sorted(running, key=lambda node: node is not leader)]
 
     def ports(self) -> list[int]:
-        """Those that it has: for members first, then for clients."""
+        """Return the peer ports followed by the client ports."""
         nodes = self._cluster.nodes
         return [*(node.port for node in nodes), *(node.http_port for node in nodes)]
 
     def node_processes(self) -> list[int]:
-        """The process of each node; its worker is its child."""
+        """Return the PID of each node's supervisor, whose child is the main process."""
         return [node.process.pid for node in self._cluster.nodes if node.process]
 
     def script(self, kind: str, value_bytes: int = SMALL_BYTES, keys: int = KEYS) -> str:
-        """PUT or GET of a random key."""
+        """Return a wrk script that puts or gets random keys."""
         consistency = kind if kind in {"lease", "stale"} else "linearizable"
         return (
             f"{_LUA_HEAD}{_LUA_RANDOM_KEY % (keys - 1)}"
@@ -169,7 +170,7 @@ class Anchor:
         )
 
     def load(self, first: int, count: int, value_bytes: int = SMALL_BYTES) -> None:
-        """One request of many lines."""
+        """Import the keys in one request."""
         leader = self._cluster.leader()
         connection = leader.connection(timeout=600)
         headers = {"Content-Type": "application/x-ndjson", "Transfer-Encoding": "chunked"}
@@ -184,19 +185,19 @@ class Anchor:
         connection.close()
 
     def write_once(self, url: str) -> bool:
-        """Whether a write through this node was done."""
+        """Try one write through a node and return whether it succeeded."""
         return _ask(url, "PUT", "/kv/probe", b"v") is not None
 
     def kill_leader(self) -> None:
-        """Kill -9."""
+        """Send SIGKILL to the leader."""
         self._cluster.leader().kill()
 
     def stop_leader(self) -> None:
-        """SIGTERM."""
+        """Send SIGTERM to the leader."""
         self._cluster.leader().stop()
 
     def start_again(self) -> None:
-        """Start whoever was killed."""
+        """Start the stopped nodes and wait until the cluster is healthy."""
         for node in self._cluster.nodes:
             if node.process is None:
                 node.start()
@@ -225,12 +226,12 @@ def _lines(first: int, count: int, value_bytes: int) -> Iterator[bytes]:
 def _value(number: int, value_bytes: int) -> str:
     if value_bytes == SMALL_BYTES:
         return VALUE
-    start = number * 7919 % (_VARIETY - value_bytes)  # a prime: neighbours have little in common
+    start = number * 7919 % (_VARIETY - value_bytes)  # a prime, so that neighbouring values differ
     return _LETTERS[start : start + value_bytes]
 
 
 def _ask(url: str, method: str, path: str, body: bytes) -> dict[str, Any] | str | None:
-    """Give what a node answers with 200, read as JSON where it is; None for anything else."""
+    """Return the body of a 200 response, parsed if it is JSON, or None on any failure."""
     connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=1)
     try:
         connection.request(method, path, body)
@@ -247,7 +248,7 @@ def _ask(url: str, method: str, path: str, body: bytes) -> dict[str, Any] | str 
 
 
 class Etcd:
-    """Three nodes of etcd, through its JSON gateway."""
+    """A three-node etcd cluster, accessed through its JSON gateway."""
 
     name = "etcd"
 
@@ -255,12 +256,12 @@ class Etcd:
         self._directory = directory
         ports = free_ports(6)
         self._clients, self._peers = ports[:3], ports[3:]
-        self._dialed = self._peers  # where members reach each other
+        self._dialed = self._peers  # the ports that members dial
         self._timing: dict[str, str] = {}
         self._processes: dict[int, subprocess.Popen[bytes]] = {}  # by number
 
     def place_apart(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
-        """Do so, with times as its manual advises."""
+        """Route peer traffic through relays, with the timeouts that etcd's manual advises."""
         self._dialed = list(map(link_to, self._peers))
         heartbeat_ms = max(100, round_trip_ms)
         self._timing = {
@@ -270,7 +271,7 @@ class Etcd:
 
     @staticmethod
     def program() -> str | None:
-        """Where etcd is: on the path, or in Debian's packages."""
+        """Return etcd's path, from the PATH or Debian's package, or None."""
         try:
             return shutil.which("etcd") or str(unpacked("trixie", "etcd-server") / "usr/bin/etcd")
         except NotFoundError:
@@ -282,7 +283,7 @@ class Etcd:
         self.start_again()
 
     def start_again(self) -> None:
-        """Start those that do not run."""
+        """Start the nodes that are not running."""
         program = self.program()
         assert program is not None
         members = ",".join(f"n{i}=http://127.0.0.1:{port}" for i, port in enumerate(self._dialed))
@@ -317,17 +318,17 @@ class Etcd:
         self._processes.clear()
 
     def node_processes(self) -> list[int]:
-        """The process of each node."""
+        """Return the PID of each node."""
         return [process.pid for process in self._processes.values()]
 
     def urls(self) -> list[str]:
-        """Where the nodes answer, the leader first."""
+        """Return the client URLs, the leader's first."""
         leader: int = eventually("etcd has a leader", self._find_leader) - 1
         running = sorted(self._processes, key=lambda i: i != leader)
         return [f"http://127.0.0.1:{self._clients[i]}" for i in running]
 
     def _statuses(self) -> dict[int, dict[str, Any]]:
-        """What each node that answers says of itself, by number."""
+        """Return the status of each responding node, by number."""
         found = {}
         for i in self._processes:
             url = f"http://127.0.0.1:{self._clients[i]}"
@@ -337,14 +338,14 @@ class Etcd:
         return found
 
     def _find_leader(self) -> int | None:
-        """The number of the leader, plus one."""
+        """Return the leader's number plus one, so that the result is never falsy."""
         for i, status in self._statuses().items():
             if status.get("leader") and status["leader"] == status["header"]["member_id"]:
                 return i + 1
         return None
 
     def script(self, kind: str, value_bytes: int = SMALL_BYTES, keys: int = KEYS) -> str:
-        """Put or read a random key; etcd has no lease reads, and calls stale serializable."""
+        """Return a wrk script. etcd has no lease reads; its stale reads are serializable."""
         value = base64.b64encode(b"v" * value_bytes).decode()
         return (
             f"{_LUA_HEAD}{_LUA_RANDOM_KEY % (keys - 1)}{_LUA_BASE64}"
@@ -358,7 +359,7 @@ class Etcd:
         )
 
     def load(self, first: int, count: int) -> None:
-        """Transactions of as many keys as etcd takes, one after the other."""
+        """Write the keys in sequential transactions of etcd's maximum size."""
         connection = http.client.HTTPConnection(self.urls()[0].removeprefix("http://"))
         value = base64.b64encode(VALUE.encode()).decode()
         for start in range(first, first + count, _TXN_KEYS):
@@ -374,15 +375,15 @@ class Etcd:
         connection.close()
 
     def write_once(self, url: str) -> bool:
-        """Whether a write through this node was done."""
+        """Try one write through a node and return whether it succeeded."""
         return _ask(url, "POST", "/v3/kv/put", b'{"key":"cHJvYmU=","value":"dg=="}') is not None
 
     def kill_leader(self) -> None:
-        """Kill -9."""
+        """Send SIGKILL to the leader."""
         self._end_leader(signal.SIGKILL)
 
     def stop_leader(self) -> None:
-        """SIGTERM."""
+        """Send SIGTERM to the leader."""
         self._end_leader(signal.SIGTERM)
 
     def _end_leader(self, how: signal.Signals) -> None:

@@ -1,4 +1,4 @@
-"""From figures to the tables of the manual's page on performance."""
+"""Turns benchmark results into the tables of the performance page."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ _KINDS = {"write": "writes", "read": "reads", "lease": "lease reads"}
 
 
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
-    """Write a table."""
+    """Format a Markdown table."""
     lines = [head, ["---"] * len(head), *rows]
     return "\n".join(f"| {' | '.join(line)} |" for line in lines).replace("|  |", "| |")
 
 
 def number(figure: float) -> str:
-    """Three digits are as much as a machine gives twice."""
+    """Format a value with at most three significant digits."""
     if figure < 1:
         return f"{figure:.2f}"
     if figure < 100:
@@ -34,7 +34,7 @@ def number(figure: float) -> str:
 
 
 def whole(results: Mapping[str, Result]) -> Report:
-    """Put the figures of several pieces together."""
+    """Merge the results of several jobs."""
     report = Report()
     for result in results.values():
         report.take_in(result.figures)
@@ -42,7 +42,7 @@ def whole(results: Mapping[str, Result]) -> Report:
 
 
 def beside_etcd(results: Mapping[str, Result]) -> str:
-    """Requests a second, how many times those of etcd, and the processor time of each."""
+    """Tabulate request rates, their ratio, and the CPU time per request of both stores."""
     report = whole(results)
     rows = []
     for case, stores in report.cases.items():
@@ -50,11 +50,11 @@ def beside_etcd(results: Mapping[str, Result]) -> str:
         rates = [number(median(run.rate for run in runs)) for runs in both]
         spent = [number(1000 * median(run.cpu_seconds for run in runs)) for runs in both]
         rows.append([case.short_name, *rates, f"{median(report.ratios(case)):.2f}", *spent])
-    return table(["a second", OURS, ETCD, "ratio", "µs", "its µs"], rows)
+    return table(["per second", OURS, ETCD, "ratio", "µs", "etcd µs"], rows)
 
 
 def alone(results: Mapping[str, Result]) -> str:
-    """What a client waits for who is alone."""
+    """Tabulate the median latency of a single client."""
     report = whole(results)
     rows = []
     for case, stores in report.cases.items():
@@ -62,26 +62,22 @@ def alone(results: Mapping[str, Result]) -> str:
             waits = [f"{median(run.p50_ms for run in stores[name]):.2f}" for name in (OURS, ETCD)]
             ratio = f"{median(report.ratios(case, 'p50_ms')):.2f}"
             rows.append([str(case).removesuffix(", 1 client"), *waits, ratio])
-    return table(["ms, the median", OURS, ETCD, "ratio"], rows)
+    return table(["median latency (ms)", OURS, ETCD, "ratio"], rows)
 
 
 def more_cores(results: Mapping[str, Result]) -> str:
-    """What a node does on the cores that are there; and by its processor time, on more."""
-    rows = []
-    for case, (one, two, fronts) in _served(results):
-        measured = [number(each.rate) for each in (one, two, fronts)]
-        worked_out = [f"*{number(fronts.rate_on(cores))}*" for cores in (4, 8)]
-        rows.append([case, *measured, *worked_out])
-    return table(["a second", "1 core", "2 cores", "fronts", "*4*", "*8*"], rows)
+    """Tabulate a node's throughput on one core, on two, and on two with frontends."""
+    rows = [[case, *(number(each.rate) for each in setups)] for case, setups in _served(results)]
+    return table(["per second", "1 core", "2 cores", "2 + frontends"], rows)
 
 
 def owner(results: Mapping[str, Result]) -> str:
-    """Whose processor time a request takes."""
+    """Tabulate the CPU time per request of the main process and the frontends."""
     rows = [
         [case, *map(number, (two.own_us, fronts.own_us, fronts.others_us))]
         for case, (_, two, fronts) in _served(results)
     ]
-    return table(["µs a request", "one process", "with fronts", "in those"], rows)
+    return table(["CPU µs per request", "no frontends", "main", "frontends"], rows)
 
 
 def _served(results: Mapping[str, Result]) -> Iterator[tuple[str, list[Served]]]:
@@ -90,7 +86,7 @@ def _served(results: Mapping[str, Result]) -> Iterator[tuple[str, list[Served]]]
 
 
 def moments(results: Mapping[str, Result]) -> str:
-    """What is not measured per second."""
+    """Tabulate the measurements that are not request rates."""
     report = whole(results)
     return table(
         ["", OURS, ETCD],
@@ -102,7 +98,7 @@ def moments(results: Mapping[str, Result]) -> str:
 
 
 def far_apart(results: Mapping[str, Result]) -> str:
-    """What the median of clients waits for."""
+    """Tabulate the median latency between distant members."""
     report = whole(results)
     rows = []
     for case in APART:
@@ -113,13 +109,13 @@ def far_apart(results: Mapping[str, Result]) -> str:
             for each in (case, case._replace(place="follower"))
             for name in (OURS, ETCD)
         ]
-        what = "a write" if case.kind == "write" else "a linearizable read"
+        what = "write" if case.kind == "write" else "linearizable read"
         rows.append([f"{what}, {case.clients} client{'s' * (case.clients > 1)}", *waits])
-    return table(["ms", "at the leader", ETCD, "at another node", ETCD], rows)
+    return table(["median latency (ms)", "leader", ETCD, "follower", ETCD], rows)
 
 
 def growth(results: Mapping[str, Result]) -> str:
-    """Requests a second as a share of what few small values allow; memory, and a restart."""
+    """Tabulate throughput relative to the baseline, memory, and restart time."""
     rows = []
     for name, result in results.items():
         row, report = ROWS[name.removeprefix("growth-")], result.report()
@@ -127,7 +123,7 @@ def growth(results: Mapping[str, Result]) -> str:
         for kind in KINDS:
             runs = report.cases[Case(kind, 64)]
             pairs = zip(runs[OURS], runs[FEWEST], strict=True)
-            shares.append(f"{100 * median(our.rate / few.rate for our, few in pairs):.0f} %")
+            shares.append(f"{100 * median(our.rate / few.rate for our, few in pairs):.0f}%")
         memory, seconds = (median(stores[OURS]) for stores in report.moments.values())
         rows.append([row.name, *shares, f"{memory:.0f} MiB", f"{seconds:.1f} s"])
     return table(["", *(_KINDS[kind] for kind in KINDS), "memory", "restart"], rows)

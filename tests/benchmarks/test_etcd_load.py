@@ -1,4 +1,4 @@
-"""The load by etcd's own client."""
+"""The load generator that uses etcd's Go client."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @pytest.mark.long
 def test_each_kind_of_load_is_done_without_an_error(tmp_path: Path) -> None:
-    """What fails fast would look fast."""
+    """Requests that fail quickly would inflate the rate."""
     with running_cluster(tmp_path, 1) as cluster:
         url = f"http://127.0.0.1:{cluster.nodes[0].http_port}"
         for kind in sorted(ETCD_KINDS):

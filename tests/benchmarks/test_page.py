@@ -1,4 +1,4 @@
-"""The page on performance is written from results, whatever they are."""
+"""Generation of the performance page from benchmark results."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ Between.
 
 
 def compared(*cases: tuple[Case, float, float], theirs: str = ETCD) -> Report:
-    """Some runs of each, of which one is odd; the rates are ours and theirs."""
+    """Return a report of three runs per case, one an outlier. The rates are ours and theirs."""
     report = Report(theirs)
     for case, *rates in cases:
         for store, rate in zip((OURS, theirs), rates, strict=True):
@@ -46,17 +46,17 @@ def compared(*cases: tuple[Case, float, float], theirs: str = ETCD) -> Report:
 
 
 def result(report: Report | None = None, said: str = "") -> Result:
-    """What a piece came to."""
+    """Return a job result."""
     return Result(MACHINE, 1.0, said, (report or Report()).as_json())
 
 
 def parts(**results: Result) -> dict[str, str]:
-    """What is written of these."""
+    """Render the sections for these job results."""
     return page.parts_of({name.replace("_", "-"): each for name, each in results.items()})
 
 
 def test_what_was_not_measured_stays_and_tells_its_machine() -> None:
-    """Or old figures would pass for those of this one."""
+    """Otherwise old results would appear to come from the new machine."""
     once = page.written(PAGE, {"image": "- new"}, MACHINE)
     assert once == PAGE.replace("1 core of Quipu.", f"{MACHINE}.").replace(
         "- old", "- new", 1
@@ -66,63 +66,51 @@ def test_what_was_not_measured_stays_and_tells_its_machine() -> None:
 
 
 def test_every_place_in_the_pages_has_something_to_stand_there() -> None:
-    """And everything that is written has a place."""
-    marks = re.findall(r"<!-- measured: (.*) -->", page.PAGE.read_text() + page.README.read_text())
+    marks = re.findall(r"<!-- measured: (.*) -->", page.PAGE.read_text())
     assert sorted(marks) == sorted([page.MACHINE, *page.PARTS])
     assert {piece for part in page.PARTS.values() for piece in part.pieces} == PIECES.keys()
 
 
 def test_medians_stand_beside_those_of_etcd() -> None:
-    """The slower ones too."""
     writes = compared((Case("write", 1), 500, 1000), (Case("write", 64), 12_345, 5000))
     reads = compared((Case("read", 64), 20_000, 5000))
     written = parts(writes=result(writes), reads=result(reads))
-    assert written["beside-etcd"] == (
-        "| a second | anchor | etcd | ratio | µs | its µs |\n"
+    assert written["http"] == (
+        "| per second | anchor | etcd | ratio | µs | etcd µs |\n"
         "| --- | --- | --- | --- | --- | --- |\n"
         "| writes, 1 client | 500 | 1,000 | 0.50 | 1,000 | 500 |\n"
         "| writes, 64 clients | 12,300 | 5,000 | 2.47 | 40.5 | 100 |\n"
         "| linearizable reads, 64 clients | 20,000 | 5,000 | 4.00 | 25.0 | 100 |"
     )
-    assert written["headline"].startswith("- On 2 cores, which three nodes share with their 64 ")
-    told = " ".join(written["headline"].split())
-    assert "12,300 writes, 20,000 linearizable reads a second" in told
-    assert "2.5 and 4.0 times" in told
 
 
 def test_who_is_alone_is_told_by_what_he_waits_for() -> None:
-    """Whichever way he asks."""
     written = parts(
         writes=result(compared((Case("write", 1), 500, 1000), (Case("write", 64), 1, 1))),
         reads=result(compared((Case("read", 64), 1, 1))),
         etcd_puts=result(compared((Case("put", 1), 1000, 500))),
         etcd_ranges=result(),
     )
-    assert written["alone"].splitlines()[2:] == [
+    assert written["latency"].splitlines()[2:] == [
         "| writes | 2.00 | 1.00 | 2.00 |",
         "| puts by etcd's client | 1.00 | 2.00 | 0.50 |",
     ]
 
 
 def test_each_store_is_asked_by_its_own_protocol_only_where_the_case_says_so() -> None:
-    """All else is the same for both."""
     own, same = Case("read-or-range", 64), Case("read", 64)
     assert (own.asked_of(etcd=False), own.asked_of(etcd=True)) == (same, Case("range", 64))
     assert same.asked_of(etcd=True) == same
 
 
 def test_more_cores_than_there_are_do_what_the_busiest_process_has_time_for() -> None:
-    """Two front processes on four cores, then the node's own; and that is marked."""
     figures = {"writes": [(5000, 180, 0), (9000, 100, 0), (12_000, 40, 100)]}
     written = parts(fronts=Result(MACHINE, 1.0, "", figures))
-    assert written["more-cores"].endswith(
-        "| writes | 5,000 | 9,000 | 12,000 | *20,000* | *25,000* |"
-    )
-    assert written["owner"].endswith("| writes | 100 | 40.0 | 100 |")
+    assert written["more-cores"].endswith("| writes | 5,000 | 9,000 | 12,000 |")
+    assert written["frontend-cpu"].endswith("| writes | 100 | 40.0 | 100 |")
 
 
 def test_growth_is_told_as_a_share_of_the_fewest_keys() -> None:
-    """A row for each, with memory and restart."""
     results = {}
     for name in ROWS:
         report = compared(*((Case(kind, 64), 75, 100) for kind in KINDS), theirs=FEWEST)
@@ -132,24 +120,22 @@ def test_growth_is_told_as_a_share_of_the_fewest_keys() -> None:
         results[f"growth-{name}"] = result(report)
     lines = page.parts_of(results)["growth"].splitlines()
     assert len(lines) == 2 + len(ROWS)
-    assert lines[4] == "| 10 million keys | 75 % | 75 % | 75 % | 150 MiB | 2.0 s |"
+    assert lines[4] == "| 10 million keys | 75% | 75% | 75% | 150 MiB | 2.0 s |"
     del results["growth-1m"]
     assert page.parts_of(results)["growth"].splitlines() == lines[:3] + lines[4:]
 
 
 def test_waits_of_clients_far_apart_are_told_for_both_places() -> None:
-    """In ms, of the median."""
     written = parts(
         far_writes=result(compared(*((case, 5, 2) for case in APART if case.kind == "write"))),
         far_reads=result(compared(*((case, 5, 2) for case in APART if case.kind == "read"))),
     )
-    lines = written["far-apart"].splitlines()
-    assert lines[2] == "| a write, 1 client | 200 | 500 | 200 | 500 |"
-    assert lines[-1] == "| a linearizable read, 64 clients | 200 | 500 | 200 | 500 |"
+    lines = written["wan"].splitlines()
+    assert lines[2] == "| write, 1 client | 200 | 500 | 200 | 500 |"
+    assert lines[-1] == "| linearizable read, 64 clients | 200 | 500 | 200 | 500 |"
 
 
 def test_what_other_benchmarks_print_becomes_sentences() -> None:
-    """In the words that they print."""
     ratio = "plain 1/s\nsession  9/s\n  ratio: rate {} (0.9 to 1), CPU 1\nkey 1/s\n  ratio: rate 3"
     written = parts(
         sessions_16=result(said=ratio.format("0.981")),
@@ -158,17 +144,17 @@ def test_what_other_benchmarks_print_becomes_sentences() -> None:
         upgrade=result(
             said="upgrade   three pods in 26.3 s; longest gap for writers 0.2 s; 99 writes"
         ),
-        image=result(said="size: 9 MB\nfirst answer: 0.61 s after the start (median of 5)\n"),
+        image=result(said="size: 9 MB\nfirst response: 0.61 s after the start (median of 5)\n"),
     )
-    assert "98 % as many" in written["sessions"]
-    assert "93 %:" in written["sessions"]
-    assert "99 % as much as ever, and 99 % if" in " ".join(written["backups"].split())
-    assert written["upgrade"].startswith("- Three pods go over to another version in 26 s")
-    assert "first answer 0.6 s after" in written["image"]
+    text = {name: " ".join(sentence.split()) for name, sentence in written.items()}
+    assert "98% of the throughput" in text["sessions"]
+    assert "93% with 64" in text["sessions"]
+    assert "99% of normal if a follower makes it, and 99% if" in text["backups"]
+    assert text["upgrade"].startswith("- A rolling upgrade of three pods takes 26 s")
+    assert "first response 0.6 s after" in text["image"]
 
 
 def test_the_chart_shows_where_etcd_is_faster() -> None:
-    """By HTTP and by its own client."""
     cases = (Case("write", 64), 2, 1), (Case("range", 64), 1, 2), (Case("write-or-put", 64), 3, 1)
     drawn = draw(compared(*cases))
     assert re.findall(r'class="(bar[^"]*)".*>([\d.]+)</text>', drawn) == [
@@ -181,7 +167,7 @@ def test_the_chart_shows_where_etcd_is_faster() -> None:
 def test_results_are_kept_for_the_machine_that_they_are_of(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Another one measures anew; what fails leaves what was there."""
+    """A job that fails leaves its previous result in place."""
     monkeypatch.setitem(PIECES, "image", Piece("this", has_figures=False))
     kept = Results(tmp_path, MACHINE)
     assert kept.get("image") is None
@@ -197,7 +183,6 @@ def test_results_are_kept_for_the_machine_that_they_are_of(
 
 
 def test_the_page_fits_a_terminal_with_any_figures() -> None:
-    """The widest ones."""
     cases = [Case("write", 192, "spread"), Case("grant", 64), Case("watch", 16)]
     wide = compared(*((case, 123_456, 999_999) for case in cases))
     for text in parts(etcd_puts=result(wide), etcd_ranges=result(Report())).values():
@@ -205,6 +190,5 @@ def test_the_page_fits_a_terminal_with_any_figures() -> None:
 
 
 def test_without_etcd_nothing_is_measured_twice() -> None:
-    """Ours is asked the same, whichever client etcd would have had."""
     goals = cases_of("goals")
     assert without_etcd(goals) == tuple(case for case in goals if "-or-" not in case.kind) != goals

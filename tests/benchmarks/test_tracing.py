@@ -1,4 +1,4 @@
-"""What is drawn of the way of a write: made from lines as ``perf script`` prints them."""
+"""The write timeline, built from lines in the format of ``perf script``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from tests.benchmarks.tracing import CLIENT, LOG, Moment, drawn, moments_in, typical
 
 NODES = {7: "node1", 8: "node1", 9: "node2"}
-FILES = {7: {5: CLIENT, 6: "node2"}, 8: {}, 9: {4: "another"}}
+FILES = {7: {5: CLIENT, 6: "node2"}, 8: {}, 9: {4: "a peer"}}
 
 
 def call(thread: int, microseconds: float, way: str, what: str) -> str:
@@ -19,7 +19,7 @@ def call(thread: int, microseconds: float, way: str, what: str) -> str:
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the numbers are those of x86_64")
 def test_the_moments_of_a_write_are_told_from_what_else_a_node_does() -> None:
-    """Where nothing came, and on files that are nothing to a write, nothing happened."""
+    """Failed calls and calls on unrelated files are ignored."""
     lines = [
         call(7, 10, "enter", "45 (5, 0, 0)"),
         call(7, 11, "exit", "45 = -11"),
@@ -35,9 +35,9 @@ def test_the_moments_of_a_write_are_told_from_what_else_a_node_does() -> None:
         call(7, 96, "exit", "1 = 8"),
     ]
     moments = [
-        (22, "node1", "hears", CLIENT),
-        (30, "node1", "sends", "node2"),
-        (36, "node2", "hears", "another"),
+        (22, "node1", "receives from", CLIENT),
+        (30, "node1", "sends to", "node2"),
+        (36, "node2", "receives from", "a peer"),
         (90, "node1", "has synced", LOG),
     ]
     found = sorted(moments_in(lines, NODES, FILES))
@@ -45,13 +45,16 @@ def test_the_moments_of_a_write_are_told_from_what_else_a_node_does() -> None:
 
 
 def test_each_moment_is_drawn_at_its_median() -> None:
-    """Counted from when the leader hears of the write; what few writes have is left out."""
+    """Times count from when the leader receives the request. Rare events are omitted."""
     moments = [
         Moment(1000 * write + later, "node1", what, CLIENT)
         for write, took in enumerate((10, 30, 20))
-        for later, what in ((0, "hears"), (took, "sends"))
+        for later, what in ((0, "receives from"), (took, "sends to"))
     ]
-    moments.append(Moment(1005, "node1", "sends", "node2"))
+    moments.append(Moment(1005, "node1", "sends to", "node2"))
     found = typical(moments, "node1")
-    assert found == [Moment(0, "node1", "hears", CLIENT), Moment(20, "node1", "sends", CLIENT)]
-    assert drawn(found).splitlines()[1].endswith("· node1 sends its client")
+    assert found == [
+        Moment(0, "node1", "receives from", CLIENT),
+        Moment(20, "node1", "sends to", CLIENT),
+    ]
+    assert drawn(found).splitlines()[1].endswith("· node1 sends to its client")

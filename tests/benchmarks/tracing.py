@@ -1,8 +1,8 @@
-"""Where the time of one write goes: ``python -m tests.benchmarks --trace``.
+"""The timeline of one write: ``python -m tests.benchmarks --trace``.
 
-One client writes to a cluster of three. Linux tells what each node asks of it, and when (``perf``,
-as root), so nothing is changed in what is measured. Printed is when each of these moments comes, in
-the median of all writes, from the moment on at which the leader reads the request.
+One client writes to a three-node cluster while ``perf`` (as root) records the nodes' system calls,
+so the measured code is unchanged. The output is the median time of each event, counted from when
+the leader reads the request.
 """
 
 from __future__ import annotations
@@ -30,13 +30,14 @@ if TYPE_CHECKING:
 
 WRITES = 1000
 CLIENT, LOG = "its client", "its log"
-_WIDTH = 60  # of the drawing
-_SEEN_IN = 0.5  # of all writes at least: what happens now and then is no part of the way
-_NAMES = {  # by number
-    "x86_64": {1: "writes", 44: "sends", 45: "hears", 74: "has synced", 75: "has synced"},
-    "aarch64": {64: "writes", 206: "sends", 207: "hears", 82: "has synced", 83: "has synced"},
+_WIDTH = 60  # columns of the drawing
+_SEEN_IN = 0.5  # an event must occur in more than this share of the writes
+_WRITES, _SENDS, _RECEIVES, _SYNCED = "writes", "sends to", "receives from", "has synced"
+_NAMES = {  # by system call number
+    "x86_64": {1: _WRITES, 44: _SENDS, 45: _RECEIVES, 74: _SYNCED, 75: _SYNCED},
+    "aarch64": {64: _WRITES, 206: _SENDS, 207: _RECEIVES, 82: _SYNCED, 83: _SYNCED},
 }
-_AT_ITS_BEGINNING = {"sends"}  # that call wakes who is spoken to before it returns
+_AT_ITS_BEGINNING = {_SENDS}  # a send wakes the receiver before it returns
 _LINE = re.compile(
     r"\s*(?P<thread>\d+)\s+(?P<seconds>[\d.]+):\s+raw_syscalls:sys_(?P<way>enter|exit): "
     r"NR (?P<number>\d+) (?:\((?P<file>[0-9a-f]+)|= (?P<result>-?\d+))"
@@ -44,7 +45,7 @@ _LINE = re.compile(
 
 
 class Moment(NamedTuple):
-    """A node did something, with something: ``with_whom`` is CLIENT, LOG or another node."""
+    """A node's system call. ``target`` is CLIENT, LOG or another node."""
 
     microseconds: float
     node: str
@@ -53,7 +54,7 @@ class Moment(NamedTuple):
 
 
 def trace() -> None:
-    """Let one client write, and print what happens on the way."""
+    """Run the writes under ``perf`` and print their timeline."""
     with tempfile.TemporaryDirectory() as name:
         cluster = Cluster(Path(name), 3)
         cluster.start()
@@ -76,7 +77,7 @@ def trace() -> None:
 
 
 def write_often(connection: http.client.HTTPConnection, count: int) -> None:
-    """Write one key after the other."""
+    """Write ``count`` keys sequentially."""
     for number in range(count):
         connection.request("PUT", f"/kv/key{number}", b"v" * 18)
         response = connection.getresponse()
@@ -85,21 +86,21 @@ def write_often(connection: http.client.HTTPConnection, count: int) -> None:
 
 
 def threads_of(cluster: Cluster) -> Iterator[tuple[int, NodeProcess]]:
-    """Give all threads of all nodes, each with its node."""
+    """Yield every thread ID with its node."""
     for node in cluster.nodes:
         for thread in Path(f"/proc/{process_of(node)}/task").iterdir():
             yield int(thread.name), node
 
 
 def process_of(node: NodeProcess) -> int:
-    """Give the process that is the node: the first that its parent has started."""
+    """Return the PID of the node's main process, the supervisor's first child."""
     assert node.process is not None
     process, *_ = children_of(node.process.pid)
     return process
 
 
 def files_of(node: NodeProcess, cluster: Cluster) -> dict[int, str]:
-    """Say what a node's open files are: by number, as ``Moment.with_whom`` has it."""
+    """Map a node's file descriptors to the values of ``TraceEvent.target``."""
     connections = {}
     for line in Path("/proc/net/tcp").read_text().splitlines()[1:]:
         fields = line.split()
@@ -115,7 +116,7 @@ def files_of(node: NodeProcess, cluster: Cluster) -> dict[int, str]:
         elif other in members:
             found[int(file.name)] = members[other]
         elif own == node.port:
-            found[int(file.name)] = "another"
+            found[int(file.name)] = "a peer"
         elif target.endswith(".log"):
             found[int(file.name)] = LOG
     return found
@@ -123,7 +124,7 @@ def files_of(node: NodeProcess, cluster: Cluster) -> dict[int, str]:
 
 @contextmanager
 def recording(processes: Iterable[int], path: Path) -> Iterator[None]:
-    """Have all system calls of these processes written to a file meanwhile."""
+    """Record the system calls of these processes to a file during the block."""
     commands, commanding = os.pipe()
     answers, answering = os.pipe()
     process = subprocess.Popen(
@@ -136,7 +137,7 @@ def recording(processes: Iterable[int], path: Path) -> Iterator[None]:
     )
     os.close(answering)
     os.write(commanding, b"enable\n")
-    assert os.read(answers, 4) == b"ack\n", "perf may not look at system calls here"
+    assert os.read(answers, 4) == b"ack\n", "perf cannot trace system calls here"
     try:
         yield
     finally:
@@ -149,7 +150,7 @@ def recording(processes: Iterable[int], path: Path) -> Iterator[None]:
 def moments_in(
     lines: Iterable[str], nodes: dict[int, str], files: dict[int, dict[int, str]]
 ) -> Iterator[Moment]:
-    """Read what ``perf script`` says; what a node asks of its system for itself is left out."""
+    """Parse the output of ``perf script``, skipping calls on unrelated files."""
     names = _NAMES[platform.machine()]
     begun: dict[int, tuple[float, str, str]] = {}  # by thread
     for line in lines:
@@ -160,7 +161,7 @@ def moments_in(
         thread, microseconds = int(found["thread"]), float(found["seconds"]) * 1e6
         if found["way"] == "enter":
             with_whom = files[thread].get(int(found["file"], 16), "")
-            begun[thread] = microseconds, name, LOG if name == "has synced" else with_whom
+            begun[thread] = microseconds, name, LOG if name == _SYNCED else with_whom
         elif thread in begun:
             began, name, with_whom = begun.pop(thread)
             if int(found["result"]) >= 0 and with_whom:
@@ -169,8 +170,8 @@ def moments_in(
 
 
 def typical(moments: list[Moment], leader_id: str) -> list[Moment]:
-    """Give the moments of a write, each at its median, from when the leader hears of it."""
-    asked = [m.microseconds for m in moments if m[1:] == (leader_id, "hears", CLIENT)]
+    """Return each event at its median time after the leader receives the request."""
+    asked = [m.microseconds for m in moments if m[1:] == (leader_id, _RECEIVES, CLIENT)]
     seen: dict[tuple[str, str, str], dict[int, float]] = defaultdict(dict)
     for microseconds, *what in sorted(moments):
         number = bisect_right(asked, microseconds) - 1
@@ -184,7 +185,7 @@ def typical(moments: list[Moment], leader_id: str) -> list[Moment]:
 
 
 def drawn(moments: list[Moment]) -> str:
-    """Draw them, one below the other."""
+    """Draw the timeline, one event per line."""
     end = max((m.microseconds for m in moments), default=0) or 1
     return "\n".join(
         f"{when:6.0f} µs {'·' * round(when / end * _WIDTH):{_WIDTH}} {node} {what} {with_whom}"

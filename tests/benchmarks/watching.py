@@ -1,4 +1,4 @@
-"""Clients that watch a key each, and read whatever comes."""
+"""Background clients that each watch one key and discard the events."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ _READ_BYTES = 1 << 16
 
 @contextmanager
 def watching(urls: Sequence[str], count: int, keys: int) -> Iterator[None]:
-    """Have so many watches open meanwhile, of keys all over the store, at all nodes alike.
+    """Keep ``count`` watches open during the block, spread evenly over the keys and nodes.
 
-    Each was answered before this goes on, and none may end before the end.
+    Every watch is established before the block starts, and none may end early.
     """
     clients = []
     for number in range(count):
@@ -42,7 +42,7 @@ def watching(urls: Sequence[str], count: int, keys: int) -> Iterator[None]:
         reader.join()
         for client in clients:
             client.close()
-    assert not ended, f"{len(ended)} watches ended by themselves"
+    assert not ended, f"{len(ended)} watches ended early"
 
 
 def _read(clients: Sequence[socket.socket], over: threading.Event, ended: list[int]) -> None:

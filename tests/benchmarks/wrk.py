@@ -1,4 +1,4 @@
-"""One run of wrk, and its figures."""
+"""Runs wrk and parses its output."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _UNITS = {"us": 1e-3, "ms": 1.0, "s": 1e3}
 
 
 class Figures(NamedTuple):
-    """Requests per second, the latency of the median and of the slowest hundredth, errors."""
+    """Request count, requests per second, median and 99th percentile latency, and errors."""
 
     requests: int
     rate: float
@@ -25,7 +25,7 @@ class Figures(NamedTuple):
 
 
 def run_wrk(url: str, script: str, threads: int, clients: int, seconds: int) -> Figures:
-    """Let so many clients send what a Lua script says, for so long."""
+    """Run wrk with a Lua script."""
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as file:
         file.write(script)
         file.flush()
@@ -51,15 +51,15 @@ def run_wrk(url: str, script: str, threads: int, clients: int, seconds: int) -> 
 
 
 def cpu_seconds(process_id: int) -> float:
-    """What a process and its children have used so far."""
-    # Behind the command's name, which is in parentheses and may hold anything.
+    """Return the CPU time that a process and its children have used."""
+    # Split after the command name, which is in parentheses and may contain anything.
     fields = Path(f"/proc/{process_id}/stat").read_text().rpartition(")")[2].split()
     own = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
     return own + sum(map(cpu_seconds, children_of(process_id)))
 
 
 def milliseconds(text: str) -> float:
-    """Read one of wrk's durations."""
+    """Parse one of wrk's durations."""
     match = re.fullmatch(r"([\d.]+)([mu]?s)", text)
     assert match, text
     number, unit = match[1], match[2]

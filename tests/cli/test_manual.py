@@ -1,4 +1,4 @@
-"""The pages of the manual, as a terminal shows them."""
+"""The manual's pages as a terminal shows them."""
 
 from __future__ import annotations
 
@@ -52,18 +52,18 @@ See the other page (help other), here and the RFC (https://rfc.example).
 
 
 def plan(line: str) -> Plan:
-    """What a command line asks for."""
+    """Parse a command line."""
     return plan_for(line.split(), {}, "anchor")
 
 
 def test_a_page_becomes_text_that_reads_well_as_it_stands() -> None:
-    """Tables are columns, code is as it was, and a link says which page to ask for."""
+    """Tables become columns, code is unchanged, and links name a help page."""
     assert manual.as_text(PAGE) == SHOWN
 
 
 @pytest.mark.parametrize("name", manual.pages())
 def test_every_page_fits_a_terminal(name: str) -> None:
-    """But for commands, which are what they are."""
+    """Only code lines may be wider than 80 columns."""
     shown = plan(f"help {name}")
     assert isinstance(shown, Show)
     assert shown.is_page
@@ -73,7 +73,6 @@ def test_every_page_fits_a_terminal(name: str) -> None:
 
 
 def test_help_lists_the_pages_after_the_verbs() -> None:
-    """Each with what it is about, in one line."""
     shown = plan("help")
     assert isinstance(shown, Show)
     assert not shown.is_page
@@ -85,13 +84,11 @@ def test_help_lists_the_pages_after_the_verbs() -> None:
 
 @pytest.mark.parametrize("verb", ["get", "member add", "dashboard", "snapshot", "recover"])
 def test_help_of_a_verb_is_what_the_verb_says_itself(verb: str) -> None:
-    """Whichever of the two somebody types."""
     assert plan(f"help {verb}") == plan(f"{verb} --help")
 
 
 @pytest.mark.parametrize("name", ["nonsense", "../cli/manual", "member"])
 def test_an_unknown_page_names_those_there_are(name: str) -> None:
-    """In one line."""
     wrong = plan(f"help {name}")
     assert isinstance(wrong, Mistakes)
     (line,) = wrong.lines
@@ -100,7 +97,7 @@ def test_an_unknown_page_names_those_there_are(name: str) -> None:
 
 
 def on_a_terminal(*arguments: str, **environ: str) -> str:
-    """What the program prints there."""
+    """Run the program on a pseudo-terminal and return its output."""
     terminal, end = pty.openpty()
     command = [*COMMAND, *arguments]
     surroundings = {**environment(**environ), "TERM": "xterm"}
@@ -110,7 +107,7 @@ def on_a_terminal(*arguments: str, **environ: str) -> str:
         while True:
             try:
                 output += os.read(terminal, 1 << 16)
-            except OSError:  # nobody has the other end any more
+            except OSError:  # the program has closed the terminal
                 break
         os.close(terminal)
     assert process.returncode == 0
@@ -118,7 +115,6 @@ def on_a_terminal(*arguments: str, **environ: str) -> str:
 
 
 def test_a_page_goes_through_the_pager_on_a_terminal_and_nowhere_else() -> None:
-    """Whichever ``$PAGER`` names."""
     shown = on_a_terminal("help", "promises", MANPAGER="", PAGER="sed s/^/paged:/")
     assert shown.startswith("paged:# Promises")
     elsewhere = run("help", "promises", MANPAGER="", PAGER="sed s/^/paged:/").stdout.decode()
@@ -126,6 +122,5 @@ def test_a_page_goes_through_the_pager_on_a_terminal_and_nowhere_else() -> None:
 
 
 def test_a_pager_that_is_not_there_is_passed_over() -> None:
-    """Settings travel to machines that lack what they name."""
     shown = on_a_terminal("help", "promises", MANPAGER="no-such-pager", PAGER="sed s/^/paged:/")
     assert shown.startswith("paged:# Promises")

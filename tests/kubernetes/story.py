@@ -74,7 +74,7 @@ class Story:
 
     @contextmanager
     def clients(self) -> Iterator[Clients]:
-        """Run clients during the block, then check that all make progress and no result is wrong."""
+        """Run clients during the block, then check their progress and their results."""
         with Clients(self._way_to(SERVICE)) as clients:
             clients.go_on()
             began = time.monotonic()

@@ -1,1 +1,1 @@
-"""anchor.pyz as its users get it: how it is built, how it starts, whether it works."""
+"""Tests of what users receive: ``anchor.pyz``, the image, the service, examples and documents."""

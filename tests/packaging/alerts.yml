@@ -1,4 +1,4 @@
-# What happens, minute by minute, and which alerts have to come of it, and no others; for promtool.
+# promtool unit tests: input series, and exactly the alerts that they must raise.
 
 rule_files: [../../examples/alerts.yml]
 evaluation_interval: 15s
@@ -21,21 +21,21 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: anchor, instance: a}
             exp_annotations:
-              summary: If one more node of anchor fails, nobody can write.
+              summary: anchor loses its quorum if one more node fails.
               description: >-
-                The leader reaches no more members than a majority needs. Bring back those that are
-                down, or replace them.
+                The leader reaches only a bare majority. Restart or replace the members that are
+                down.
       - {eval_time: 4m, alertname: AnchorNoLeader}
       - eval_time: 6m
         alertname: AnchorNoLeader
         exp_alerts:
           - exp_labels: {severity: critical, job: anchor}
             exp_annotations:
-              summary: No node of anchor knows a leader, so nobody can write.
+              summary: anchor has no leader, so writes fail.
               description: >-
-                A majority of the voters is down, or cannot reach each other. GET /events of any
-                node says what it saw.
-  - name: a disk that fills up is foreseen, but not in the first minutes
+                A majority of the voters is down or partitioned. GET /events on any node shows what
+                happened.
+  - name: a filling disk is predicted, but not from the first minutes
     interval: 1m
     input_series:
       - series: 'anchor_disk_free_bytes{job="anchor", instance="a"}'
@@ -49,8 +49,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: anchor, instance: a}
             exp_annotations:
-              summary: "The disk of a is full soon: it takes no writes then."
-  - name: a learner is what it shall be, a voter that is behind is not
+              summary: The disk of a will soon be too full for writes.
+  - name: an unready learner is normal, a lagging voter is not
     interval: 15s
     input_series:
       - series: 'anchor_server_ready{job="anchor", instance="a", check="membership"}'
@@ -65,9 +65,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: anchor, instance: b, check: caught_up}
             exp_annotations:
-              summary: "b is not fit to serve: caught_up."
-              description: GET /readyz?verbose of the node says why.
-  - name: a node alone has nothing to lose, and one slow disk is named
+              summary: "b is not ready: caught_up."
+              description: GET /readyz?verbose on the node gives the reason.
+  - name: a single node raises no quorum alert, and a slow disk is named
     interval: 15s
     input_series:
       - {series: 'anchor_server_quorum_margin{job="anchor", instance="a"}', values: "0x60"}
@@ -82,9 +82,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: anchor, instance: a}
             exp_annotations:
-              summary: The disk of a takes 500ms to make a write durable.
-              description: Every write waits for that on a majority of nodes.
-  - name: all nodes are down, and none is left to say so
+              summary: The p99 fsync latency of a is 500ms.
+              description: Every write waits for an fsync on a majority of nodes.
+  - name: all nodes are down, so none reports the missing leader
     interval: 15s
     input_series:
       - {series: 'anchor_server_has_leader{job="anchor", instance="a"}', values: "1x3 stale"}
@@ -97,11 +97,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: anchor}
             exp_annotations:
-              summary: No node of anchor knows a leader, so nobody can write.
+              summary: anchor has no leader, so writes fail.
               description: >-
-                A majority of the voters is down, or cannot reach each other. GET /events of any
-                node says what it saw.
-  - name: one full disk of three is one node's trouble, two are everybody's, as is a quota
+                A majority of the voters is down or partitioned. GET /events on any node shows what
+                happened.
+  - name: two full disks of three or an exceeded quota block writes, one full disk does not
     interval: 15s
     input_series:
       - {series: 'anchor_disk_full{job="anchor", instance="a"}', values: "1x40"}
@@ -115,16 +115,15 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: anchor}
             exp_annotations:
-              summary: There is no room for writes to anchor.
-              description: &why_no_room >-
-                The data takes more than --quota-bytes (delete something, or start the nodes with a
-                higher one), or the disks of half the nodes or more are full (delete something, or
-                make them larger) or do not answer.
+              summary: anchor rejects writes for lack of space.
+              description: &no_space >-
+                The data exceeds --quota-bytes, or the disks of at least half the nodes are full or
+                unresponsive. Delete keys, raise the quota, or enlarge the disks.
           - exp_labels: {severity: critical, job: other}
             exp_annotations:
-              summary: There is no room for writes to other.
-              description: *why_no_room
-  - name: who is down is not said to lack all there is, by a new leader that does not know
+              summary: other rejects writes for lack of space.
+              description: *no_space
+  - name: a member that is down is not reported as lagging
     interval: 15s
     input_series:
       - series: 'anchor_network_peer_lag_entries{job="anchor", instance="a", to="b"}'
@@ -139,7 +138,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: anchor, instance: a, to: c}
             exp_annotations:
-              summary: "c lacks 20k entries, and does not catch up."
+              summary: c lags by 20k entries and is not catching up.
   - name: backups are made by one node, then by another, then by none
     interval: 1m
     input_series:
@@ -160,10 +159,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: anchor}
             exp_annotations:
-              summary: anchor makes no backups any more.
+              summary: Backups of anchor have stopped.
               description: >-
-                No node has a good one that is younger than two times --backup-every. GET /status of
-                the nodes says why, under "backup".
+                No node has a valid backup newer than twice --backup-every. See "backup" in GET
+                /status of each node.
       - eval_time: 60m
         alertname: AnchorBackupFails
         exp_alerts:
@@ -171,8 +170,8 @@ tests:
             exp_annotations:
               summary: "Backups fail on b: backup."
               description: >-
-                The folder of --backup-to cannot be written to, a backup cannot be made, or the
-                command of --backup-then fails. GET /status of the node says why, under "backup".
+                The --backup-to directory is not writable, the backup itself fails, or the
+                --backup-then command fails. See "backup" in GET /status of the node.
   - name: repeated event-loop stalls raise an alert, and a single one does not
     interval: 15s
     input_series:

@@ -1,4 +1,4 @@
-"""The file under test, built once for all that look at it."""
+"""Builds the ``anchor.pyz`` under test once per run, and provides helpers that start it."""
 
 from __future__ import annotations
 
@@ -21,29 +21,29 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
-# What runs the tests, without their environment.
+# The interpreter that runs the tests, outside their virtual environment.
 PYTHON = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
 
 
 def build(checkout: Path, output: Path, python: Path = PYTHON) -> None:
-    """Build the file from a checkout."""
+    """Build ``anchor.pyz`` from a checkout."""
     run(python, checkout / "build_zipapp.py", "--output", output)
 
 
 def run(*command: str | Path) -> None:
-    """Run a command that has to succeed."""
+    """Run a command that must succeed."""
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
 
 
 def copy_checkout(destination: Path) -> None:
-    """Copy what belongs to the project, whether it is committed or not."""
+    """Copy the project's files, including uncommitted changes."""
     unwanted = shutil.ignore_patterns("__pycache__", "*.pyz", ".git", ".cache", ".*_cache", "data")
     shutil.copytree(ROOT, destination, ignore=unwanted)
 
 
 def serve(*program: str | Path, directory: Path, inside: Path | None = None) -> None:
-    """Have a program start three nodes, write through one, read through all, and stop."""
+    """Start a three-node cluster with ``program``, write through one node and read through all."""
     with ExitStack() as cleanup:
         try:
             try_cluster([*map(str, program)], directory, cleanup, ("only",), inside)
@@ -54,7 +54,7 @@ def serve(*program: str | Path, directory: Path, inside: Path | None = None) -> 
 
 @pytest.fixture(scope="session")
 def pyz(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """The file that ``$PYZ_UNDER_TEST`` names, else one built for all workers of this run."""
+    """The file named by ``$PYZ_UNDER_TEST``, or one built once for all workers of this run."""
     if given := os.environ.get("PYZ_UNDER_TEST"):
         yield Path(given)
         return
@@ -71,7 +71,7 @@ def pyz(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
 
 @pytest.fixture
 def bare_environment(tmp_path: Path) -> dict[str, str]:
-    """An environment that tells of no cache directory but an empty temporary one."""
+    """An environment in which an empty ``TMPDIR`` is the only cache directory."""
     temporary = tmp_path / "temporary"
     temporary.mkdir()
     return {"PATH": os.environ["PATH"], "TMPDIR": str(temporary)}

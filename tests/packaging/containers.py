@@ -1,7 +1,4 @@
-"""Containers without Docker: ``docker run --read-only`` and ``docker exec``.
-
-They take root's rights, and a kernel that gives namespaces.
-"""
+"""``docker run --read-only`` and ``docker exec`` without Docker. Needs root and namespaces."""
 
 from __future__ import annotations
 
@@ -23,12 +20,15 @@ if TYPE_CHECKING:
 
     from tests.packaging.dockerfile import Image
 
-# Before a command: a network of its own, with nobody else in it.
+# A command prefix that runs the command in a network namespace with only loopback.
 OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
 
 
 class Started:
-    """A container of an image, in the network of ``before``, else in ours; gone at the end."""
+    """A running container, removed when the context exits.
+
+    It shares this process's network, unless the command ``prefix`` creates another one.
+    """
 
     def __init__(
         self, image: Image, *before: str, environment: Mapping[str, str] | None = None
@@ -75,11 +75,11 @@ class Started:
         self._directory.cleanup()
 
     def _first_process(self) -> int:
-        """Tell its id outside, once it is there."""
-        return eventually("it has begun", lambda: children_of(self._process.pid))[0]
+        """Return the host PID of the container's PID 1, waiting until it exists."""
+        return eventually("the container has started", lambda: children_of(self._process.pid))[0]
 
     def enter(self, *command: str) -> subprocess.CompletedProcess[str]:
-        """Run another command in it."""
+        """Run a command in the container."""
         spaces = [shutil.which("nsenter") or "nsenter", f"--target={self._first_process()}"]
         spaces += ["--all", f"--setuid={self._image.user}", f"--setgid={self._image.user}"]
         return subprocess.run(
@@ -91,6 +91,6 @@ class Started:
         )
 
     def stop(self) -> int:
-        """Do as ``docker stop``; the exit code."""
+        """Send SIGTERM, like ``docker stop``, and return the exit code."""
         os.kill(self._first_process(), signal.SIGTERM)
         return self._process.wait(60)

@@ -1,4 +1,4 @@
-"""Does what a Dockerfile says without Docker: the instructions that ours uses, offline, as root."""
+"""Executes a Dockerfile without Docker, offline and as root. Supports only what ours uses."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Image:
-    """What an image has: its files, and how a container of it is started."""
+    """An image's root directory and run configuration."""
 
     root: Path
     directory: str = "/"
@@ -26,15 +26,15 @@ class Image:
     volume: str = ""
     entrypoint: Sequence[str] = ()
     command: Sequence[str] = ()
-    health: Sequence[str] = ()  # what HEALTHCHECK runs
+    health: Sequence[str] = ()  # the HEALTHCHECK command
 
 
 def follow(
     context: Path, bases: Mapping[str, Path], arguments: Mapping[str, str], room: Path
 ) -> Image:
-    """Do all steps of a directory's Dockerfile, and return what the last stage has become.
+    """Execute the Dockerfile in ``context`` and return the last stage.
 
-    ``bases`` are the images that it may begin with, ``room`` is an empty directory.
+    ``bases`` maps base image names to their roots. ``work_directory`` must be empty.
     """
     seen = room / "context"
     copy_seen(context, context / "Dockerfile.dockerignore", seen)
@@ -73,7 +73,7 @@ def follow(
 
 
 def steps(dockerfile: Path) -> Iterator[tuple[str, str]]:
-    """Yield each instruction, and what comes after it."""
+    """Yield each instruction and its arguments."""
     lines = dockerfile.read_text().splitlines()
     text = "\n".join(line for line in lines if not line.startswith("#"))
     for line in filter(None, text.replace("\\\n", " ").splitlines()):
@@ -82,7 +82,7 @@ def steps(dockerfile: Path) -> Iterator[tuple[str, str]]:
 
 
 def copy_seen(context: Path, ignored: Path, target: Path) -> None:
-    """Copy what Docker sees of a context, where the list ignores all but what it names."""
+    """Copy the part of a build context that an allow-list ``.dockerignore`` includes."""
     everything, *patterns = [
         line for line in ignored.read_text().splitlines() if not line.startswith("#")
     ]
@@ -98,7 +98,7 @@ def copy_seen(context: Path, ignored: Path, target: Path) -> None:
 
 
 def configured(image: Image, instruction: str, rest: str) -> Image:
-    """Note what has no effect before a container starts."""
+    """Apply an instruction that changes only the image's configuration."""
     changed: dict[str, Any] = {}
     match instruction:
         case "ENV":
@@ -121,13 +121,13 @@ def configured(image: Image, instruction: str, rest: str) -> Image:
 
 
 def variables(rest: str) -> dict[str, str]:
-    """Read what comes after ENV."""
+    """Parse the arguments of ENV."""
     pairs = (word.partition("=") for word in shlex.split(rest))
     return {name: value for name, _, value in pairs}
 
 
 def run(*command: str | Path) -> None:
-    """Run a command that has to succeed."""
+    """Run a command, and raise StepError if it fails."""
     environment = {"PATH": "/usr/local/bin:/usr/local/sbin:/usr/bin:/usr/sbin:/bin:/sbin"}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     if done.returncode:
@@ -135,4 +135,4 @@ def run(*command: str | Path) -> None:
 
 
 class StepError(Exception):
-    """A step has failed; with what it said."""
+    """A build step failed. The message includes its output."""

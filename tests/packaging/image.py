@@ -1,10 +1,10 @@
-"""The image of ``examples/docker``, made without Docker, and what it costs.
+"""Builds the image of ``examples/docker`` without Docker, and measures it.
 
-``image_of(FILE)`` does the steps of the Dockerfile in a root that is made of Debian's packages and
-laid out as ``python:…-slim`` is. :mod:`tests.packaging.containers` starts what comes of it. Both
-take root's rights, and a Debian or what is made of one.
+``image_of(FILE)`` executes the Dockerfile on a root built from Debian packages and laid out like
+``python:…-slim``. :mod:`tests.packaging.containers` runs the result. Both need root and a
+Debian-based system.
 
-``python -m tests.packaging.image [FILE]`` prints its size, and how soon a container answers.
+``python -m tests.packaging.image [FILE]`` prints the image's size and start-up time.
 """
 
 from __future__ import annotations
@@ -35,16 +35,16 @@ KEPT_SECONDS = 24 * 3600
 STARTS = 5
 
 PYTHON = f"3.{sys.version_info.minor}"
-# The releases of Debian that have a Python we support.
+# The Debian releases that have a supported Python.
 SUITES = {"3.11": "bookworm", "3.13": "trixie"}
-# What the steps of the Dockerfile use of python:…-slim, beside Python.
+# The packages of python:…-slim that the Dockerfile needs besides Python.
 PACKAGES = ("dash", "bash", "coreutils", "findutils", "libc-bin", "libstdc++6", "ncurses-base")
 
 
 def image_of(file: Path) -> Image:
-    """Make the image with this ``anchor.pyz``, unless that has been done.
+    """Return the image for this ``anchor.pyz``, building it unless it is cached.
 
-    Raises :exc:`tests.debian.NotFoundError` where that cannot be.
+    Raises :exc:`tests.debian.NotFoundError` if it cannot be built on this machine.
     """
     sources = [path for path in CONTEXT.iterdir() if path.suffix != ".pyz"]
     made_of = [file, *sorted(sources), Path(__file__), Path(dockerfile.__file__)]
@@ -66,7 +66,7 @@ def image_of(file: Path) -> Image:
 
 
 def make(context: Path, root: Path) -> Image:
-    """Do as ``docker build CONTEXT`` with the Python that this is."""
+    """Build a context like ``docker build``, for the running Python version."""
     bases = {f"python:{PYTHON}-slim": python_slim()}
     CACHE.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory(dir=CACHE) as room:
@@ -75,14 +75,14 @@ def make(context: Path, root: Path) -> Image:
 
 
 def drop_old_ones() -> None:
-    """Each change of the file makes another image of 100 MB."""
+    """Delete cached images that were unused for a day. Each takes 100 MB."""
     for image in CACHE.glob("*/image.json"):
         if time.time() - image.parent.stat().st_mtime > KEPT_SECONDS:
             shutil.rmtree(image.parent)
 
 
 def python_slim() -> Path:
-    """Return a root with what ``python:3.N-slim`` has that matters here, where it has it."""
+    """Return a root with the relevant parts of ``python:3.N-slim``, at the same paths."""
     if PYTHON not in SUITES:
         raise debian.NotFoundError(f"no release of Debian has Python {PYTHON}")
     if os.geteuid() != 0:
@@ -104,7 +104,7 @@ def python_slim() -> Path:
 
 
 def as_built_from_source(root: Path) -> None:
-    """Have Python where the official images do: below /usr/local, and with nothing compiled."""
+    """Move Python below /usr/local and delete its bytecode, as in the official images."""
     for place in (f"bin/python{PYTHON}", f"lib/python{PYTHON}"):
         (root / "usr/local" / place).parent.mkdir(parents=True)
         (root / "usr" / place).rename(root / "usr/local" / place)
@@ -114,16 +114,16 @@ def as_built_from_source(root: Path) -> None:
         shutil.rmtree(compiled)
 
 
-# What it costs.
+# Measurements.
 
 
 def size_bytes(image: Image) -> int:
-    """Tell what all its files take, uncompressed, as ``docker images`` counts them."""
+    """Return the uncompressed size of all files, as ``docker images`` counts it."""
     return sum(path.lstat().st_size for path in image.root.rglob("*") if path.is_file())
 
 
 def seconds_until_it_answers(image: Image) -> float:
-    """Start a container on this machine's loopback, and stop it once it has answered a request."""
+    """Start a container on loopback and return the time until its first response."""
     port, http_port = free_ports(2)
     environment = {
         "ANCHOR_HOST": "127.0.0.1",
@@ -133,12 +133,12 @@ def seconds_until_it_answers(image: Image) -> float:
     }
     started = time.monotonic()
     with Started(image, environment=environment):
-        eventually("it answers", lambda: answers(http_port), poll_seconds=0.002)
+        eventually("the node responds", lambda: answers(http_port), poll_seconds=0.002)
         return time.monotonic() - started
 
 
 def answers(port: int) -> bool:
-    """Whether a node is there."""
+    """Return whether a node responds on this port."""
     try:
         with urlopen(f"http://127.0.0.1:{port}/livez", timeout=60) as answer:
             return bool(answer.status == 200)
@@ -147,7 +147,7 @@ def answers(port: int) -> bool:
 
 
 def main(arguments: list[str]) -> None:
-    """Print it."""
+    """Print the image's size and start-up time."""
     image = image_of(Path(arguments[0]) if arguments else ROOT / "anchor.pyz")
     packed = subprocess.run(
         ["tar", "--create", "--gzip", "--directory", image.root, "."],
@@ -156,7 +156,7 @@ def main(arguments: list[str]) -> None:
     ).stdout
     print(f"size: {size_bytes(image) / 1e6:.0f} MB, compressed {len(packed) / 1e6:.0f} MB")
     answered = sorted(seconds_until_it_answers(image) for _ in range(STARTS))
-    print(f"first answer: {answered[STARTS // 2]:.2f} s after the start (median of {STARTS})")
+    print(f"first response: {answered[STARTS // 2]:.2f} s after the start (median of {STARTS})")
 
 
 if __name__ == "__main__":

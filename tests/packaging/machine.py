@@ -1,7 +1,7 @@
-"""A machine that systemd runs: this one once more, in namespaces of its own.
+"""Boots systemd in new namespaces, on an in-memory overlay of this machine's file system.
 
-Its files are those of this machine, and what is written there is in memory and gone at the end. It
-has no network but loopback, and no services but those that a test installs.
+Writes are discarded at the end. The machine has only a loopback network and only the services that
+a test installs.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 SYSTEMD = Path("/lib/systemd/systemd")
 CGROUPS = (Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup"))
 
-# Runs as root of new namespaces; $1 is an empty directory, $2 the directory to make visible.
+# Runs as root in the new namespaces. $1 is an empty directory for the overlay.
 _BOOT = r"""
 set -eu
 mount --make-rprivate /
@@ -64,7 +64,7 @@ exec chroot . sh -c 'umount -l /old && exec env -i container=test PATH=/usr/sbin
 
 
 def obstacle() -> str | None:
-    """Say why there can be no such machine here."""
+    """Return why systemd cannot be booted here, or None if it can."""
     if os.geteuid() != 0:
         return "needs root, for namespaces and mounts"
     if not SYSTEMD.exists():
@@ -75,7 +75,7 @@ def obstacle() -> str | None:
 
 
 class Machine:
-    """Runs as long as the context does."""
+    """A booted systemd, stopped when the context exits."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory / "machine"
@@ -86,7 +86,7 @@ class Machine:
     def __enter__(self) -> Self:
         self._directory.mkdir()
         self._cgroup.mkdir()
-        # Its cgroup becomes the root of those that it sees, so it has to be in there before.
+        # The current cgroup becomes the root of the cgroup namespace, so enter it before unshare.
         enter = 'echo $$ >"$0"/cgroup.procs; exec unshare --mount --pid --uts --ipc --net --cgroup '
         enter += '--fork bash -c "$1" boot "$2"'
         with self._log.open("w") as log:
@@ -97,7 +97,7 @@ class Machine:
                 stderr=log,
             )
         try:
-            eventually("it has booted", self._is_up)
+            eventually("systemd has booted", self._is_up)
         except BaseException as error:
             error.add_note(self._log.read_text())
             self.__exit__(None, None, None)
@@ -110,7 +110,7 @@ class Machine:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """End its process 1, and all others with it."""
+        """Kill PID 1, which kills all other processes of the machine."""
         for child in children_of(self._process.pid):
             os.kill(child, signal.SIGKILL)
         self._process.wait()
@@ -118,11 +118,11 @@ class Machine:
             eventually("its processes are gone", partial(_remove, directory))
 
     def _is_up(self) -> bool:
-        assert self._process.poll() is None, "it has ended"
+        assert self._process.poll() is None, "systemd has exited"
         return self.run("systemctl", "is-system-running").stdout.strip() == "running"
 
     def run(self, *command: str | Path) -> subprocess.CompletedProcess[str]:
-        """Run a command there, as root; what it said."""
+        """Run a command in the machine as root."""
         first = next(iter(children_of(self._process.pid)), 0)
         return subprocess.run(
             ["nsenter", f"--target={first}", "--all", "--root", "--wd", *command],

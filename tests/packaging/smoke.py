@@ -1,9 +1,9 @@
-"""Try one ``anchor.pyz`` as a user would: ``python3 -m tests.packaging.smoke anchor.pyz``.
+"""Smoke test of a built file: ``python3 -m tests.packaging.smoke anchor.pyz``.
 
-Three nodes are started one by one, keys are written and read through each, the leader is killed
-and comes back, verbs are tried, all are stopped. Then ``--cluster 3`` does the same in one go,
-twice on the same data. All of it runs with an interpreter that has nothing installed. Needs nothing
-but Python; prints what it did, and the nodes' logs if something went wrong.
+It starts three nodes one by one, writes and reads through each, kills and restarts the leader, runs
+some subcommands and stops the nodes. Then it runs ``--cluster 3`` twice on the same data. The nodes
+use an interpreter with no packages installed, and this script needs only the standard library. It
+prints its progress, and the node logs on failure.
 """
 
 from __future__ import annotations
@@ -29,26 +29,26 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# Nothing takes that long unless it hangs, however busy the machine is.
+# Long enough that only a hang exceeds them, even on a busy machine.
 READY_SECONDS = 240.0
 STOP_SECONDS = 60.0
 
 
 class SmokeError(Exception):
-    """Something does not work; the message says what."""
+    """A check failed. The message says which."""
 
 
 @dataclass(slots=True)
 class Program:
-    """A started anchor.pyz, with its log in a file."""
+    """A running ``anchor.pyz`` and its log file."""
 
     command: list[str]
     log: Path
-    inside: Path | None = None  # where it runs, if not here
+    inside: Path | None = None  # working directory; None for the current one
     process: subprocess.Popen[bytes] = field(init=False)
 
     def start(self) -> None:
-        """Start it, in a process group of its own so that nothing is left behind."""
+        """Start the program in its own process group, so that ``kill`` reaches its children."""
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 self.command,
@@ -60,7 +60,7 @@ class Program:
             )
 
     def stop(self, signal_number: int) -> None:
-        """Ask it to stop, and expect it to do so well."""
+        """Send a signal and require a clean exit."""
         self.process.send_signal(signal_number)
         started = time.monotonic()
         try:
@@ -72,14 +72,14 @@ class Program:
         say(f"stopped in {time.monotonic() - started:.1f} s")
 
     def kill(self) -> None:
-        """End it and its children at once, whatever state they are in."""
+        """Kill the program and its children."""
         with suppress(ProcessLookupError):
             os.killpg(self.process.pid, signal.SIGKILL)
         self.process.wait()
 
 
 def main(arguments: list[str]) -> int:
-    """Try the file; exit status 0 if all went well."""
+    """Run all checks and return the exit status."""
     if len(arguments) != 1:
         print("usage: python3 -m tests.packaging.smoke PATH_OF_PYZ", file=sys.stderr)
         return 2
@@ -94,29 +94,29 @@ def main(arguments: list[str]) -> int:
             print(logs(Path(directory)), file=sys.stderr)
             print(f"smoke: FAILED: {error}", file=sys.stderr)
             return 1
-    say("all well")
+    say("passed")
     return 0
 
 
 def logs(directory: Path) -> str:
-    """All that the programs wrote."""
+    """Return all logs below a directory."""
     found = sorted([*directory.glob("*.log"), *directory.glob("*/*.log")])
     return "\n".join(f"--- {log.name}\n{log.read_text(errors='replace')}" for log in found)
 
 
 def say(what: str) -> None:
-    """Tell what went well."""
+    """Print a progress message."""
     print(f"smoke: {what}", flush=True)
 
 
 def use_bare_interpreter(directory: Path) -> None:
-    """Let ``python3`` be one like this that has nothing installed, not even pip."""
+    """Put a ``python3`` without any packages, not even pip, first on the PATH."""
     subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], check=True)
     os.environ["PATH"] = f"{directory / 'bin'}{os.pathsep}{os.environ['PATH']}"
 
 
 def try_version(pyz: Path) -> None:
-    """Ask for the version, which unpacks the file where it is not yet."""
+    """Run ``--version`` twice. The first run also unpacks the file."""
     for which in ("first", "warm"):
         started = time.monotonic()
         result = subprocess.run([pyz, "--version"], capture_output=True, text=True, check=False)
@@ -162,7 +162,7 @@ def try_three_nodes(pyz: Path, directory: Path, cleanup: ExitStack) -> None:
 
 
 def try_verbs(pyz: Path, port: int) -> None:
-    """Use the shell's verbs against one node."""
+    """Run some subcommands against one node."""
     endpoint = ["--endpoints", f"localhost:{port}"]
 
     def verb(*words: str) -> subprocess.CompletedProcess[str]:
@@ -180,7 +180,7 @@ def try_verbs(pyz: Path, port: int) -> None:
         result = verb(*words)
         if result.returncode != status:
             raise SmokeError(f"{words}: exit status {status} expected, got {result}")
-    say("verbs work")
+    say("subcommands work")
 
 
 def try_cluster(
@@ -190,7 +190,7 @@ def try_cluster(
     turns: tuple[str, ...] = ("first", "second"),
     inside: Path | None = None,
 ) -> None:
-    """Start three nodes in one go, stop them by one Ctrl-C, and find their data again."""
+    """Run ``--cluster 3`` once per name in ``runs``, and check that the data persists."""
     base = ports_in_a_row(3)
     ports = [base + HTTP_ABOVE + number for number in range(3)]
     where = ["--cluster", "3", "--port", str(base), "--dir", str(directory / "data")]
@@ -207,7 +207,7 @@ def try_cluster(
 def start(
     command: list[str], directory: Path, name: str, cleanup: ExitStack, inside: Path | None = None
 ) -> Program:
-    """Start a program whose log is kept, and which does not outlive this one."""
+    """Start a program with a log file, and register it to be killed on cleanup."""
     directory.mkdir(parents=True, exist_ok=True)
     program = Program(command, directory / f"{name}.log", inside)
     program.start()
@@ -215,11 +215,11 @@ def start(
     return program
 
 
-# HTTP, by the standard library alone.
+# HTTP helpers that use only the standard library.
 
 
 def ask(port: int, method: str, path: str, body: bytes | None = None) -> tuple[int, bytes]:
-    """One request on a connection of its own."""
+    """Send one request on a new connection."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request(method, path, body)
@@ -230,25 +230,25 @@ def ask(port: int, method: str, path: str, body: bytes | None = None) -> tuple[i
 
 
 def put(port: int, key: str, value: bytes) -> None:
-    """Write a key, or say why that failed."""
+    """Write a key, or raise SmokeError."""
     status, body = ask(port, "POST", f"/kv/{key}", value)
     if status != 200:
         raise SmokeError(f"POST /kv/{key} on port {port}: {status} {body!r}")
 
 
 def try_put(port: int, key: str, value: bytes) -> bool:
-    """Write a key; False if that did not work."""
+    """Write a key and return whether that succeeded."""
     return ask(port, "PUT", f"/kv/{key}", value)[0] == 200
 
 
 def get(port: int, key: str) -> bytes | None:
-    """Read a key; None where it is not, or not yet, to be had."""
+    """Return a key's value, or None if the read fails."""
     status, body = ask(port, "GET", f"/kv/{key}")
     return body if status == 200 else None
 
 
 def expect_everywhere(values: dict[str, bytes], ports: list[int]) -> None:
-    """Read each key through each node at once: a linearizable read has no excuse."""
+    """Read each key through each node, without retries, because the reads are linearizable."""
     for port in ports:
         for key, value in values.items():
             found = get(port, key)
@@ -257,7 +257,7 @@ def expect_everywhere(values: dict[str, bytes], ports: list[int]) -> None:
 
 
 def status_of(port: int) -> dict[str, Any]:
-    """Ask a node about itself."""
+    """Return a node's status."""
     status, body = ask(port, "GET", "/status")
     if status != 200:
         raise SmokeError(f"/status on port {port}: {status} {body!r}")
@@ -266,19 +266,19 @@ def status_of(port: int) -> dict[str, Any]:
 
 
 def is_voter(port: int) -> bool:
-    """Whether a node knows a leader and takes part in votes."""
+    """Return whether the node is a voter and knows a leader."""
     status = status_of(port)
     return bool(status["leader_id"]) and status["role"] in ("leader", "follower")
 
 
 def leader_id(ports: Iterable[int]) -> str | None:
-    """Find the leader that all nodes agree on, if they do."""
+    """Return the leader's ID if all nodes agree on it."""
     leaders = {status_of(port)["leader_id"] for port in ports}
     return leaders.pop() if len(leaders) == 1 else None
 
 
 def wait_for(what: str, condition: Callable[[], T | None]) -> T:
-    """Ask again and again until the answer is true; it is returned."""
+    """Poll until the condition returns a true value, and return that value."""
     deadline = time.monotonic() + READY_SECONDS
     problem: object = "never true"
     while time.monotonic() < deadline:

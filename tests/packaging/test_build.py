@@ -1,4 +1,4 @@
-"""How the file is built, and what is in it."""
+"""The build of ``anchor.pyz`` and the contents of the file."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ SIZE_BYTES_MAX = 20_000_000
 
 @pytest.fixture(name="names")
 def names_in_file(pyz: Path) -> list[str]:
-    """Everything in the file."""
+    """The names of all entries in the file."""
     with zipfile.ZipFile(pyz) as archive:
         return archive.namelist()
 
 
 def test_file_is_small_and_can_be_run(pyz: Path) -> None:
-    """At most 20 MB, executable, for whatever python3 the path has, seeing nothing else."""
+    """It is at most 20 MB and runs the PATH's python3 in isolated mode."""
     assert pyz.stat().st_size <= SIZE_BYTES_MAX
     assert pyz.stat().st_mode & 0o111 == 0o111
     with pyz.open("rb") as file:
@@ -38,7 +38,6 @@ def test_file_is_small_and_can_be_run(pyz: Path) -> None:
 def test_a_place_that_cannot_be_written_is_refused_before_anything_is_made(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """A directory, or a file in none, in one line."""
     (tmp_path / "file").touch()
     for output in (tmp_path, tmp_path / "file" / "a.pyz", tmp_path / "nowhere" / "a.pyz"):
         assert build_zipapp.main(["--output", str(output)]) == 1
@@ -47,17 +46,13 @@ def test_a_place_that_cannot_be_written_is_refused_before_anything_is_made(
 
 
 def test_a_full_disk_is_told_in_one_line() -> None:
-    """Not by the traceback of whatever met it."""
     full = "import errno, os; raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))"
     with pytest.raises(build_zipapp.BuildError, match=r"^the disk is full: make room, or .*$"):
         build_zipapp.run([sys.executable, "-c", full])
 
 
 def test_built_twice_from_two_directories_it_is_the_same(pyz: Path, tmp_path: Path) -> None:
-    """The bytes depend on the sources, not on where or when it is built.
-
-    Here by what Docker sees of a checkout when it builds the file itself.
-    """
+    """The second build runs in another directory, on the files that Docker's context has."""
     elsewhere = tmp_path / "a checkout elsewhere"
     copy_seen(ROOT, ROOT / "examples/docker/Dockerfile.dockerignore", elsewhere)
     build(elsewhere, tmp_path / "again.pyz")
@@ -66,7 +61,7 @@ def test_built_twice_from_two_directories_it_is_the_same(pyz: Path, tmp_path: Pa
 
 
 def differences(one: Path, other: Path) -> list[str]:
-    """Name the entries that differ, for a failure that can be understood."""
+    """Return the names of the entries that differ."""
 
     def contents(path: Path) -> Iterator[tuple[str, int]]:
         with zipfile.ZipFile(path) as archive:
@@ -76,7 +71,7 @@ def differences(one: Path, other: Path) -> list[str]:
 
 
 def test_nothing_but_what_runs_is_inside(names: list[str]) -> None:
-    """No tests, sources, stubs or images, and no installer's notes."""
+    """It has no tests, C sources, type stubs or installer records."""
     for name in names:
         path = Path(name)
         assert path.suffix not in {".c", ".cpp", ".h", ".pyx", ".pxd", ".pyi"}, name
@@ -85,14 +80,13 @@ def test_nothing_but_what_runs_is_inside(names: list[str]) -> None:
 
 
 def test_the_manual_is_inside(names: list[str]) -> None:
-    """Whoever has the file has all pages."""
     pages = {f"site-packages/anchor/manual/{name}.md" for name in manual.pages()}
     assert pages
     assert pages <= set(names)
 
 
 def test_every_module_is_compiled(names: list[str]) -> None:
-    """A first start compiles nothing, and one from a read-only directory neither."""
+    """A first start, or a start from a read-only directory, then compiles nothing."""
     modules = {name for name in names if name.endswith(".py") and "/" in name}
     modules = {name for name in modules if name.startswith("site-packages/")}
     assert "launcher.pyc" in names
@@ -102,7 +96,6 @@ def test_every_module_is_compiled(names: list[str]) -> None:
 
 
 def test_every_licence_comes_along(names: list[str]) -> None:
-    """Whoever passes the file on passes on what its parts demand."""
     parts = {Path(name).parts[1] for name in names if ".dist-info/" in name}
     assert len(parts) >= 12
     licensed = {Path(name).parts[1] for name in names if "LICEN" in name or "METADATA" in name}

@@ -1,4 +1,4 @@
-"""The real file as process 1 of a container."""
+"""``anchor.pyz`` as PID 1 of a container."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.packaging.conftest import PYTHON
 
 @needs_namespaces
 def test_it_can_be_stopped_while_it_unpacks(pyz: Path, bare_environment: dict[str, str]) -> None:
-    """It need not even have begun: here it waits for another start that is unpacking."""
+    """Here the launcher is waiting for the lock that another unpacking process would hold."""
     command = [str(PYTHON), str(pyz), "--version"]
     assert subprocess.run(command, env=bare_environment, check=True).returncode == 0
     (lock,) = Path(bare_environment["TMPDIR"]).glob("anchor-*/.*.lock")
@@ -24,14 +24,17 @@ def test_it_can_be_stopped_while_it_unpacks(pyz: Path, bare_environment: dict[st
         fcntl.flock(held, fcntl.LOCK_EX)
         with subprocess.Popen([*NAMESPACE, *command], env=bare_environment) as namespace:
             try:
-                eventually("it has heard that it shall stop", lambda: stops(namespace))
+                eventually("the launcher has stopped", lambda: stops(namespace))
             finally:
                 namespace.kill()
     assert namespace.returncode == 128 + signal.SIGTERM
 
 
 def stops(namespace: subprocess.Popen[bytes]) -> bool:
-    """Tell process 1 to stop, and see whether it has. It hears nothing before it is our program."""
+    """Send SIGTERM to PID 1 and return whether it has exited.
+
+    PID 1 ignores the signal until the launcher has installed its handler.
+    """
     if namespace.poll() is None:
         for process in children_of(namespace.pid):
             with suppress(ProcessLookupError):

@@ -133,4 +133,4 @@ def test_example_that_kills_the_leader_works(pyz: Path) -> None:
         stopper.cancel()
     assert script.returncode == 0, output
     assert "motto: lose a node, keep the data" in output
-    assert "answered-by: those that are left" in output
+    assert "answered-by: the remaining nodes" in output

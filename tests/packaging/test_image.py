@@ -1,4 +1,4 @@
-"""What ``examples/docker`` makes and starts."""
+"""The image and the Compose file of ``examples/docker``."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.packaging.containers import OFFLINE, Started
 from tests.packaging.dockerfile import StepError, steps, variables
 from tests.packaging.image import CONTEXT, PYTHON, SUITES, image_of, make, size_bytes
 
-# What a node never got to in a test may still want something that the image does not have.
+# A module that no test loads could still need a library that the image lacks.
 IMPORT_ALL = """
 import importlib, pkgutil, sys
 sys.path.append("/usr/local/lib/anchor")
@@ -30,16 +30,16 @@ for module in pkgutil.walk_packages(anchor.__path__, "anchor."):
 
 @pytest.fixture(name="_root")
 def root_without_docker() -> None:
-    """Skip the test where no root of an image can be made."""
+    """Skip the test if an image cannot be built here."""
     if PYTHON not in SUITES or os.geteuid() != 0:
-        pytest.skip("takes root's rights, and a Debian that has this Python")
+        pytest.skip("needs root and a Debian release with this Python")
     debian.wanted("bookworm", "mmdebstrap")
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_root")
 def test_docker_run_without_a_word_starts_a_node_that_serves(pyz: Path) -> None:
-    """Offline, as a user without rights, where nothing but the volume can be written."""
+    """The container is offline and unprivileged, and can write only to its volume."""
     image = image_of(pyz)
     assert size_bytes(image) < 120_000_000
     with Started(image, *OFFLINE) as container:
@@ -60,7 +60,7 @@ def test_docker_run_without_a_word_starts_a_node_that_serves(pyz: Path) -> None:
 
 @pytest.mark.usefixtures("_root")
 def test_without_the_file_it_is_told_how_to_get_one(tmp_path: Path) -> None:
-    """In a fresh checkout, where ``examples/docker`` is all that Docker sees."""
+    """This happens in a fresh checkout when ``examples/docker`` is the build context."""
     for name in ("Dockerfile", "Dockerfile.dockerignore", "make_root.py"):
         shutil.copy(CONTEXT / name, tmp_path)
     with pytest.raises(StepError, match=r"run `python3 build_zipapp.py`, or let Docker build it: "):
@@ -68,7 +68,6 @@ def test_without_the_file_it_is_told_how_to_get_one(tmp_path: Path) -> None:
 
 
 def test_the_dockerfile_does_nothing_that_is_known_to_go_wrong() -> None:
-    """Hadolint has no objection."""
     hadolint = Path(sys.executable).with_name("hadolint")
     command = [hadolint, CONTEXT / "Dockerfile"]
     said = subprocess.run(command, capture_output=True, text=True, check=False)
@@ -76,8 +75,8 @@ def test_the_dockerfile_does_nothing_that_is_known_to_go_wrong() -> None:
 
 
 def test_compose_starts_one_cluster_of_three() -> None:
-    """The file is what Compose understands; each node is told who it is, and of the others."""
-    from compose_spec import PyOptions  # noqa: PLC0415 - it takes as long as all else here together
+    """The file is valid, and each node gets its own ID and the others as peers."""
+    from compose_spec import PyOptions  # noqa: PLC0415 - slow to import
 
     compose = PyOptions(apply_merge=True).from_yaml((CONTEXT / "compose.yaml").read_text())
     compose.validate()

@@ -1,4 +1,4 @@
-"""anchor as a package that pip installs, with what it says it depends on and nothing else."""
+"""Installation with pip, with only the declared dependencies."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ AUTHOR = ("-c", "user.name=tests", "-c", "user.email=tests@localhost")
 
 
 def test_nodes_installed_from_a_git_url_serve(tmp_path: Path) -> None:
-    """A new environment, ``pip install git+URL``, and the command ``anchor`` starts a cluster."""
+    """After ``pip install git+URL`` in a new environment, ``anchor`` starts a cluster."""
     copy_checkout(tmp_path / "checkout")
     git = ("git", "-C", tmp_path / "checkout")
     run(*git, "init", "--quiet")
     run(*git, "add", "--all")
     run(*git, *AUTHOR, "commit", "--quiet", "--message=as it is now")
 
-    run(PYTHON, "-m", "venv", "--without-pip", tmp_path / "new")  # this environment's pip will do
+    run(PYTHON, "-m", "venv", "--without-pip", tmp_path / "new")  # use this environment's pip
     pip = (sys.executable, "-m", "pip", "--python", tmp_path / "new/bin/python")
     run(*pip, "install", "--no-compile", f"git+file://{tmp_path}/checkout")
     serve(tmp_path / "new/bin/anchor", directory=tmp_path)
@@ -34,7 +34,7 @@ def test_nodes_installed_from_a_git_url_serve(tmp_path: Path) -> None:
 
 
 def test_every_package_that_is_imported_is_a_declared_dependency() -> None:
-    """What another package brings along may be gone with its next version."""
+    """A transitive dependency could disappear with the next version of its parent."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     declared = {re.split(r"[\[=]", each)[0] for each in project["dependencies"]}
     owners = {
@@ -48,7 +48,7 @@ def test_every_package_that_is_imported_is_a_declared_dependency() -> None:
 
 
 def imports(path: Path) -> Iterator[str]:
-    """Name the top-level packages that a module imports, but for those only types are taken of."""
+    """Yield the top-level packages that a module imports outside ``TYPE_CHECKING``."""
     waiting: list[ast.AST] = [ast.parse(path.read_bytes())]
     while waiting:
         node = waiting.pop()

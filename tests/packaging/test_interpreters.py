@@ -1,4 +1,4 @@
-"""Each supported Python builds a file that serves; any other is told so in one line."""
+"""Every supported Python builds a working file, and others get a one-line error."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ OLD = ("3.6", "3.7", "3.8", "3.9", "3.10")
 
 
 def find_python(version: str) -> Path:
-    """Find this version on the path or among those of pyenv; skip the test if it is nowhere."""
+    """Find this version on the PATH or in pyenv, or skip the test."""
     name = f"python{version}"
     found = [shutil.which(name)]
     if shutil.which("pyenv"):
@@ -34,9 +34,8 @@ def find_python(version: str) -> Path:
 @pytest.mark.long
 @pytest.mark.parametrize("version", SUPPORTED)
 def test_a_file_built_with_any_supported_python_serves(version: str, tmp_path: Path) -> None:
-    """Three nodes of it take a write and give it back."""
     if version == f"3.{sys.version_info.minor}":
-        pytest.skip("the other tests are about this one")
+        pytest.skip("the other tests cover this version")
     python = find_python(version)
     build(ROOT, tmp_path / "anchor.pyz", python)
     serve(python, tmp_path / "anchor.pyz", directory=tmp_path)
@@ -45,7 +44,7 @@ def test_a_file_built_with_any_supported_python_serves(version: str, tmp_path: P
 @pytest.mark.parametrize("version", OLD)
 @pytest.mark.parametrize("program", [["build_zipapp.py"], ["-m", "tests"]])
 def test_an_old_python_is_told_what_to_use_instead(version: str, program: list[str]) -> None:
-    """In one line, whatever it does not understand of the rest."""
+    """The version check must run even though the interpreter cannot parse newer syntax."""
     command = [str(find_python(version)), *program]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert result.returncode == 1
@@ -69,7 +68,6 @@ def test_an_old_python_is_told_what_to_use_instead(version: str, program: list[s
 def test_what_there_are_no_packages_for_is_refused(
     monkeypatch: pytest.MonkeyPatch, module: object, name: str, value: object
 ) -> None:
-    """Before anything is made, and not by an error of pip's."""
     build_zipapp.check_interpreter()
     monkeypatch.setattr(module, name, value)
     with pytest.raises(build_zipapp.BuildError, match=r"^needs CPython .*; this is "):
@@ -79,13 +77,12 @@ def test_what_there_are_no_packages_for_is_refused(
 def test_a_python_without_ensurepip_is_told_what_to_install(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """As Debian's own is, until somebody installs the rest of it."""
+    """Debian's Python lacks it until python3-venv is installed."""
     monkeypatch.setitem(sys.modules, "ensurepip", None)
     with pytest.raises(build_zipapp.BuildError, match="apt install python3-venv"):
         build_zipapp.check_interpreter()
 
 
 def test_the_project_names_the_same_range() -> None:
-    """So that pip refuses what the build would."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     assert project["requires-python"] == ">=3.11,<3.15"

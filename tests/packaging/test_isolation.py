@@ -1,4 +1,4 @@
-"""What is in the file is all that it sees, whatever else this machine has installed."""
+"""``anchor.pyz`` imports only its own packages, whatever the machine has installed."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ OF_PYTHON = ("json", "logging", "statistics", "zipfile")
 
 @pytest.fixture(scope="module", name="traps")
 def modules_in_the_way(pyz: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory of modules that fail, one in place of each that the file or Python brings."""
+    """A directory of failing modules that shadow bundled and standard library modules."""
     directory = tmp_path_factory.mktemp("traps")
     with zipfile.ZipFile(pyz) as archive:
         inside = [Path(name).parts for name in archive.namelist()]
@@ -29,14 +29,14 @@ def modules_in_the_way(pyz: Path, tmp_path_factory: pytest.TempPathFactory) -> P
     assert {"anchor", "gevent", "google", "packaging"} <= brought
     for name in (*brought, *OF_PYTHON):
         (directory / f"{name}.py").write_text(f"raise SystemExit('{name} of this machine')\n")
-    # What Python runs by itself before any program.
+    # Python imports this module automatically at start-up.
     (directory / "sitecustomize.py").write_text("import sys\nsys.modules['falcon'] = None\n")
     return directory
 
 
 @pytest.fixture(scope="module", name="python")
 def crowded_interpreter(traps: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
-    """An interpreter that finds these modules everywhere, while the tests here run."""
+    """An interpreter with the failing modules in site-packages and on PYTHONPATH."""
     environment = tmp_path_factory.mktemp("crowded")
     run(PYTHON, "-m", "venv", "--without-pip", environment)
     (packages,) = environment.glob("lib/python*/site-packages")
@@ -53,7 +53,7 @@ def crowded_interpreter(traps: Path, tmp_path_factory: pytest.TempPathFactory) -
 def test_nodes_and_their_children_see_only_the_file(
     pyz: Path, python: Path, traps: Path, tmp_path: Path, started: str
 ) -> None:
-    """Neither modules of the current directory, nor installed ones, nor .pth files reach a node."""
+    """Modules in the working directory, installed packages and .pth files are all ignored."""
     program = (python, pyz) if started == "by its interpreter" else (pyz,)
     serve(*program, directory=tmp_path, inside=traps)
 
@@ -61,7 +61,7 @@ def test_nodes_and_their_children_see_only_the_file(
 def test_the_dashboard_and_its_children_see_only_the_file(
     pyz: Path, python: Path, traps: Path, tmp_path: Path
 ) -> None:
-    """The same goes for what draws it, and for the nodes that it starts."""
+    """The dashboard and the nodes that it starts are isolated too."""
     nodes = ("--cluster", "3", "--port", str(ports_in_a_row(3)), "--dir", str(tmp_path))
     command = (str(python), str(pyz))
     with Terminal("--tui", *nodes, command=command, PYTHONPATH=str(traps)) as terminal:

@@ -1,4 +1,4 @@
-"""Where anchor.pyz unpacks itself: each rule of ``.build/launcher.py`` on its own."""
+"""Unit tests of how ``.build/launcher.py`` chooses a cache directory and unpacks into it."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ NAME = "anchor.pyz_0123"
 
 
 def load_launcher() -> ModuleType:
-    """Import the launcher, which is in no package."""
+    """Import the launcher, which is not part of a package."""
     spec = importlib.util.spec_from_file_location("launcher", ROOT / ".build" / "launcher.py")
     assert spec
     assert spec.loader
@@ -38,7 +38,7 @@ launcher: Any = load_launcher()
 
 @pytest.fixture(name="archive")
 def small_archive(tmp_path: Path) -> Path:
-    """An archive with one module, and one file that is not to be unpacked."""
+    """An archive with one module, one native library and one file that stays packed."""
     path = tmp_path / "anchor.pyz"
     with zipfile.ZipFile(path, "w") as archive:
         archive.writestr("__main__.py", "")
@@ -48,18 +48,18 @@ def small_archive(tmp_path: Path) -> Path:
 
 
 def provide(archive: Path, root: Path, *, temporary: bool = False) -> Path:
-    """Unpack below ``root``; the unpacked module."""
+    """Unpack below ``root`` and return the path of the unpacked module."""
     launcher.provide(str(archive), str(root), NAME, temporary=temporary)
     return root / NAME / "site-packages" / "anchor" / "__init__.py"
 
 
 def roots(environment: Mapping[str, str]) -> list[str]:
-    """The candidates that an environment gives."""
+    """Return the candidate cache directories for an environment."""
     return [root for root, _ in launcher.candidates(environment)]
 
 
 def test_directories_are_tried_in_the_documented_order() -> None:
-    """What was asked for first, then the caches, then the temporary directories."""
+    """SHIV_ROOT comes first, then the caches, then the temporary directories."""
     environment = {
         "SHIV_ROOT": "/asked",
         "XDG_CACHE_HOME": "/xdg",
@@ -74,13 +74,12 @@ def test_directories_are_tried_in_the_documented_order() -> None:
 
 
 def test_empty_and_relative_paths_are_ignored() -> None:
-    """An unset HOME, or one set to nonsense, leaves the others to be tried."""
     environment = {"XDG_CACHE_HOME": "cache", "HOME": "", "CACHE_DIRECTORY": ""}
     assert roots(environment) == roots({})
 
 
 def test_unpacks_only_what_is_to_be_imported(archive: Path, tmp_path: Path) -> None:
-    """The start's own modules stay in the archive; the directory is this user's alone."""
+    """The launcher's own modules stay in the archive, and the directory is private."""
     module = provide(archive, tmp_path / "root")
     assert module.read_text() == "whole = True\n"
     assert not (tmp_path / "root" / NAME / "__main__.py").exists()
@@ -88,7 +87,6 @@ def test_unpacks_only_what_is_to_be_imported(archive: Path, tmp_path: Path) -> N
 
 
 def test_whatever_the_umask_nobody_else_can_write(archive: Path, tmp_path: Path) -> None:
-    """An image may be prepared for all to read; what is unpacked stays as it is."""
     root = tmp_path / "root"
     root.mkdir(mode=0o755)
     before = os.umask(0)
@@ -101,14 +99,14 @@ def test_whatever_the_umask_nobody_else_can_write(archive: Path, tmp_path: Path)
 
 
 def test_a_finished_copy_is_not_looked_at_again(archive: Path, tmp_path: Path) -> None:
-    """A warm start reads one small file, however large the archive is."""
+    """A warm start reads one small file, whatever the size of the archive."""
     module = provide(archive, tmp_path / "root")
     module.write_text("changed")
     assert provide(archive, tmp_path / "root").read_text() == "changed"
 
 
 def test_an_interrupted_copy_is_completed(archive: Path, tmp_path: Path) -> None:
-    """Without the mark of completion every file is compared and mended."""
+    """Without the completion marker, every file is compared and repaired."""
     module = provide(archive, tmp_path / "root")
     (tmp_path / "root" / NAME / ".unpacked").unlink()
     module.write_text("who")
@@ -121,7 +119,7 @@ def test_an_interrupted_copy_is_completed(archive: Path, tmp_path: Path) -> None
 def test_after_a_restart_of_the_machine_the_copy_is_checked(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A power cut may leave a file empty though the mark was written after it."""
+    """A power failure can leave a file empty although the marker was written after it."""
     module = provide(archive, tmp_path / "root")
     module.write_text("")
     monkeypatch.setattr(launcher, "boot_id", lambda: "another")
@@ -129,14 +127,14 @@ def test_after_a_restart_of_the_machine_the_copy_is_checked(
 
 
 def test_a_temporary_copy_is_checked_at_each_start(archive: Path, tmp_path: Path) -> None:
-    """What cleans up /tmp takes single files away."""
+    """Cleaners of /tmp delete individual files."""
     module = provide(archive, tmp_path / "root", temporary=True)
     module.unlink()
     assert provide(archive, tmp_path / "root", temporary=True).exists()
 
 
 def test_a_running_program_keeps_the_file_it_has_open(archive: Path, tmp_path: Path) -> None:
-    """Mending replaces a file; it never writes into one that may be mapped."""
+    """A running process may have the file mapped."""
     native = provide(archive, tmp_path / "root", temporary=True).parent.parent / "native.so"
     native.write_bytes(b"old!")
     with native.open("rb") as opened:
@@ -149,7 +147,7 @@ def test_a_running_program_keeps_the_file_it_has_open(archive: Path, tmp_path: P
 def test_a_directory_others_can_write_to_is_refused(
     archive: Path, tmp_path: Path, mode: int
 ) -> None:
-    """Whoever can write there could have us run what they like."""
+    """Another user could plant code there."""
     root = tmp_path / "root"
     root.mkdir()
     root.chmod(mode)
@@ -160,7 +158,7 @@ def test_a_directory_others_can_write_to_is_refused(
 def test_a_directory_of_another_user_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A directory planted in /tmp under the name we would use is not used."""
+    """Another user could create the expected directory in /tmp first."""
     (tmp_path / "root").mkdir()
     status = SimpleNamespace(st_uid=os.geteuid() + 1, st_mode=0o40700)
     monkeypatch.setattr(launcher.os, "stat", lambda _: status)
@@ -171,7 +169,7 @@ def test_a_directory_of_another_user_is_refused(
 def test_a_noexec_file_system_is_refused(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Compiled modules could be written there, but not loaded."""
+    """Native modules could be written there but not loaded."""
     flags = SimpleNamespace(f_flag=os.ST_NOEXEC)
     monkeypatch.setattr(launcher.os, "statvfs", lambda _: flags)
     with pytest.raises(launcher.Unusable, match="noexec"):
@@ -181,7 +179,7 @@ def test_a_noexec_file_system_is_refused(
 def test_a_finished_copy_that_cannot_be_written_is_used(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A container image may bring the unpacked copy along, read-only."""
+    """A container image may include the unpacked copy."""
     module = provide(archive, tmp_path / "root")
     monkeypatch.setattr(launcher, "boot_id", lambda: "another")
     monkeypatch.setattr(launcher.os, "access", lambda *_: False)
@@ -192,7 +190,6 @@ def test_a_finished_copy_that_cannot_be_written_is_used(
 def test_an_unwritable_directory_without_a_copy_is_refused(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nothing there and no way to put it there: try the next."""
     (tmp_path / "root").mkdir(mode=0o700)
     monkeypatch.setattr(launcher.os, "access", lambda *_: False)
     with pytest.raises(launcher.Unusable, match="not writable"):
@@ -200,7 +197,6 @@ def test_an_unwritable_directory_without_a_copy_is_refused(
 
 
 def test_the_second_of_two_first_starts_waits_for_the_first(archive: Path, tmp_path: Path) -> None:
-    """While one unpacks, others hold still, then find all done."""
     root = tmp_path / "root"
     root.mkdir(mode=0o700)
     done = threading.Event()
@@ -223,7 +219,7 @@ def test_the_second_of_two_first_starts_waits_for_the_first(archive: Path, tmp_p
 def test_with_nowhere_to_go_it_says_so_in_one_line(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The message names each place that was tried, why not, and what to do."""
+    """The message names each directory, why it is unusable, and what to do."""
     places = [(str(archive), False), (str(tmp_path / "shared"), True)]
     (tmp_path / "shared").mkdir()
     (tmp_path / "shared").chmod(0o777)
@@ -240,7 +236,7 @@ def test_with_nowhere_to_go_it_says_so_in_one_line(
 def test_what_is_set_for_other_archives_of_shiv_does_not_reach_this_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SHIV_INTERPRETER would start a Python prompt where another of them is started."""
+    """SHIV_INTERPRETER would otherwise open a Python prompt in a child shiv archive."""
     program = tmp_path / NAME / "site-packages" / "program_of_a_test.py"
     program.parent.mkdir(parents=True)
     program.write_text("import os\ndef main():\n    return dict(os.environ)\n")

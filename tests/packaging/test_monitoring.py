@@ -1,4 +1,4 @@
-"""The alerts and the dashboard in examples/ ask for what there is, in words Prometheus knows."""
+"""The example alerts and Grafana dashboard use existing metrics and valid PromQL."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ DASHBOARD = ROOT / "examples/grafana-dashboard.json"
 
 
 def ask_promtool(*arguments: str | Path) -> None:
-    """Run it; it has to be content."""
+    """Run promtool, which must succeed."""
     result = subprocess.run([promtool(), *arguments], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
 
 
 def queries_in(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
-    """All queries of a dashboard, wherever they stand."""
+    """Yield all queries of a dashboard, at any depth."""
     if isinstance(value, dict):
         if isinstance(value.get("expr"), str):
             yield value["expr"]
@@ -46,7 +46,7 @@ def queries_in(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
 
 
 def dashboard_queries() -> list[str]:
-    """With values for what Grafana fills in."""
+    """Return the dashboard's queries with Grafana's variables substituted."""
     found = list(queries_in(json.loads(DASHBOARD.read_text())))
     return [
         query.replace("$__rate_interval", "1m").replace("$__interval", "1m").replace("$job", "j")
@@ -56,12 +56,12 @@ def dashboard_queries() -> list[str]:
 
 @pytest.fixture(scope="module")
 def series(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
-    """The names of all series that a leader with TLS has."""
+    """The names of all series that a leader with TLS exports."""
     node, store = FakeNode(), FakeStore()
     files = files_in(made_in(tmp_path_factory.mktemp("secure"), "n1") / "n1")
     certificate = Certificate(Credentials(files, "n1"), store.events)
     figures = [*node.figures(), *certificate.figures()]
-    store.figures = lambda: figures  # type: ignore[method-assign]  # those of a real node
+    store.figures = lambda: figures  # type: ignore[method-assign]  # use a real node's metrics
     text = TestClient(create_app(store)).simulate_get("/metrics", headers={"Host": "h"}).text
     ends = {"counter": ["_total"], "histogram": ["_bucket", "_count", "_sum"]}
     return {
@@ -73,7 +73,7 @@ def series(tmp_path_factory: pytest.TempPathFactory) -> set[str]:
 
 @pytest.mark.parametrize("example", ["alerts.yml", "grafana-dashboard.json"])
 def test_examples_ask_for_series_that_exist(series: set[str], example: str) -> None:
-    """One that is renamed would leave an alert that never comes."""
+    """An alert on a renamed metric would never fire."""
     text = (ROOT / "examples" / example).read_text()
     asked = set(re.findall(r"\b(?:anchor|process)_[a-z0-9_]+\b", text))
     assert len(asked) > 10
@@ -81,7 +81,7 @@ def test_examples_ask_for_series_that_exist(series: set[str], example: str) -> N
 
 
 def test_single_figures_of_the_dashboard_are_as_of_now() -> None:
-    """The last ones of an hour would show who led beside who leads, and a leader of the dead."""
+    """A range query would show former leaders next to the current one."""
     panels = json.loads(DASHBOARD.read_text())["panels"]
     single = [panel for panel in panels if panel.get("options", {}).get("graphMode") == "none"]
     assert len(single) == 3
@@ -89,13 +89,11 @@ def test_single_figures_of_the_dashboard_are_as_of_now() -> None:
 
 
 def test_alerts_come_when_they_should() -> None:
-    """They are well-formed, and tell a cluster in danger from one that is small."""
     ask_promtool("check", "rules", ALERTS)
     ask_promtool("test", "rules", ROOT / "tests/packaging/alerts.yml")
 
 
 def test_queries_of_the_dashboard_are_understood(tmp_path: Path) -> None:
-    """Each of them, as Prometheus gets it."""
     queries = dashboard_queries()
     assert len(queries) > 20
     rules = [{"record": f"query:{number}", "expr": query} for number, query in enumerate(queries)]

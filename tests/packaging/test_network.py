@@ -1,4 +1,4 @@
-"""A build whose package index does not answer says so soon, and ends soon."""
+"""A build reports an unresponsive package index promptly."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ ADVICE = "check the network, or set PIP_INDEX_URL to one that answers"
 
 @pytest.fixture(name="index")
 def index_that_never_answers(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
-    """Something that takes connections and does nothing about them, as pip's only index."""
+    """A listener that never responds, configured as pip's only index."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"http://me:secret@127.0.0.1:{listener.getsockname()[1]}/simple"
         monkeypatch.setenv("PIP_INDEX_URL", url)
@@ -32,7 +32,7 @@ def index_that_never_answers(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket
 
 
 def install(directory: Path) -> str:
-    """Fetch the tools of the build, which has to fail; what it says then."""
+    """Install the build tools, which must fail, and return the error message."""
     with pytest.raises(build_zipapp.BuildError) as failure:
         build_zipapp.install(Path(sys.executable), "tools", target=directory)
     return str(failure.value)
@@ -44,8 +44,8 @@ def test_an_index_that_cannot_be_reached_ends_the_build(
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
 ) -> None:
-    """One line after the first attempt, one after the last: where it looked, and what to do."""
-    monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 600)  # however slow pip is to begin
+    """A warning follows the first attempt and an error the last, each with the URL and a hint."""
+    monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 600)  # pip may be slow to start
     where = f"http://me:****@127.0.0.1:{index.getsockname()[1]}/simple"
     index.close()
     assert install(tmp_path) == f"the package index {where} does not answer: {ADVICE}"
@@ -56,7 +56,6 @@ def test_an_index_that_cannot_be_reached_ends_the_build(
 def test_an_index_that_hangs_is_told_of_before_pip_gives_up(
     index: socket.socket, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """However long pip may wait for an answer, nobody looks at a silent screen."""
     monkeypatch.setenv("PIP_DEFAULT_TIMEOUT", "250")
     monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 0.5)
     said: SimpleQueue[str] = SimpleQueue()

@@ -1,4 +1,4 @@
-"""``install`` and ``uninstall``, on a machine that systemd runs."""
+"""``install`` and ``uninstall`` against a real systemd."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ WantedBy=multi-user.target
 
 @pytest.fixture(scope="module")
 def booted(tmp_path_factory: pytest.TempPathFactory, pyz: Path) -> Iterator[Machine]:
-    """Boot it once; it sees what is there by then."""
+    """Boot systemd once, after the file under test has been built."""
     assert pyz.exists()
     with Machine(tmp_path_factory.mktemp("systemd")) as machine:
         yield machine
@@ -46,7 +46,7 @@ def booted(tmp_path_factory: pytest.TempPathFactory, pyz: Path) -> Iterator[Mach
 
 @pytest.fixture
 def machine(booted: Machine) -> Iterator[Machine]:
-    """Leave no service there, and no data."""
+    """The booted machine. The service and its data are removed after each test."""
     yield booted
     print(booted.run("journalctl", "--unit=anchor", "--output=cat").stdout)
     if booted.run("test", "-e", "/usr/local/bin/anchor.pyz").returncode == 0:
@@ -55,19 +55,19 @@ def machine(booted: Machine) -> Iterator[Machine]:
 
 
 def do(machine: Machine, *command: str | Path) -> str:
-    """Run a command there that has to succeed; what it said."""
+    """Run a command in the machine, which must succeed, and return its output."""
     done = machine.run(*command)
     assert done.returncode == 0, (command, done.stdout, done.stderr)
     return done.stdout
 
 
 def shown(machine: Machine, name: str) -> str:
-    """Ask systemd for a property of the service."""
+    """Return a property of the service."""
     return do(machine, "systemctl", "show", "--value", f"--property={name}", "anchor").strip()
 
 
 def test_a_node_is_installed_changed_and_taken_back(machine: Machine, pyz: Path) -> None:
-    """Its data stays, and the next installation finds it."""
+    """The data survives an uninstall, and the next installation uses it."""
     said = do(machine, PYTHON, pyz, "install", "--id", "node1")
     assert "started anchor.service" in said
     assert shown(machine, "ActiveState") == "active"
@@ -91,7 +91,7 @@ def test_a_node_is_installed_changed_and_taken_back(machine: Machine, pyz: Path)
     )
     failed = machine.run("anchor.pyz", "install", "--id=node2")
     assert "does not start, and goes on trying: " in failed.stderr
-    assert "node1" in failed.stderr  # whose data it is
+    assert "node1" in failed.stderr  # the owner of the data
     do(machine, "anchor.pyz", "install", "--id=node1")
 
     warned = do(machine, "journalctl", "--unit=anchor", "--priority=warning", "--output=cat")
@@ -109,7 +109,7 @@ def test_a_node_is_installed_changed_and_taken_back(machine: Machine, pyz: Path)
 
 
 def test_a_service_that_is_starting_is_not_in_its_own_way(machine: Machine, pyz: Path) -> None:
-    """It has its ports then, as has one that fails again and again, each time for a moment."""
+    """A starting service holds its ports, and so does one in a restart loop."""
     more = "/run/systemd/system/anchor.service.d"
     do(machine, PYTHON, pyz, "install", "--id=node1")
     do(machine, "systemctl", "stop", "anchor")
@@ -124,7 +124,7 @@ def test_a_service_that_is_starting_is_not_in_its_own_way(machine: Machine, pyz:
 
 
 def test_a_node_that_hangs_is_started_anew(machine: Machine, pyz: Path) -> None:
-    """Though its main process is well. Its keys are where it may read them, and nobody else."""
+    """The parent process stays healthy meanwhile. Also checks that the keys are private."""
     do(machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost")
     do(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/certificates/node1")
     keys = do(machine, "find", "/etc/anchor/secure", "-perm", "600", "-user", "anchor")
@@ -135,7 +135,7 @@ def test_a_node_that_hangs_is_started_anew(machine: Machine, pyz: Path) -> None:
     do(machine, "anchor.pyz", "secure", "renew", "/srv/certificates")
     said = do(machine, "anchor.pyz", "install", "--secure=/srv/certificates/node1")
     assert said.startswith("copied the certificates to /etc/anchor/secure\n\n")
-    assert shown(machine, "MainPID") == main  # it takes them as it runs
+    assert shown(machine, "MainPID") == main  # certificates are reloaded without a restart
 
     do(machine, "mkdir", "/run/systemd/system/anchor.service.d")
     sooner = "printf '[Service]\\nWatchdogSec=3\\n' >/run/systemd/system/anchor.service.d/a.conf"
@@ -152,7 +152,7 @@ def test_a_node_that_hangs_is_started_anew(machine: Machine, pyz: Path) -> None:
 
 
 def test_a_service_with_a_passing_user_is_taken_over(machine: Machine, pyz: Path) -> None:
-    """As the example was of old: systemd kept its data in another place."""
+    """The earlier example unit used DynamicUser, for which systemd stores data elsewhere."""
     do(machine, "install", pyz, "/usr/local/bin/anchor.pyz")
     write = 'printf "$0" >/etc/systemd/system/anchor.service'
     do(machine, "sh", "-c", write, OLD_UNIT)
@@ -167,5 +167,5 @@ def test_a_service_with_a_passing_user_is_taken_over(machine: Machine, pyz: Path
     do(machine, "anchor.pyz", "install", "--replace", "--peers=localhost:1")
     environment = do(machine, "cat", f"/proc/{shown(machine, 'MainPID')}/environ")
     assert "\0ANCHOR_REPLACE=yes\0" in environment
-    do(machine, "systemctl", "restart", "anchor")  # as it does when the machine starts
+    do(machine, "systemctl", "restart", "anchor")  # as after a reboot
     assert "ANCHOR_REPLACE" not in do(machine, "cat", f"/proc/{shown(machine, 'MainPID')}/environ")

@@ -1,4 +1,4 @@
-"""How the real file starts, in environments kind and unkind."""
+"""Start-up of the built file in normal and restricted environments."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ Environment = dict[str, str]
 
 
 def version(pyz: Path, environment: Environment, directory: Path | None = None) -> str:
-    """What ``--version`` prints, which is a whole start; the interpreter is this one's base."""
+    """Run ``--version`` with the base interpreter and return its output."""
     python = Path(sys.base_prefix, "bin", f"python3.{sys.version_info.minor}")
     command: list[str | Path] = [python, pyz, "--version"]
     result = subprocess.run(
@@ -43,30 +43,30 @@ def version(pyz: Path, environment: Environment, directory: Path | None = None) 
 
 
 def unpacked(root: Path) -> list[str]:
-    """The unpacked builds below a directory."""
+    """Return the names of the unpacked builds in a directory."""
     return sorted(path.name for path in root.iterdir() if not path.name.startswith("."))
 
 
 def own_directory(environment: Environment) -> Path:
-    """Where it unpacks to if only TMPDIR is there."""
+    """Return the cache directory that is used when only TMPDIR is set."""
     return Path(environment["TMPDIR"], f"anchor-{os.geteuid()}")
 
 
 def test_first_and_later_starts_are_quick(pyz: Path, bare_environment: Environment) -> None:
-    """Cold within two seconds, warm within half of one, of a processor's time."""
+    """A cold start takes at most 2 s of CPU time, and a warm start 0.5 s."""
     environment = {**bare_environment, "HOME": bare_environment["TMPDIR"]}
     seconds = []
     for _ in range(4):
         before = os.times()
         version(pyz, environment)
         after = os.times()
-        seconds.append(sum(after[2:4]) - sum(before[2:4]))  # of those that have ended
+        seconds.append(sum(after[2:4]) - sum(before[2:4]))  # CPU time of exited children
     assert seconds[0] <= COLD_SECONDS_MAX
     assert min(seconds[1:]) <= WARM_SECONDS_MAX
 
 
 def test_it_starts_without_a_home(pyz: Path, bare_environment: Environment) -> None:
-    """With HOME unset it unpacks to a directory of its own among the temporary files."""
+    """Without HOME, the file unpacks to a private temporary directory."""
     assert version(pyz, bare_environment).startswith("anchor ")
     assert len(unpacked(own_directory(bare_environment))) == 1
 
@@ -75,9 +75,9 @@ def test_it_starts_without_a_home(pyz: Path, bare_environment: Environment) -> N
 def test_it_starts_with_a_home_that_cannot_be_written(
     pyz: Path, bare_environment: Environment, home: str
 ) -> None:
-    """An unusable home is passed over without a word."""
+    """An unusable home directory is skipped silently."""
     version(pyz, {**bare_environment, "HOME": home})
-    if home != "/nonexistent/home":  # root can make that one
+    if home != "/nonexistent/home":  # root can create that one
         assert len(unpacked(own_directory(bare_environment))) == 1
 
 
@@ -95,7 +95,7 @@ def test_it_starts_from_another_directory_and_under_another_name(
 def test_two_versions_live_side_by_side(
     pyz: Path, bare_environment: Environment, tmp_path: Path
 ) -> None:
-    """Each build has a directory of its own; neither disturbs the other."""
+    """Each build unpacks to its own directory."""
     other = tmp_path / "anchor.pyz"
     rewrite(pyz, other, build_id="fedcba9876543210")
     version(pyz, bare_environment)
@@ -107,7 +107,7 @@ def test_two_versions_live_side_by_side(
 
 
 def test_many_first_starts_at_once_all_succeed(pyz: Path, bare_environment: Environment) -> None:
-    """One unpacks, the others wait for it."""
+    """One process unpacks while the others wait."""
     with ThreadPoolExecutor(6) as pool:
         answers = list(pool.map(lambda _: version(pyz, bare_environment), range(6)))
     assert len(set(answers)) == 1
@@ -116,11 +116,10 @@ def test_many_first_starts_at_once_all_succeed(pyz: Path, bare_environment: Envi
 def test_a_first_start_that_was_killed_is_completed_by_the_next(
     pyz: Path, bare_environment: Environment
 ) -> None:
-    """Whenever it is killed, the next start works."""
     command = [sys.executable, str(pyz), "--version"]
     for delay_seconds in (0.1, 0.2, 0.3):
         with subprocess.Popen(command, env=bare_environment, stdout=subprocess.DEVNULL) as first:
-            time.sleep(delay_seconds)  # the moment does not matter, any will do
+            time.sleep(delay_seconds)  # any moment will do
             first.kill()
         version(pyz, bare_environment)
         shutil.rmtree(own_directory(bare_environment))
@@ -129,7 +128,7 @@ def test_a_first_start_that_was_killed_is_completed_by_the_next(
 def test_a_noexec_directory_is_passed_over(
     pyz: Path, bare_environment: Environment, tmp_path: Path
 ) -> None:
-    """A cache mounted noexec could hold compiled modules but not load them."""
+    """Native modules could be written there but not loaded."""
     mounted = tmp_path / "noexec"
     mounted.mkdir()
     options = ["-t", "tmpfs", "-o", "noexec,size=100m,mode=700", "none", str(mounted)]
@@ -146,7 +145,6 @@ def test_a_noexec_directory_is_passed_over(
 def test_a_full_disk_is_passed_over(
     pyz: Path, bare_environment: Environment, tmp_path: Path
 ) -> None:
-    """Where there is no room the next directory is tried."""
     mounted = tmp_path / "full"
     mounted.mkdir()
     options = ["-t", "tmpfs", "-o", "size=1m,mode=700", "none", str(mounted)]
@@ -177,7 +175,7 @@ def test_another_interpreter_or_platform_is_told_in_one_line(
     value: object,
     complaint: str,
 ) -> None:
-    """Before anything is unpacked: what it is built for, and what this is."""
+    """The error names the required and the actual platform, and nothing is unpacked."""
     other = tmp_path / "anchor.pyz"
     rewrite(pyz, other, **{what: value})
     command = [sys.executable, str(other), "--version"]
@@ -195,7 +193,7 @@ def test_another_interpreter_or_platform_is_told_in_one_line(
 def test_a_child_started_as_documented_finds_everything(
     pyz: Path, bare_environment: Environment, tmp_path: Path
 ) -> None:
-    """``[sys.executable, sys.argv[0], …]`` works from whatever directory the child starts in."""
+    """``[sys.executable, sys.argv[0], …]`` works from any working directory."""
     rewrite(pyz, tmp_path / "anchor.pyz", entry_point="parent:main", build_id="fedcba9876543210")
     with zipfile.ZipFile(tmp_path / "anchor.pyz", "a") as archive:
         archive.writestr("site-packages/parent.py", PARENT)
@@ -204,7 +202,7 @@ def test_a_child_started_as_documented_finds_everything(
 
 
 def rewrite(pyz: Path, other: Path, **changes: object) -> None:
-    """Copy the file with another build id, or as if built for something else."""
+    """Copy the file with another build ID, entry point or target platform."""
     with zipfile.ZipFile(pyz) as archive, zipfile.ZipFile(other, "w") as copy:
         for entry in archive.infolist():
             content = archive.read(entry)
@@ -217,12 +215,12 @@ def rewrite(pyz: Path, other: Path, **changes: object) -> None:
 
 
 def pick(changes: dict[str, object], known: dict[str, object]) -> dict[str, object]:
-    """Those changes that are about something known."""
+    """Return the changes whose keys are in ``known``."""
     return {name: value for name, value in changes.items() if name in known}
 
 
 def retarget(source: str, changes: dict[str, object]) -> str:
-    """Let the start believe that it was built for something else."""
+    """Change the target platform that the launcher's source declares."""
     before, marker, rest = source.partition("BUILT_FOR = ")
     line, newline, after = rest.partition("\n")
     built_for = ast.literal_eval(line.partition("#")[0].strip())

@@ -1,4 +1,4 @@
-"""examples/upgrade.sh, with nodes of this machine for hosts."""
+"""``examples/upgrade.sh``, with local nodes and a fake ssh."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 SCRIPT = ROOT / "examples" / "upgrade.sh"
 
-# A host is a directory, named by the address that its node has.
+# Each host is a directory named after its node's address.
 PROGRAMS = {
     "ssh": """\
 [ "$1" = -n ] && shift
@@ -47,7 +47,7 @@ exec {pyz} "$@"
 
 
 class Hosts:
-    """Three of them, and what is said to them."""
+    """Three simulated hosts."""
 
     def __init__(self, directory: Path, addresses: list[str], pyz: Path) -> None:
         self.directory, self.addresses, self.pyz = directory, addresses, pyz
@@ -69,7 +69,7 @@ class Hosts:
         self.endpoints = ",".join(f"{address}:{http_port}" for address in addresses)
 
     def run(self, *command: str | Path, code: int = 0) -> str:
-        """Run a command that has to end so; what it said."""
+        """Run a command that must exit with ``code``, and return its output."""
         done = subprocess.run(
             command, env=self.environment, capture_output=True, text=True, check=False
         )
@@ -77,7 +77,7 @@ class Hosts:
         return done.stdout + done.stderr
 
     def logs(self) -> str:
-        """What the nodes have said."""
+        """Return the logs of all nodes."""
         return "".join(log.read_text() for log in self.directory.glob("*/log"))
 
     def upgrade(self, file: Path, code: int = 0) -> str:
@@ -85,7 +85,7 @@ class Hosts:
         return self.run(SCRIPT, file, *self.addresses, code=code)
 
     def leader(self) -> str:
-        """The host of the node that leads."""
+        """Return the leader's host."""
         told = self.run(self.pyz, "status", "--endpoints", self.endpoints)
         found = re.search(r"^([0-9.]+):\d+ +\S+ +leader ", told, re.MULTILINE)
         assert found, told
@@ -94,7 +94,7 @@ class Hosts:
 
 @pytest.fixture
 def hosts(tmp_path: Path, pyz: Path) -> Iterator[Hosts]:
-    """Run the version before on all of them."""
+    """Three hosts that run the version to be upgraded."""
     with Network() as network, ExitStack() as cleanup:
         made = Hosts(tmp_path, [network.address(number) for number in (1, 2, 3)], pyz)
         for address in made.addresses:
@@ -110,29 +110,29 @@ def hosts(tmp_path: Path, pyz: Path) -> Iterator[Hosts]:
 
 @pytest.mark.long
 def test_a_cluster_is_upgraded_host_by_host_and_goes_back(hosts: Hosts, tmp_path: Path) -> None:
-    """The leader last; a host that does not come back stops it, and the way back is told."""
+    """The leader goes last. A failed host stops the script, which prints the rollback command."""
     broken = tmp_path / "broken.pyz"
     broken.write_text(BROKEN.format(pyz=hosts.pyz))
     broken.chmod(0o755)
     leader = hosts.leader()
     first, second = (address for address in hosts.addresses if address != leader)
-    hosts.environment["PATIENCE"] = "1s"
+    hosts.environment["READY_TIMEOUT"] = "1s"
     told = hosts.upgrade(broken, code=1)
-    assert f"{first} has not come back" in told
-    assert "goes over" not in told.partition("goes over")[2]
+    assert f"{first} did not become ready" in told
+    assert "Upgrading" not in told.partition("Upgrading")[2]
     (way_back,) = re.findall(r"^  (ssh .*)$", told, re.MULTILINE)
     hosts.run(*shlex.split(way_back))
     hosts.run(hosts.pyz, "ready", "--wait=60", "--endpoints", hosts.endpoints)
 
-    del hosts.environment["PATIENCE"]
+    del hosts.environment["READY_TIMEOUT"]
     told = hosts.upgrade(hosts.pyz)
-    assert re.findall(r"^(\S+) goes over$", told, re.MULTILINE) == [first, second, leader]
+    assert re.findall(r"^Upgrading (\S+)$", told, re.MULTILINE) == [first, second, leader]
     for address in hosts.addresses:
         assert (tmp_path / address / "anchor.pyz").read_bytes() == hosts.pyz.read_bytes()
 
 
 def test_nothing_is_touched_where_a_host_is_not_well(tmp_path: Path, pyz: Path) -> None:
-    """Without a host it says what it is for."""
+    """Without any host, the script prints its usage."""
     environment = os.environ | {"AT": f"HOST:{free_ports(1)[0]}", "PATH": f"{tmp_path}:/usr/bin"}
     for words, code, said in (
         ((pyz,), 2, "examples/upgrade.sh ./anchor.pyz host1 host2 host3"),
@@ -145,7 +145,6 @@ def test_nothing_is_touched_where_a_host_is_not_well(tmp_path: Path, pyz: Path) 
 
 
 def test_shellcheck_finds_nothing() -> None:
-    """In any script that people run."""
     scripts = sorted((ROOT / "examples").rglob("*.sh"))
     shellcheck = wanted("bookworm", "shellcheck") / "usr/bin/shellcheck"
     checked = subprocess.run([shellcheck, *scripts], capture_output=True, text=True, check=False)

@@ -45,8 +45,8 @@ def sources_of(commit: str) -> Path:
     except (FileNotFoundError, subprocess.CalledProcessError) as error:
         said = getattr(error, "stderr", b"").decode(errors="replace").strip() or str(error)
         raise NoHistoryError(
-            f"commit {commit[:12]} is not available ({said.splitlines()[0]}); it comes from the Git "
-            "history: use a full clone, or run `git fetch --unshallow`"
+            f"commit {commit[:12]} is not available ({said.splitlines()[0]}); it comes from the "
+            "Git history: use a full clone, or run `git fetch --unshallow`"
         ) from None
     return directory
 

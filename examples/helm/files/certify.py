@@ -1,7 +1,7 @@
-"""Makes a certificate for all nodes, or renews it, and keeps it in a Secret.
+"""Issues or renews the certificate that all nodes share, and stores it in a Secret.
 
-A job of the chart runs it: ``certify.py API ACCOUNT NAMESPACE SECRET HOST,...``. ACCOUNT is the
-directory with what Kubernetes gives a pod that may ask it.
+A job of the chart runs ``certify.py API ACCOUNT NAMESPACE SECRET HOST,...``. ACCOUNT is the
+directory with the pod's service account token and CA certificate.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ from pathlib import Path
 from typing import Any
 
 FOLDER = Path.home() / "secure"
-FILES = {  # by their names in the Secret: where `anchor secure` has them
+FILES = {  # the path that `anchor secure` uses for each key of the Secret
     **{name: FOLDER / name for name in ("ca.crt", "ca.key", "admin.token", "admin.hash")},
     **{name: FOLDER / "any-node" / name for name in ("node.crt", "node.key")},
 }
 
 
 def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
-    """Renew what there is, or begin."""
+    """Renew the certificate if the Secret exists, and create both otherwise."""
     secrets = f"{api}/api/v1/namespaces/{namespace}/secrets"
     secret = ask(account, "GET", f"{secrets}/{name}")
     if secret is None:
@@ -34,7 +34,7 @@ def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
         return
     if missing := FILES.keys() - secret.get("data", {}):
         sys.exit(
-            f"the Secret {name} is there without {', '.join(sorted(missing))}: if it is yours, "
+            f"the Secret {name} exists but lacks {', '.join(sorted(missing))}: if it is yours, "
             f"set certificates.secret={name}"
         )
     for key, path in FILES.items():
@@ -45,21 +45,21 @@ def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
 
 
 def run(action: str, *arguments: str) -> None:
-    """Have anchor do it."""
+    """Run ``anchor secure ACTION``."""
     subprocess.run(["anchor", "secure", action, str(FOLDER), *arguments], check=True)  # noqa: S603, S607
 
 
 def made() -> dict[str, str]:
-    """Give all files as a Secret has them."""
+    """Return all files as the data of a Secret."""
     return {name: base64.b64encode(path.read_bytes()).decode() for name, path in FILES.items()}
 
 
 def ask(account: str, method: str, url: str, content: dict[str, Any] | None = None) -> Any:  # noqa: ANN401
-    """Ask Kubernetes; None if there is no such thing."""
+    """Send a request to the Kubernetes API. Return None for a 404."""
     token = Path(account, "token").read_text()
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
     body = None if content is None else json.dumps(content).encode()
-    request = urllib.request.Request(url, body, headers, method=method)  # noqa: S310 - of the chart
+    request = urllib.request.Request(url, body, headers, method=method)  # noqa: S310 - the URL comes from the chart
     trusted = ssl.create_default_context(cafile=str(Path(account, "ca.crt")))
     try:
         with urllib.request.urlopen(request, context=trusted, timeout=30) as response:  # noqa: S310

@@ -1,4 +1,4 @@
-{{/* The name of everything here: the release's, as far as a Service may be called so. */}}
+{{/* The base name of all objects: the release name, adjusted to be a valid Service name. */}}
 {{- define "anchor.name" -}}
 {{ .Release.Name | replace "." "-" | trunc 40 | trimSuffix "-" }}
 {{- end }}
@@ -8,20 +8,20 @@ app.kubernetes.io/name: anchor
 app.kubernetes.io/instance: {{ include "anchor.name" . }}
 {{- end }}
 
-{{/* What finds the members' pods and no others, for good: a StatefulSet cannot change it. */}}
+{{/* Selects the members' pods only. Never change it: a StatefulSet's selector is immutable. */}}
 {{- define "anchor.members" -}}
 {{ include "anchor.labels" . }}
 app.kubernetes.io/component: member
 {{- end }}
 
-{{/* What all pods resolve to, ready or not; each is at its own name below it. */}}
+{{/* The headless Service's name. It resolves to all pods, ready or not, and each has a name below it. */}}
 {{- define "anchor.peers" -}}
 {{ include "anchor.name" . }}-peers.{{ .Release.Namespace }}.svc
 {{- end }}
 
-{{/* What all pods have in common. */}}
+{{/* Settings shared by all pods. */}}
 {{- define "anchor.pod" -}}
-enableServiceLinks: false  # or a Service's address turns up as ANCHOR_PORT
+enableServiceLinks: false  # otherwise Kubernetes sets ANCHOR_PORT to the Service's URL
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
@@ -46,7 +46,7 @@ securityContext:
   capabilities: {drop: [ALL]}
 {{- end }}
 
-{{/* Of a pod that runs once. It is no member, and no Service finds it. */}}
+{{/* The metadata of a job's pod, which no Service selects. */}}
 {{- define "anchor.job" -}}
 metadata:
   labels:
@@ -54,9 +54,9 @@ metadata:
     app.kubernetes.io/component: job
 {{- end }}
 
-{{/* How many members there were before an upgrade. */}}
+{{/* The number of members before an upgrade. */}}
 {{- define "anchor.before" -}}
-{{- $there := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "anchor.name" .) }}
-{{- /* With none of the pods there, none of the members has left: there was nobody to let it go. */}}
-{{- dig "spec" "replicas" (.Values.replicasBefore | default .Values.replicas) $there | default .Values.replicas }}
+{{- $existing := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "anchor.name" .) }}
+{{- /* A StatefulSet scaled to 0 has removed no member, so it counts as unchanged. */}}
+{{- dig "spec" "replicas" (.Values.replicasBefore | default .Values.replicas) $existing | default .Values.replicas }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{/*
-Where the certificates come from: the chart's "own" job, a Secret of what `secure new` made ("new"),
-"cert-manager", or elsewhere ("tls"); "" if not secure.
+The source of the certificates: the chart's job ("own"), a Secret with the files of `secure new`
+("new"), "cert-manager", or another TLS Secret ("tls"). Empty without TLS.
 */}}
 {{- define "anchor.certificates" -}}
 {{- if not .Values.secure }}
@@ -11,7 +11,7 @@ Where the certificates come from: the chart's "own" job, a Secret of what `secur
 {{- end }}
 {{- end }}
 
-{{/* The Secret with them, and the one with the administrator's token. */}}
+{{/* The names of the Secret with the certificates and of the Secret with the admin token. */}}
 {{- define "anchor.certificatesSecret" -}}
 {{- $made := printf "%s-%s" (include "anchor.name" .) (ternary "tls" "secure" (not (empty .Values.certificates.issuer))) }}
 {{- coalesce .Values.certificates.secret .Values.certificates.tlsSecret $made }}
@@ -21,7 +21,7 @@ Where the certificates come from: the chart's "own" job, a Secret of what `secur
 {{- coalesce .Values.certificates.adminSecret $with (printf "%s-admin" (include "anchor.name" .)) }}
 {{- end }}
 
-{{/* By which names anybody comes to the nodes. */}}
+{{/* The DNS names that clients and peers use. */}}
 {{- define "anchor.hosts" -}}
 {{- $name := include "anchor.name" . -}}
 - {{ $name }}
@@ -31,10 +31,10 @@ Where the certificates come from: the chart's "own" job, a Secret of what `secur
 {{- end }}
 
 {{/*
-A container that runs a verb: a dict with the verb's `words`, whom it asks (`endpoints`), its `name`,
-more `mounts`, and the chart's own `context`.
+A container that runs a subcommand. Takes a dict with the subcommand's `words`, its `endpoints`, the
+container's `name`, additional `mounts`, and the chart's `context`.
 */}}
-{{- define "anchor.asking" -}}
+{{- define "anchor.client" -}}
 {{- $secure := .context.Values.secure }}
 name: {{ .name }}
 {{ include "anchor.container" .context }}
@@ -59,8 +59,8 @@ volumeMounts:
   {{- end }}
 {{- end }}
 
-{{/* The volumes that it takes. */}}
-{{- define "anchor.askingVolumes" -}}
+{{/* The volumes that such a container needs. */}}
+{{- define "anchor.clientVolumes" -}}
 - name: tmp
   emptyDir: {}
 {{- if .Values.secure }}

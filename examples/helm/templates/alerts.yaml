@@ -1,4 +1,4 @@
-{{- /* A chart can read its own folder alone. files/ has links, which Helm follows, and packs as files. */}}
+{{- /* A chart can read only its own directory. files/ holds symbolic links, which Helm packages as files. */}}
 {{- if .Values.monitoring.enabled }}
 {{- $name := include "anchor.name" . }}
 # examples/alerts.yml, for this cluster.
@@ -15,7 +15,7 @@ spec:
   {{- $alerts := .Files.Get "files/alerts.yml" | replace "job=\"anchor\"" (printf "job=%q" $name) }}
   {{- regexFind "(?m)^groups:[\\s\\S]*" $alerts | nindent 2 }}
 ---
-# examples/grafana-dashboard.json, where Grafana's sidecar finds it.
+# examples/grafana-dashboard.json, labelled for Grafana's sidecar.
 apiVersion: v1
 kind: ConfigMap
 metadata:

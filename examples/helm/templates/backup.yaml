@@ -3,8 +3,8 @@
 {{- $name := include "anchor.name" $ }}
 {{- $mount := dict "name" "backups" "mountPath" "/backups" }}
 {{- $file := "/backups/$(POD_NAME).backup" }}
-{{- $who := dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name")) }}
-# All data in one file, checked while it arrives.
+{{- $podName := dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name")) }}
+# Saves all data to one file, which is verified during the download.
 apiVersion: batch/v1
 kind: CronJob
 metadata:
@@ -24,12 +24,12 @@ spec:
           automountServiceAccountToken: false
           restartPolicy: Never
           initContainers:
-            - {{ include "anchor.asking" (dict "name" "save" "words" (list "snapshot" "save" $file) "endpoints" (list $name) "mounts" (list $mount) "context" $) | nindent 14 | trim }}
-              env: [{{ toJson $who }}]
+            - {{ include "anchor.client" (dict "name" "save" "words" (list "snapshot" "save" $file) "endpoints" (list $name) "mounts" (list $mount) "context" $) | nindent 14 | trim }}
+              env: [{{ toJson $podName }}]
           {{- if not .then }}
           containers:
           {{- end }}
-            {{- /* Before what comes then: if that fails each time, the volume must not fill up. */}}
+            {{- /* Prune before the `then` container, so that the volume does not fill up if that keeps failing. */}}
             - name: keep
               {{- include "anchor.container" $ | nindent 14 }}
               command: [python3, -c]
@@ -43,17 +43,17 @@ spec:
                   made = sorted(times, key=lambda file: (times[file] <= now, times[file]))
                   for old in made[:-{{ .keep }}]:
                       old.unlink()
-              env: [{{ toJson $who }}]
+              env: [{{ toJson $podName }}]
               volumeMounts: [{{ toJson $mount }}]
           {{- with .then }}
           containers:
             - name: then
               {{- toYaml (omit . "name" "env" "volumeMounts") | nindent 14 }}
-              env: {{ concat (list $who (dict "name" "BACKUP" "value" $file)) (.env | default list) | toJson }}
+              env: {{ concat (list $podName (dict "name" "BACKUP" "value" $file)) (.env | default list) | toJson }}
               volumeMounts: {{ prepend (.volumeMounts | default list) $mount | toJson }}
           {{- end }}
           volumes:
-            {{- include "anchor.askingVolumes" $ | nindent 12 }}
+            {{- include "anchor.clientVolumes" $ | nindent 12 }}
             - name: backups
               {{- toYaml (.volume | default (dict "persistentVolumeClaim" (dict "claimName" (printf "%s-backups" $name)))) | nindent 14 }}
 {{- if not .volume }}
@@ -64,7 +64,7 @@ metadata:
   name: {{ $name }}-backups
   labels: {{- include "anchor.labels" $ | nindent 4 }}
   annotations:
-    helm.sh/resource-policy: keep  # whoever uninstalls the chart may want them most
+    helm.sh/resource-policy: keep  # backups survive an uninstall
 spec:
   accessModes: [ReadWriteOnce]
   {{- with $.Values.volume.storageClass }}

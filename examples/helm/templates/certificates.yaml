@@ -1,7 +1,6 @@
 {{- if eq (include "anchor.certificates" .) "cert-manager" }}
 {{- $name := include "anchor.name" . }}
-# One certificate for all nodes, from cert-manager, which renews it. The nodes take the new one as
-# they run.
+# One certificate for all nodes. cert-manager renews it, and the nodes reload it without a restart.
 apiVersion: cert-manager.io/v1
 kind: Certificate
 metadata:
@@ -19,19 +18,19 @@ spec:
 {{- end }}
 {{- if and (has (include "anchor.certificates" .) (list "cert-manager" "tls")) (not .Values.certificates.adminSecret) }}
 ---
-# The first administrator's token, and its hash for the nodes. It is made once.
+# The initial admin token, and its hash for the nodes. It is generated once.
 {{- $secret := include "anchor.adminSecret" . }}
-{{- $there := lookup "v1" "Secret" .Release.Namespace $secret }}
+{{- $existing := lookup "v1" "Secret" .Release.Namespace $secret }}
 {{- $token := printf "anchor_%s" (randAlphaNum 43) }}
 apiVersion: v1
 kind: Secret
 metadata:
   name: {{ $secret }}
   labels: {{- include "anchor.labels" . | nindent 4 }}
-immutable: true  # or whoever renders this without looking at the cluster made another each time
+immutable: true  # otherwise tools that render without `lookup` would replace it each time
 data:
-  {{- if $there }}
-  {{- toYaml $there.data | nindent 2 }}
+  {{- if $existing }}
+  {{- toYaml $existing.data | nindent 2 }}
   {{- else }}
   admin.token: {{ b64enc $token }}
   admin.hash: {{ b64enc (sha256sum $token) }}

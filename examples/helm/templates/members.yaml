@@ -1,5 +1,5 @@
-# What depends on the number of members. It is no part of the pods' own text, so that another number
-# makes none of them anew: who is in a cluster needs it no more.
+# The settings that depend on the member count. They are kept out of the pod template so that scaling
+# restarts no pod; a node that has joined no longer needs them.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -11,7 +11,7 @@ data:
   bootstrap-expect: {{ .Values.replicas | quote }}
   replace-lost: {{ .Values.replaceLost | quote }}
   {{- else }}
-  # A single one founds its cluster by itself, and whoever comes later joins it.
+  # A single member bootstraps alone, and later members join it.
   peers: {{ include "anchor.name" . }}-0.{{ include "anchor.peers" . }}:7001
   bootstrap-expect: "1"
   replace-lost: ""

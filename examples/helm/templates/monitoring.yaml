@@ -23,7 +23,7 @@ spec:
       tlsConfig:
         serverName: {{ $name }}
         ca: {secret: {name: {{ include "anchor.certificatesSecret" . }}, key: ca.crt}}
-      authorization:  # with the right to see the state, and no other
+      authorization:  # a token that may only read the cluster's state
         credentials: {name: {{ $name }}-monitoring, key: token}
       {{- end }}
 {{- end }}

@@ -1,4 +1,4 @@
-# Who drains hosts takes one member at a time.
+# Draining hosts evicts one member at a time.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -1,8 +1,8 @@
 {{- /*
-Members leave before their pods go. One that has left before is let in again: its volume says that it is
-out, and it must not let itself in. New ones join by themselves, and are members then.
+Removes members before their pods are deleted, and adds members after their pods are created. New
+nodes join automatically, but a node whose retained volume records its removal must be added again.
 
-A container for each, one after the other. What is done already is no error, so all may run again.
+One container per member, in sequence. The steps are idempotent, so the job can be retried.
 */}}
 {{- $name := include "anchor.name" . }}
 {{- $now := int .Values.replicas }}
@@ -17,9 +17,9 @@ A container for each, one after the other. What is done already is no error, so 
 {{- end }}
 {{- end }}
 {{- if and $steps $now }}
-{{- $staying := list }}
+{{- $remaining := list }}
 {{- range $ordinal := until (min $now $before | int) }}
-{{- $staying = append $staying (printf "%s-%d.%s" $name $ordinal (include "anchor.peers" $)) }}
+{{- $remaining = append $remaining (printf "%s-%d.%s" $name $ordinal (include "anchor.peers" $)) }}
 {{- end }}
 apiVersion: batch/v1
 kind: Job
@@ -41,12 +41,12 @@ spec:
       {{- with initial $steps }}
       initContainers:
         {{- range . }}
-        - {{ include "anchor.asking" (dict "name" (index . 2) "words" . "endpoints" $staying "context" $) | nindent 10 | trim }}
+        - {{ include "anchor.client" (dict "name" (index . 2) "words" . "endpoints" $remaining "context" $) | nindent 10 | trim }}
         {{- end }}
       {{- end }}
       containers:
         {{- with last $steps }}
-        - {{ include "anchor.asking" (dict "name" (index . 2) "words" . "endpoints" $staying "context" $) | nindent 10 | trim }}
+        - {{ include "anchor.client" (dict "name" (index . 2) "words" . "endpoints" $remaining "context" $) | nindent 10 | trim }}
         {{- end }}
-      volumes: {{- include "anchor.askingVolumes" . | nindent 8 }}
+      volumes: {{- include "anchor.clientVolumes" . | nindent 8 }}
 {{- end }}

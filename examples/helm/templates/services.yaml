@@ -1,4 +1,4 @@
-# For clients: any node that is ready takes any request.
+# For clients. Any ready node serves any request.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,7 +9,7 @@ spec:
   ports:
     - {name: http, port: 8001, targetPort: http}
 ---
-# For the nodes: a name for each, and one for all. They find each other before any of them is ready.
+# For peers: one DNS name per pod and one for all. Nodes must find each other before they are ready.
 apiVersion: v1
 kind: Service
 metadata:

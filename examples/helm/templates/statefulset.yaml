@@ -9,11 +9,11 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ $name }}-peers
-  # All at once: a cluster is founded when all are there, and in order the first would wait for ever.
+  # Bootstrapping needs all pods, so with ordered start-up the first would wait forever.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {{- include "anchor.members" . | nindent 6 }}
-  # A pod that goes leaves its data.
+  # Deleting a pod keeps its data.
   persistentVolumeClaimRetentionPolicy: {whenScaled: Retain, whenDeleted: Retain}
   volumeClaimTemplates:
     - metadata:
@@ -53,7 +53,7 @@ spec:
             {{- if kindIs "slice" $value }}
             {{- $value = join "," $value }}
             {{- else if kindIs "float64" $value }}
-            {{- $value = toJson $value }}{{/* or 4294967296 becomes 4.294967296e+09 */}}
+            {{- $value = toJson $value }}{{/* otherwise 4294967296 becomes 4.294967296e+09 */}}
             {{- end }}
             {{- if not (kindIs "bool" $value) }}
             - {{ printf "--%s=%v" $flag $value | replace "$(" "$$(" | toJson }}
@@ -76,7 +76,7 @@ spec:
           ports:
             - {name: peers, containerPort: 7001}
             - {name: http, containerPort: 8001}
-          startupProbe:  # a node with much to read from its disk may take minutes
+          startupProbe:  # opening a large data directory can take minutes
             httpGet: {path: /livez, port: http, scheme: {{ $scheme }}}
             periodSeconds: 1
             timeoutSeconds: 5
@@ -91,7 +91,7 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 2
-          # Until everybody knows that this pod gets no new requests, it serves on.
+          # Keep serving until the Service has stopped routing new requests to this pod.
           lifecycle: {preStop: {sleep: {seconds: 3}}}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:

@@ -1,4 +1,4 @@
-"""One run of etcd's own client for Go, and its figures."""
+"""Runs the load generator that uses etcd's Go client."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def run_etcd_load(urls: list[str], case: Case, seconds: int) -> Figures:
-    """Let its clients share these nodes for so long."""
+    """Run a case with its clients spread over these nodes."""
     flags = {
         "kind": case.kind,
         "endpoints": ",".join(url.removeprefix("http://") for url in urls),

@@ -1,7 +1,7 @@
-// Load on a store that speaks etcd's v3 API, by etcd's own client for Go.
+// A load generator for etcd's v3 API that uses etcd's Go client.
 //
-// Each client has a connection of its own and one request under way. What was counted is printed
-// as JSON: how many, in how many seconds, how many failed, and their latencies.
+// Each client has its own connection and one request in flight. The output is JSON: the request
+// count, the duration, the error count and the latencies.
 package main
 
 import (
@@ -25,16 +25,16 @@ import (
 
 var (
 	kind      = flag.String("kind", "put", "put, range, grant or watch")
-	endpoints = flag.String("endpoints", "127.0.0.1:2379", "shared out among the clients")
-	clients   = flag.Int("clients", 1, "at once; with watch, how many watch")
-	duration  = flag.Duration("duration", 3*time.Second, "how long")
+	endpoints = flag.String("endpoints", "127.0.0.1:2379", "divided among the clients")
+	clients   = flag.Int("clients", 1, "concurrent clients, or watchers")
+	duration  = flag.Duration("duration", 3*time.Second, "length of the run")
 	valueSize = flag.Int("value-size", 18, "bytes")
-	keys      = flag.Int("keys", 100000, "to choose from")
+	keys      = flag.Int("keys", 100000, "size of the key space")
 )
 
 const writersOfWatched = 16
 
-// A request is made again and again by one client.
+// A request is one operation that a client repeats.
 type request func(ctx context.Context, client *clientv3.Client, random *rand.Rand) error
 
 func key(random *rand.Rand) string { return fmt.Sprintf("key%06d", random.Intn(*keys)) }
@@ -49,7 +49,7 @@ func get(ctx context.Context, client *clientv3.Client, random *rand.Rand) error 
 	return err
 }
 
-// A lease is given back, or there would be more and more of them.
+// Each lease is revoked, so that leases do not accumulate.
 func grant(ctx context.Context, client *clientv3.Client, _ *rand.Rand) error {
 	lease, err := client.Grant(ctx, 60)
 	if err == nil {
@@ -71,10 +71,10 @@ func main() {
 	if does == nil {
 		log.Fatalf("there is no load called %q", *kind)
 	}
-	report(ask(connect(*clients), does))
+	report(load(connect(*clients), does))
 }
 
-// connect makes so many clients, each of which has reached its server.
+// connect returns clients that are already connected.
 func connect(count int) []*clientv3.Client {
 	where := strings.Split(*endpoints, ",")
 	made := make([]*clientv3.Client, count)
@@ -110,8 +110,8 @@ func report(found figures) {
 	}
 }
 
-// ask has all clients make requests until the time is over.
-func ask(all []*clientv3.Client, does request) figures {
+// load runs requests on all clients until the deadline.
+func load(all []*clientv3.Client, does request) figures {
 	took := make([][]time.Duration, len(all))
 	var failed int64
 	var running sync.WaitGroup
@@ -147,8 +147,8 @@ func summary(took [][]time.Duration, seconds float64, failed int64) figures {
 	return figures{int64(len(all)), seconds, failed, at(0.5), at(0.99)}
 }
 
-// watch has some clients write, and counts the events that watchers of all keys are told, with
-// the time from before the write to the event.
+// watch runs writers and counts the events that watchers of all keys receive. The latency is the
+// time from the start of a write to its event.
 func watch() figures {
 	watchers, writers := connect(*clients), connect(writersOfWatched)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -174,7 +174,7 @@ func watch() figures {
 		}(i)
 	}
 	ready.Wait()
-	written := ask(writers, func(ctx context.Context, client *clientv3.Client, random *rand.Rand) error {
+	written := load(writers, func(ctx context.Context, client *clientv3.Client, random *rand.Rand) error {
 		_, err := client.Put(ctx, "watched"+key(random), strconv.FormatInt(time.Now().UnixNano(), 10))
 		return err
 	})

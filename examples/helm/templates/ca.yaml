@@ -1,14 +1,14 @@
 {{- if eq (include "anchor.certificates" .) "own" }}
 {{- /*
-Certificates of the chart's own: before an installation a job makes them, before an upgrade it renews
-them. It may do nothing else, and is gone afterwards, with its rights.
+The chart's own CA. A hook job issues the certificates before an install and renews them before an
+upgrade. Its role covers only that Secret, and the job and the role are deleted afterwards.
 */}}
 {{- $name := include "anchor.name" . }}
 {{- $secret := include "anchor.certificatesSecret" . }}
 {{- $job := printf "%s-certify" $name }}
-{{- $about := dict "name" $job "labels" (include "anchor.labels" . | fromYaml) }}
+{{- $metadata := dict "name" $job "labels" (include "anchor.labels" . | fromYaml) }}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-{{- $first := merge (dict "annotations" (merge (dict "helm.sh/hook-weight" "-2") $hook)) $about }}
+{{- $first := merge (dict "annotations" (merge (dict "helm.sh/hook-weight" "-2") $hook)) $metadata }}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- toYaml $first | nindent 2 }}
@@ -28,7 +28,7 @@ subjects: [{kind: ServiceAccount, name: {{ $job }}, namespace: {{ .Release.Names
 ---
 apiVersion: batch/v1
 kind: Job
-metadata: {{- toYaml (merge (dict "annotations" (merge (dict "helm.sh/hook-weight" "-1") $hook)) $about) | nindent 2 }}
+metadata: {{- toYaml (merge (dict "annotations" (merge (dict "helm.sh/hook-weight" "-1") $hook)) $metadata) | nindent 2 }}
 spec:
   activeDeadlineSeconds: 280  # Helm waits for 300
   backoffLimit: 5

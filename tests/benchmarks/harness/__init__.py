@@ -1,0 +1,1 @@
+"""Shared parts of the benchmarks: the stores under test, load generators and the report."""

@@ -1,0 +1,1 @@
+"""Turns benchmark results into the tables, sentences and chart of the performance page."""
