@@ -1,4 +1,4 @@
-"""How much one client may use: sizes, times, numbers."""
+"""Limits on the sizes, durations and counts of client requests."""
 
 from __future__ import annotations
 
@@ -17,43 +17,42 @@ class Limits:
 
     max_key_bytes: int = 4096
     max_value_bytes: int = MAX_VALUE_BYTES
-    # More than makes sense, so that a body nested 100,000 deep is told what is wrong with it.
+    # Generous, so that a body nested 100,000 deep gets an error about nesting rather than size.
     max_json_bytes: int = 1 << 20
     max_head_bytes: int = 64 << 10
     max_header_fields: int = 100
     max_connections: int = 20_000
-    # Of the whole cluster; over it, the one unused for longest ends.
+    # Per cluster. Above it, the least recently used session is evicted.
     max_sessions: int = 10_000
-    # Of all large bodies together that are being read or dealt with, and of all large answers that
-    # clients have yet to take.
+    # Totals for all large request bodies in progress, and for all large unread responses.
     max_bodies_bytes: int = 32 << 20
     max_answers_bytes: int = 64 << 20
 
     request_timeout: float = 5.0
     membership_timeout: float = 30.0
 
-    # Longer than load balancers keep a connection that they may use again (60 s as a rule, Google's
-    # 600 s): whoever closes first resets what the other side is just sending.
+    # Longer than load balancers keep an idle connection (usually 60 s, 600 s at Google). If the
+    # node closed first, it could reset a request that is just being sent.
     idle_timeout: float = 620.0
-    crowded_idle_timeout: float = 10.0  # when three of four places are taken
+    crowded_idle_timeout: float = 10.0  # applies above 75% of max_connections
     head_timeout: float = 10.0
-    # A body has this long, and longer by what the bytes it has brought take at the lowest rate.
+    # A body gets this long, plus the time that its received bytes take at min_bytes_per_second.
     body_timeout: float = 10.0
     send_timeout: float = 30.0
-    stall_timeout: float = 600.0  # of who follows changes, and reads them at its own pace
+    stall_timeout: float = 600.0  # for watch clients, which read at their own pace
     min_bytes_per_second: int = 16 << 10
 
     @property
     def max_watches(self) -> int:
-        """How many may follow changes: others find a place too."""
+        """The limit on concurrent watches, which leaves connections for other requests."""
         return self.max_connections * 3 // 4
 
     def shared_by(self, processes: int) -> Limits:
-        """Give what one of several processes may take, so that all take about as much as one.
+        """Return the limits for one of several processes that divide the memory budgets.
 
-        Each can take two of the largest values, or nobody could write one beside another.
+        Each process can hold at least two maximum-size values, so that large writes can overlap.
         """
-        import dataclasses  # noqa: PLC0415 - not all nodes have several
+        import dataclasses  # noqa: PLC0415 - only needed with frontends
 
         least = 2 * self.max_value_bytes
         return dataclasses.replace(
@@ -64,7 +63,7 @@ class Limits:
 
     @classmethod
     def of(cls, settings: Settings) -> Limits:
-        """Take over what a node's settings say; the rest is as above."""
+        """Return the limits from a node's settings, with defaults for the rest."""
         return cls(
             max_key_bytes=settings.max_key_bytes,
             max_value_bytes=settings.max_value_bytes,

@@ -1,8 +1,8 @@
-"""Sessions: how they are called, opened, kept and closed.
+"""Opens, renews and closes sessions over HTTP, and defines their ids.
 
-A session's id is 32 hexadecimal digits: its number (8 bytes), then its token: 4 bytes that stand
-for the cluster it was opened in, and 4 by chance. The cluster's are only there to tell, of a
-session that is not found, whether it could be: after a restore it is, under another cluster's id.
+A session id is 32 hexadecimal digits: the session number (8 bytes), then a token made of 4 bytes
+derived from the cluster id and 4 random bytes. The cluster bytes only serve to explain why a
+session is not found: after a restore it still exists, although the cluster id has changed.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _CHANCE_BITS = 8 * _CHANCE_BYTES
 
 
 class SessionId(NamedTuple):
-    """A session's id, taken apart."""
+    """The two parts of a session id."""
 
     number: int
     token: int
@@ -52,25 +52,25 @@ class SessionId(NamedTuple):
 
 @lru_cache(maxsize=1024)
 def parse_id(text: bytes) -> SessionId:
-    """Read a session's id; raises a Problem."""
+    """Parse a session id; raises Problem."""
     if not _ID.fullmatch(text):
         raise Problem(400, "bad_session", "the session is not 32 hexadecimal digits")
     return SessionId(int(text[:16], 16), int(text[16:], 16))
 
 
 class Sessions:
-    """Opens, keeps and closes sessions of a store on behalf of HTTP clients."""
+    """Opens, renews and closes sessions on behalf of HTTP clients."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
         self._store = store
         self._limits = limits
 
     def open(self, body: bytes) -> Answer:
-        """Open one; raises a Problem or a NodeError."""
+        """Open a session; raises Problem or NodeError."""
         ttl_ms = _ttl_ms(parse_object(body, {"ttl_seconds": float}) if body else {})
         if not self._store.cluster_id:
             raise NoLeader("this node is in no cluster yet; nothing was done")
-        chance = int.from_bytes(os.urandom(_CHANCE_BYTES), "big") or 1  # no token is 0
+        chance = int.from_bytes(os.urandom(_CHANCE_BYTES), "big") or 1  # a token is never 0
         token = cluster_mark(self._store.cluster_id) << _CHANCE_BITS | chance
         result = self._command(OpenSession(ttl_ms, token, self._limits.max_sessions))
         if result.status is Status.IMPOSSIBLE:
@@ -80,7 +80,10 @@ class Sessions:
         return json_answer(content)._replace(status=201)
 
     def keep_alive(self, text: str, body: bytes) -> Answer:
-        """Start a session's ttl anew; raises a Problem or a NodeError. The body says nothing."""
+        """Restart a session's TTL; raises Problem or NodeError.
+
+        The body must be empty or ``{}``.
+        """
         session = parse_id(text.encode("latin-1"))
         if body:
             parse_object(body, {})
@@ -90,7 +93,7 @@ class Sessions:
         return json_answer(_described(session, result.ttl_ms))
 
     def close(self, text: str) -> Answer:
-        """End a session, unless it has ended; raises a Problem or a NodeError."""
+        """Close a session, succeeding if it has already ended; raises Problem or NodeError."""
         session = parse_id(text.encode("latin-1"))
         if self._command(CloseSession(*session)).status is not Status.DONE:
             why = no_session(session, self._store)
@@ -103,34 +106,34 @@ class Sessions:
         encoded = encode_command(command)
         result = self._store.write(encoded, None, self._limits.request_timeout)
         if not isinstance(result, SessionResult):
-            raise TypeError(f"a command about a session was answered {result}")
+            raise TypeError(f"unexpected result of a session command: {result}")
         return result
 
 
 @lru_cache(maxsize=8)
 def cluster_mark(cluster_id: str) -> int:
-    """Digest a cluster's id, 32 bits."""
+    """Return a 32-bit digest of a cluster id."""
     return int.from_bytes(blake2b(cluster_id.encode(), digest_size=4).digest(), "big")
 
 
 def is_of_http(session: bytes, cluster_id: str) -> bool:
-    """Whether the session of this id was opened by ``Sessions``: its token is a secret."""
+    """Return whether a session was opened over HTTP, in which case its token is a secret."""
     return parse_id(session.hex().encode()).token >> _CHANCE_BITS == cluster_mark(cluster_id)
 
 
 def check_spoken(store: Store, timeout_seconds: float) -> None:
-    """Raise a NodeError if a member would not know what is asked, or nobody can tell."""
+    """Raise NodeError unless all members are known to support sessions."""
     if not store.speaks_sessions:
-        # A node that has just started does not know what is committed: a read finds out.
+        # A node that has just started does not know what is committed until it has read.
         store.read(b"", Consistency.LINEARIZABLE, timeout_seconds)
     if not store.speaks_sessions:
         raise UpgradeInProgress
 
 
 def no_session(session: SessionId, store: Store) -> Problem:
-    """Say why there is no such session."""
+    """Return the error for a missing session: from another cluster, unknown or expired."""
     if session.token >> _CHANCE_BITS != cluster_mark(store.cluster_id):
-        return Problem(404, "session_foreign", "the session is of another cluster")
+        return Problem(404, "session_foreign", "the session belongs to another cluster")
     if session.number >> PLACE_BITS > store.applied_index:
         return Problem(404, "session_unknown", "there never was such a session")
     return Problem(410, "session_expired", "the session has ended; this request did nothing")

@@ -1,12 +1,12 @@
-"""The gate: who is it, and may they.
+"""Identifies callers and defines what each route and etcd call requires of them.
 
-A caller is known by a token, else by the user in its certificate, else it is nobody. What it may do
-is looked up anew whenever the access records have changed, so a right that was taken back is gone
-with the next request, and in the midst of one that waits.
+A caller is identified by its token, or else by the user in its certificate, or else is anonymous.
+Its permissions are looked up again whenever the access records change, so a revocation applies to
+the next request and to requests that are waiting.
 
-What a route needs stands in :data:`NEEDS`; what is not there is refused. Most routes need no more
-than that somebody is known: which keys they touch is judged where they touch them, by the store
-that they are given (:mod:`anchor.api.auth.authorized_store`), so that none can forget it.
+:data:`NEEDS` lists the requirement of each route, and unlisted routes are denied. Most routes only
+require a known user. The keys that they touch are checked by the store that handlers are given
+(:mod:`anchor.api.auth.authorized_store`), so that no handler can omit the check.
 """
 
 from __future__ import annotations
@@ -25,31 +25,31 @@ _KNOWN_MAX = 1024
 
 
 class Policy(NamedTuple):
-    """What a node was told. ``is_permissive``: it still lets in who brings nothing."""
+    """A node's security settings. A permissive node also accepts clients without credentials."""
 
     is_permissive: bool = False
 
 
 class AccessRecords(Protocol):
-    """What the state machine has of them."""
+    """The replicated records of users, roles and tokens in the state machine."""
 
     @property
     def access_version(self) -> int:
-        """How often they were changed."""
+        """The number of changes to the records so far."""
 
     def access(self) -> Mapping[bytes, bytes]:
-        """Give all of them by their names."""
+        """Return all records by name."""
 
 
 class Need(Enum):
-    """What a route needs of whoever calls it."""
+    """What a route requires of its caller. The values appear in error messages."""
 
-    NOTHING = "nothing"  # probes have no token
-    NAME = "a user that is known"
-    STATE = "the right to see the state"
-    ADMINISTRATION = "the right to administer"
-    ACCOUNTS = "the right to manage users"  # and a name: nobody makes any while a node is open
-    CALL = "what the call needs that it leads to"
+    NOTHING = "nothing"  # health probes have no token
+    NAME = "a known user"
+    STATE = "permission to see the state"
+    ADMINISTRATION = "permission to administer"
+    ACCOUNTS = "permission to manage users"  # and a user name, even in permissive mode
+    CALL = "the requirement of the etcd call"
 
 
 NEEDS: Mapping[str, Mapping[str, Need]] = {
@@ -65,7 +65,7 @@ NEEDS: Mapping[str, Mapping[str, Need]] = {
     "/metrics": {"GET": Need.STATE},
     "/join": {"POST": Need.ADMINISTRATION},
     "/remove": {"POST": Need.ADMINISTRATION},
-    # Clients find their way by these two.
+    # Clients use these two for discovery.
     "/members": {"GET": Need.NAME, "POST": Need.ADMINISTRATION},
     "/leader": {"GET": Need.NAME, "POST": Need.ADMINISTRATION},
     "/members/{member_id}/promote": {"POST": Need.ADMINISTRATION},
@@ -84,7 +84,7 @@ NEEDS: Mapping[str, Mapping[str, Need]] = {
     "/v3/{call:path}": {"POST": Need.CALL},
     "/v3beta/{call:path}": {"POST": Need.CALL},
 }
-"""By route and method; HEAD is as GET."""
+"""Requirements by route and method. HEAD is treated as GET."""
 
 
 CALL_NEEDS: Mapping[str, Need] = {
@@ -99,11 +99,11 @@ CALL_NEEDS: Mapping[str, Need] = {
     "lease_keep_alive": Need.NAME,
     "lease_time_to_live": Need.NAME,
     "lease_leases": Need.NAME,
-    # Clients find their way by these two.
+    # Clients use these two for discovery.
     "member_list": Need.NAME,
     "status": Need.NAME,
     "alarm": Need.STATE,
-    # These are how somebody becomes known.
+    # Clients use these to log in.
     "authenticate": Need.NOTHING,
     "auth_status": Need.NOTHING,
     **dict.fromkeys(
@@ -127,16 +127,16 @@ CALL_NEEDS: Mapping[str, Need] = {
         Need.ACCOUNTS,
     ),
 }
-"""The same for etcd's calls, by the names of :class:`anchor.etcd.methods.Service`."""
+"""Requirements of etcd calls, by the method names of :class:`anchor.etcd.methods.Service`."""
 
 
 def need_of(route: str, method: str) -> Need | None:
-    """Give what a route needs; None if nobody has said so: then nobody may use it."""
+    """Return a route's requirement, or None if it has none defined and must be denied."""
     return NEEDS.get(route, {}).get("GET" if method == "HEAD" else method)
 
 
 def meets(rights: Rights | None, need: Need, name: str) -> bool:
-    """Whether somebody of this name, with these rights, may use what has this need."""
+    """Return whether a user with this name and these permissions meets a requirement."""
     if need is Need.NOTHING:
         return True
     if rights is None:
@@ -149,10 +149,11 @@ def meets(rights: Rights | None, need: Need, name: str) -> bool:
 
 
 class Caller:
-    """Whoever asks. ``rights`` are those of a version of the records; None: nobody is known.
+    """A client's identity, and its permissions as of one ``version`` of the access records.
 
-    All keys that begin with one of ``reads`` may be read, and with one of ``writes`` written. There
-    may be others, which the rights have.
+    ``permissions`` is None if the client is not authenticated. ``reads`` and ``writes`` are
+    prefixes that it may read and write. They serve as a fast check; ``permissions`` may allow
+    further keys.
     """
 
     __slots__ = ("certified", "hashed", "name", "reads", "rights", "token", "version", "writes")
@@ -162,26 +163,26 @@ class Caller:
     ) -> None:
         self.token = token
         self.hashed = hashed
-        self.certified = certified  # the user in its certificate
+        self.certified = certified  # the user named in its certificate
         self.name = ""
         self.version = -1
         self.give(None)
 
     def give(self, rights: Rights | None) -> None:
-        """Let it have these rights."""
+        """Set the permissions and the prefixes derived from them."""
         self.rights = rights
         self.reads, self.writes = ((), ()) if rights is None else rights.prefixes()
 
 
 NOBODY = Caller()
-"""Whoever asks where nobody has said who asks. It may do nothing at all."""
+"""The caller where none has been set. It has no permissions, even in permissive mode."""
 
 current: ContextVar[Caller] = ContextVar("caller", default=NOBODY)
-"""Who asks now, on this greenlet. One that is spawned on behalf of a caller has to be told."""
+"""The caller on this greenlet. A greenlet spawned for a caller must be given its context."""
 
 
 class Gate:
-    """Knows callers, by the access records as they are here."""
+    """Resolves credentials to callers, using this node's copy of the access records."""
 
     def __init__(
         self,
@@ -191,13 +192,13 @@ class Gate:
     ) -> None:
         self.records = records
         self.policy = policy
-        self._is_other = is_other  # whether another member is called so
+        self._is_other = is_other  # whether an id belongs to another current member
         self._accounts = Accounts(-1)
         self._known: dict[tuple[bytes | None, str], Caller] = {}
 
     @property
     def accounts(self) -> Accounts:
-        """All that the records say now."""
+        """The decoded access records, reloaded if they have changed."""
         version = self.records.access_version
         if self._accounts.version != version:
             self._accounts = Accounts.load(version, self.records.access())
@@ -205,13 +206,13 @@ class Gate:
 
     @property
     def is_open(self) -> bool:
-        """Whether who brings nothing may do anything: until all members run without that."""
+        """Whether anonymous clients have full access, as they do while any member is permissive."""
         return self.policy.is_permissive or any(map(self._is_other, self.accounts.open_nodes))
 
     def caller(self, token: bytes | None, certified: str = "") -> Caller:
-        """Say who brings this token, and has this user in its certificate.
+        """Return the caller with this token and certificate user.
 
-        Only who is known is remembered: whatever else is brought takes the same time.
+        Only authenticated callers are cached, so all invalid credentials take the same time.
         """
         brought = token, certified
         caller = self._known.get(brought)
@@ -229,7 +230,7 @@ class Gate:
         return caller
 
     def renew(self, caller: Caller) -> None:
-        """Look up anew what a caller may do."""
+        """Update a caller's name and permissions from the current records."""
         if caller is NOBODY:
             return
         accounts = self.accounts

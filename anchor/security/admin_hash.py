@@ -1,4 +1,4 @@
-"""The hash of the administrator's token, in a node's folder."""
+"""Reads the hash of the administrator token from a node's directory."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ HASH_BYTES = 32  # of SHA-256
 
 
 def hash_in(path: Path | None) -> bytes:
-    """Read it; b"" if there is no such file. Raises ValueError: what is wrong, and what to do."""
+    """Return the hash, or b"" if the file does not exist. Raises ValueError with a hint."""
     if path is None:
         return b""
-    cure = "copy it from the folder that secure new has made"
+    cure = "copy it from the directory that secure new created"
     try:
         hashed = bytes.fromhex(path.read_text("ascii"))
     except FileNotFoundError:
@@ -24,5 +24,5 @@ def hash_in(path: Path | None) -> bytes:
     except ValueError:
         hashed = b""
     if len(hashed) != HASH_BYTES:
-        raise ValueError(f"{path} has no hash of a token; {cure}")
+        raise ValueError(f"{path} does not contain a token hash; {cure}")
     return hashed

@@ -1,7 +1,7 @@
-"""What a certificate is shown with: those who vouch for it, as far as they are known here.
+"""Preloads the chain of issuers that a node presents with its certificate.
 
-OpenSSL would look for them in each handshake anew, and check all signatures, if it were not given
-them beforehand: a quarter of what a handshake costs.
+Otherwise OpenSSL builds the chain and verifies its signatures in every handshake, which is a
+quarter of the handshake's cost.
 """
 
 from __future__ import annotations
@@ -21,33 +21,33 @@ _BEGINS = "-----BEGIN CERTIFICATE-----"
 def show_with_issuers(
     context: ssl.SSLContext, certificate: Path, key: Path, shown: Mapping[str, object]
 ) -> None:
-    """Have a context, which trusts an authority, show a certificate in this way.
+    """Make a context present the certificate with its issuers from the context's trusted CAs.
 
-    ``shown`` is what ``SSLObject.getpeercert`` gives of it. Where this cannot be done, all stays as
-    it was: the files are fit, and only cost more.
+    ``fields`` is the certificate as ``SSLObject.getpeercert`` returns it. If the chain cannot be
+    preloaded, the context still works and only handshakes are slower.
     """
     own = certificate.read_text(encoding="ascii", errors="replace")
     if own.count(_BEGINS) != 1 or not hasattr(os, "memfd_create"):
-        return  # they are in the file; or this is macOS, say
+        return  # the file already has the chain, or there is no memfd (macOS)
     issuers = _issuers(context, shown)
     if not issuers:
         return
     try:
         with _readable("\n".join((own, *issuers)).encode()) as path:
             context.load_cert_chain(path, key, password=lambda: b"")
-    except OSError:  # no /proc, say
+    except OSError:  # for example, without /proc
         context.load_cert_chain(certificate, key, password=lambda: b"")
 
 
 def _issuers(context: ssl.SSLContext, shown: Mapping[str, object]) -> list[str]:
-    """Give who vouches for it, who vouches for that one, and so on; in PEM."""
+    """Return the certificate's issuer, that issuer's issuer and so on, in PEM."""
     known = {
         str(each["subject"]): (str(each["issuer"]), encoded)
         for each, encoded in zip(context.get_ca_certs(), context.get_ca_certs(True), strict=True)
     }
     found = []
     issuer = str(shown["issuer"])
-    while issuer in known:  # who vouches for himself is the last
+    while issuer in known:  # a self-signed root ends the chain
         issuer, encoded = known.pop(issuer)
         found.append(ssl.DER_cert_to_PEM_cert(encoded))
     return found
@@ -55,7 +55,7 @@ def _issuers(context: ssl.SSLContext, shown: Mapping[str, object]) -> list[str]:
 
 @contextmanager
 def _readable(content: bytes) -> Iterator[str]:
-    """Give a path at which this can be read: OpenSSL takes certificates from files alone."""
+    """Yield a path to this content, because OpenSSL loads certificate chains only from files."""
     with os.fdopen(os.memfd_create("certificates"), "wb") as file:
         file.write(content)
         file.flush()

@@ -1,10 +1,10 @@
-"""Makes certificates: one authority for a cluster, and what it vouches for.
+"""A cluster's certificate authority (CA), which issues node and user certificates.
 
-Who somebody is stands as a URI among the certificate's names: ``urn:anchor:node:ID``, with ``*``
-for any node of the cluster, or ``urn:anchor:user:NAME``. No certificate has both, and only a node's
-may serve (RFC 5280 §4.2.1.12): so no user passes for a node.
+The identity is a URI in the subject alternative names: ``urn:anchor:node:ID`` (``*`` for any node
+of the cluster) or ``urn:anchor:user:NAME``. No certificate has both, and only node certificates
+allow server authentication (RFC 5280 §4.2.1.12), so a user cannot impersonate a node.
 
-Keys are on the curve P-256: a handshake costs a third of what it would with RSA.
+Keys use the curve P-256, which makes a handshake a third as expensive as with RSA.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
 AUTHORITY_DAYS = 3650
 CERTIFICATE_DAYS = 825
-"""What Apple's systems accept of a server at most."""
+"""The longest validity that Apple's systems accept for a server certificate."""
 _AT_HOME = ("localhost", "127.0.0.1", "::1")
-_BEFORE = timedelta(hours=1)  # clocks differ
+_BEFORE = timedelta(hours=1)  # allows for clock skew
 _OF_USERS = [ExtendedKeyUsageOID.CLIENT_AUTH]
 _OF_NODES = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
 
@@ -44,7 +44,7 @@ class Pair:
 
 
 class Authority:
-    """Vouches for nodes and users. Whoever has its key can be any of them."""
+    """Signs node and user certificates. Its private key can impersonate any of them."""
 
     def __init__(self, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
         self._certificate = certificate
@@ -52,7 +52,7 @@ class Authority:
 
     @classmethod
     def new(cls, now: datetime | None = None) -> Authority:
-        """Make one. Its name is its own, or two of them could not be told apart."""
+        """Create a CA. Its name has a random suffix, so that two CAs can be distinguished."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _name(f"anchor CA {secrets.token_hex(4)}")
         usage = _usage(signs_certificates=True)
@@ -65,7 +65,7 @@ class Authority:
 
     @classmethod
     def load(cls, pair: Pair) -> Authority:
-        """Go on with one that was made before; raises ValueError."""
+        """Load an existing CA; raises ValueError."""
         try:
             certificate = x509.load_pem_x509_certificate(pair.certificate)
             key = serialization.load_pem_private_key(pair.key, None)
@@ -73,7 +73,7 @@ class Authority:
                 key.public_key() == certificate.public_key()
             ):
                 return cls(certificate, key)
-        except (TypeError, UnsupportedAlgorithm) as error:  # the first, if it has a password
+        except (TypeError, UnsupportedAlgorithm) as error:  # TypeError: the key has a password
             raise ValueError(str(error)) from None
         raise ValueError("the key is not that of the certificate")
 
@@ -84,32 +84,32 @@ class Authority:
 
     @property
     def pair(self) -> Pair:
-        """Both parts of it, to be written."""
+        """The CA's certificate and key, in PEM."""
         return _pair(self._certificate, self._key)
 
     def for_node(
         self, node_id: str, hosts: Iterable[str] = (), now: datetime | None = None
     ) -> Pair:
-        """Let a node be reached at these hosts, and on its own machine; ``*`` is any node."""
+        """Issue a node certificate for these hosts and localhost. The id ``*`` means any node."""
         uri = f"{NODE_URI}{node_id}"
         names = [_host_name(host) for host in dict.fromkeys((*_AT_HOME, *hosts))]
         shown = "any node" if node_id == ANY_NODE else node_id
         return self._vouch(shown, [x509.UniformResourceIdentifier(uri), *names], _OF_NODES, now)
 
     def for_user(self, user: str, now: datetime | None = None) -> Pair:
-        """Let a client prove that it is this user."""
+        """Issue a client certificate for a user."""
         names = [x509.UniformResourceIdentifier(f"{USER_URI}{user}")]
         return self._vouch(user, names, _OF_USERS, now)
 
     def renew(self, old: x509.Certificate) -> Pair:
-        """Vouch for the same names again, with another key."""
+        """Issue a certificate with the same names and purposes, and a new key."""
         names = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         purposes = old.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         name = str(old.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
         return self._vouch(name, list(names), list(purposes), None)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
-        """Name the key as its own certificate does, which may be one that others have made."""
+        """Return the key identifier from the CA's certificate, which another tool may have made."""
         try:
             known = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
         except x509.ExtensionNotFound:
@@ -138,7 +138,7 @@ class Authority:
 
 
 def renewed(authority: Authority, certificate: bytes) -> Pair:
-    """Give what takes the place of a certificate; raises ValueError if that is none of ours."""
+    """Return a replacement for a PEM certificate; raises ValueError if it is not like ours."""
     try:
         return authority.renew(x509.load_pem_x509_certificate(certificate))
     except (
@@ -176,7 +176,7 @@ def _name(text: str) -> x509.Name:
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
-    """Say what the key is for; Python refuses an authority that does not (from 3.13)."""
+    """Return the key usage extension. From 3.13 on, Python rejects a CA without one."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         key_cert_sign=signs_certificates,

@@ -1,21 +1,21 @@
-"""What a client begins with, as far as the choice of a curve needs it (RFC 8446 §4.1.2).
+"""Parses as much of a TLS ClientHello (RFC 8446 §4.1.2) as is needed to choose a curve.
 
-Python's contexts have one curve each. With the wrong one a client of TLS 1.3 has to begin again.
+A Python ``SSLContext`` supports one curve. With the wrong one, a TLS 1.3 client must retry.
 """
 
 from __future__ import annotations
 
-_BEFORE_SESSION = 43  # a record's head, a message's head, a version and 32 random bytes
-_GROUPS, _SHARES = 10, 51  # extensions: what it knows, and what it has begun with
+_BEFORE_SESSION = 43  # record header, handshake header, version and 32 random bytes
+_GROUPS, _SHARES = 10, 51  # the extensions supported_groups and key_share
 _X25519 = b"\x00\x1d"
-# What it has begun with: the group, the length of the key, and how one on P-256 begins.
+# How a key share starts: the group, the key length and, for P-256, the point format.
 _SHARE_OF_X25519, _SHARE_OF_P256 = b"\x00\x1d\x00\x20", b"\x00\x17\x00\x41\x04"
 
 
 def prefers_x25519(hello: bytes) -> bool:
-    """Whether it has begun with X25519, or has to begin again whatever we choose, and can do that.
+    """Return whether the client sent an X25519 key share, or must retry anyway and supports it.
 
-    Never with TLS 1.2: there OpenSSL takes a client's certificate only if its key is on our curve.
+    Always False for TLS 1.2, where OpenSSL accepts a client certificate only on the server's curve.
     """
     if _SHARE_OF_X25519 in hello:
         return True
@@ -29,9 +29,9 @@ def prefers_x25519(hello: bytes) -> bool:
 
 
 def _extensions(hello: bytes) -> dict[int, bytes]:
-    """Give those that have come; OpenSSL will say what is wrong with the rest."""
+    """Return the extensions received so far, by type. OpenSSL reports malformed input later."""
     at = _BEFORE_SESSION
-    for size_bytes in (1, 2, 1):  # the session, the ciphers, ways to compress
+    for size_bytes in (1, 2, 1):  # session id, cipher suites, compression methods
         at += size_bytes + int.from_bytes(hello[at : at + size_bytes])
     at += 2
     found = {}

@@ -1,10 +1,10 @@
-"""The folder that ``secure new`` made last for this user: clients look there if told nothing.
+"""The default certificate directory of clients: the last one that ``secure new`` created.
 
-A link in the user's own configuration leads to it, ``~/.config/anchor/secure``. So it is found from
-every directory, and no folder is believed only because somebody stands in it; and there is no
-second copy of a secret. Who deletes the link has it forgotten.
+The symlink ``~/.config/anchor/secure`` points to it. This works from any working directory, never
+trusts a directory merely because it is the current one, and avoids a second copy of any secret.
+Deleting the link removes the default.
 
-Where the environment names a node's own folder, as in a container, that counts instead.
+If ``ANCHOR_SECURE`` names a node's directory, as in a container, that takes precedence.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 
 def remember(directory: Path, environ: Mapping[str, str]) -> Path:
-    """Have clients find this folder; gives the link. Raises OSError."""
+    """Make this directory the default and return the link; raises OSError."""
     link = _link(environ)
     if link is None:
-        raise FileNotFoundError("nobody knows where this user's home is")
+        raise FileNotFoundError("this user's home directory is unknown")
     link.parent.mkdir(parents=True, mode=0o700, exist_ok=True)
     new = link.with_name(f".{link.name}.{os.getpid()}")
     new.symlink_to(directory.absolute(), target_is_directory=True)
@@ -32,13 +32,13 @@ def remember(directory: Path, environ: Mapping[str, str]) -> Path:
 
 
 def remembered(environ: Mapping[str, str]) -> Path | None:
-    """Give the folder to which the link leads, if it is there."""
+    """Return the directory that the link points to, if it contains a CA certificate."""
     link = _link(environ)
     return link.resolve() if link is not None and (link / AUTHORITY_FILE).exists() else None
 
 
 def found(environ: Mapping[str, str]) -> Path | None:
-    """Give the folder, if there is one and it can be read."""
+    """Return the first default directory whose CA certificate is readable, or None."""
     of_node = environ.get("ANCHOR_SECURE")
     for folder in (Path(of_node) if of_node else None, _link(environ)):
         if folder is not None and os.access(folder / AUTHORITY_FILE, os.R_OK):

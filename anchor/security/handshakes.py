@@ -1,12 +1,11 @@
-"""How an encrypted connection begins, from either side.
+"""Runs TLS handshakes, as a server or as a client.
 
-A handshake costs half a millisecond of arithmetic, or several. It is done in native threads, a few
-at a time, so that those who are connected already do not wait for it. What has to be said and heard
-meanwhile is the caller's greenlet's to wait for, and so is the end of its patience: a connection
-that is shut down, or a greenlet that is ended, gives its place up.
+A handshake takes 0.5 ms of CPU time or more. It runs in a small pool of native threads, so that
+established connections do not wait for it. The caller's greenlet does the socket I/O and enforces
+the timeout: shutting down the socket or killing the greenlet frees the handshake's slot.
 
-To hand it over and back costs more than the arithmetic where little else runs. So a client that
-comes alone has its hello answered on the spot, if the server's key is a quick one.
+On an idle node, switching threads costs more than the computation. If no other handshake is queued
+and the server's key is fast, the ClientHello is therefore processed inline.
 """
 
 from __future__ import annotations
@@ -31,25 +30,25 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from queue import SimpleQueue
 
-    _Outcome = tuple[bytes, bool | OSError]  # what to say, and whether that is all
+    _Outcome = tuple[bytes, bool | OSError]  # the bytes to send, and whether it is complete
 
 BEGINS = b"\x16"
-"""The first byte of a handshake (RFC 8446 §5.1), and of nothing that HTTP begins with."""
+"""The first byte of a TLS handshake (RFC 8446 §5.1). No HTTP request starts with it."""
 SECONDS = 5.0
-"""How long one may take."""
+"""The time limit for a handshake."""
 _THREADS = 2
 _IN_LINE = 32
-_CERTIFICATE_BYTES = 400  # the shortest there are, and what proves that it is the client's
-# RFC 8446 §5.1 and §4: a record with the beginning of a ClientHello, the second one behind a record
-# that means nothing (appendix D.4).
+_CERTIFICATE_BYTES = 400  # the smallest possible certificate plus its proof of possession
+# RFC 8446 §5.1 and §4: a record that starts a ClientHello. A retried one may follow a dummy
+# change_cipher_spec record (appendix D.4).
 _HELLO = re.compile(rb"(?:\x14..\x00\x01\x01)?\x16....\x01", re.DOTALL)
 
 
 class _Threads:
-    """Work handshakes out, one after the other. Made when first needed: not before a fork.
+    """The threads that compute handshake steps. Created on first use, so never before a fork.
 
-    What waits for them is in a queue that they take from by themselves: to be woken for each would
-    take longer than the work, where the machine has much else to do.
+    The threads take work directly from a queue, because on a busy machine waking a thread for each
+    step would take longer than the step.
     """
 
     def __init__(self) -> None:
@@ -64,9 +63,10 @@ class _Threads:
         self._rested_at = 0.0
 
     def alone(self, secured: Secured, heard: bytes, *, is_quick: bool) -> _Outcome | None:
-        """Have it go on at once, on the hub, if others hardly notice; else None.
+        """Run a step on the hub if that barely delays other requests; otherwise return None.
 
-        After a hello the hub rests for as long as that took: at least half of its time is theirs.
+        After an inline ClientHello, none is run inline for as long as it took, so that other
+        requests get at least half of the hub's time.
         """
         if secured.is_nearly_done(heard):
             return secured.go_on(heard)
@@ -81,7 +81,7 @@ class _Threads:
         return outcome
 
     def go_on(self, secured: Secured, heard: bytes) -> _Outcome:
-        """Have it go on, and wait for that."""
+        """Run a step in a thread and wait for its result."""
         waiter: Waiter[_Outcome] = Waiter()
         self._asked.put((secured, heard, waiter))
         return waiter.get()
@@ -91,13 +91,13 @@ class _Threads:
             secured, heard, waiter = self._asked.get()
             try:
                 outcome = secured.go_on(heard)
-            except Exception as error:  # noqa: BLE001 - or the next ones would wait for ever
+            except Exception as error:  # noqa: BLE001 - the thread must survive, or later handshakes would hang
                 outcome = b"", OSError(f"the handshake failed: {error!r}")
             self._done.append((waiter, outcome))
             self._news.send()
 
     def _tell(self) -> None:
-        """Wake those whose turn is over. On the hub."""
+        """Wake the greenlets whose steps have finished. Runs on the hub."""
         while self._done:
             waiter, outcome = self._done.popleft()
             waiter.switch(outcome)
@@ -107,7 +107,7 @@ _threads: list[_Threads] = []
 
 
 class Secured:
-    """One side of a handshake; once that is done, ``uris`` say who the other one proved to be."""
+    """One side of a handshake. When it is complete, ``uris`` holds the peer's verified identity."""
 
     __slots__ = ("_context", "_incoming", "_outgoing", "_serves", "_session", "uris")
 
@@ -118,11 +118,14 @@ class Secured:
         self._session: ssl.SSLObject | None = None
 
     def is_nearly_done(self, heard: bytes) -> bool:
-        """Whether what is left takes less than to have it done elsewhere: no certificate came."""
+        """Return whether only a cheap last step is left, with no client certificate to verify."""
         return self._serves and self._session is not None and len(heard) < _CERTIFICATE_BYTES
 
     def go_on(self, heard: bytes) -> _Outcome:
-        """Work out what to say next, and whether that is all. Takes long: call it in a thread."""
+        """Process received bytes; return the bytes to send, and whether the handshake is complete.
+
+        This is slow, so it usually runs in a thread. A failure is returned in place of the flag.
+        """
         if self._session is None:
             self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
             self._session = self._context.wrap_bio(self._incoming, self._outgoing, self._serves)
@@ -131,18 +134,18 @@ class Secured:
         try:
             self._session.do_handshake()
             certificate = self._session.getpeercert()
-            # Who takes a session of TLS 1.2 up again does not show its certificate again.
+            # A resumed TLS 1.2 session does not present its certificate again.
             if certificate and not (self._session.session_reused and _has_ended(certificate)):
                 self.uris = uris_in(certificate)
             outcome = True
         except ssl.SSLWantReadError:
             pass
-        except OSError as error:  # given back, as what a thread raises would be printed
+        except OSError as error:  # returned, because an exception in a thread would be printed
             outcome = error
         return self._outgoing.read(), outcome
 
     def over(self, sock: socket.socket) -> tuple[TlsStream, bytes]:
-        """Go on over the same connection, whose socket must not wait; and what came already."""
+        """Return a stream over this non-blocking socket, and any data that has already arrived."""
         assert self._session is not None  # noqa: S101 - narrows the type
         stream = TlsStream(sock, self._session, self._incoming, self._outgoing)
         return stream, stream.heard() if self._incoming.pending else b""
@@ -161,10 +164,10 @@ def shake_hands(
     *,
     is_quick: bool = False,
 ) -> Secured:
-    """Begin to encrypt: as a server if something was ``heard`` already, or else as a client.
+    """Run a handshake: as the server if bytes were already ``received``, else as the client.
 
-    ``sock`` waits in a greenlet's way. ``is_quick``: to sign with the context's key takes far less
-    than a millisecond. Raises OSError.
+    ``sock`` is a gevent socket. ``has_fast_key`` means that signing with the context's key takes
+    far less than a millisecond. Raises OSError.
     """
     if not _threads:
         _threads.append(_Threads())
@@ -173,7 +176,7 @@ def shake_hands(
     while True:
         alone = threads.alone(secured, heard, is_quick=is_quick)
         if alone is None:
-            # Thousands may come here in one turn: before it is theirs, they do nothing but wait.
+            # Thousands may arrive in one loop iteration; they do no work until they have a slot.
             with threads.places:
                 if is_given_up():
                     raise TimeoutError
@@ -181,15 +184,15 @@ def shake_hands(
         else:
             said, outcome = alone
         if isinstance(outcome, OSError):
-            with suppress(OSError):  # it is told why, if it still listens
+            with suppress(OSError):  # send the alert, if the peer is still there
                 sock.sendall(said)
             raise outcome
         if said:
-            sent = sock.send(said)  # mostly all of it: ``sendall`` has more to prepare
+            sent = sock.send(said)  # usually everything, and cheaper than ``sendall``
             if sent < len(said):
                 sock.sendall(said[sent:])
         if outcome:
             return secured
         heard = sock.recv(RECORD_BYTES)
         if not heard:
-            raise ConnectionResetError("the other side ended the handshake")
+            raise ConnectionResetError("the peer closed the connection during the handshake")

@@ -1,4 +1,4 @@
-"""Who a certificate is for, and what the files of a node's folder are called."""
+"""The identities in certificates, and the file names in a node's certificate directory."""
 
 from __future__ import annotations
 
@@ -10,40 +10,40 @@ if TYPE_CHECKING:
 NODE_URI = "urn:anchor:node:"
 USER_URI = "urn:anchor:user:"
 ANY_NODE = "*"
-"""In place of an id: any node of the cluster."""
+"""A node id that matches any node of the cluster."""
 
 AUTHORITY_FILE = "ca.crt"
 AUTHORITY_KEY_FILE = "ca.key"
 NODE_FILES = "node.crt", "node.key"
 USER_FILES = "client.crt", "client.key"
-ADMIN_TOKEN_FILE = "admin.token"  # noqa: S105 - a file's name
+ADMIN_TOKEN_FILE = "admin.token"  # noqa: S105 - a file name
 ADMIN_HASH_FILE = "admin.hash"
 
 
 def uris_in(certificate: Mapping[str, object] | None) -> list[str]:
-    """Give the URIs of a certificate, as ``SSLObject.getpeercert`` has it."""
+    """Return the URIs of a certificate in the form that ``SSLObject.getpeercert`` returns."""
     return names_in(certificate, "URI")
 
 
 def names_in(certificate: Mapping[str, object] | None, wanted: str) -> list[str]:
-    """Give its names of a kind: ``URI``, ``DNS`` or ``IP Address``."""
+    """Return the subject alternative names of one kind: ``URI``, ``DNS`` or ``IP Address``."""
     names = (certificate or {}).get("subjectAltName", ())
     assert isinstance(names, tuple)  # noqa: S101 - narrows the type
     return [name for kind, name in names if kind == wanted]
 
 
 def nodes_in(uris: Iterable[str]) -> frozenset[str]:
-    """Give the ids of nodes that it holds for; :data:`ANY_NODE` may be one."""
+    """Return the node ids in these URIs, which may include :data:`ANY_NODE`."""
     return frozenset(uri.removeprefix(NODE_URI) for uri in uris if uri.startswith(NODE_URI))
 
 
 def user_in(uris: Iterable[str]) -> str:
-    """Give the user it holds for: nobody, if it names none, several, or a node."""
+    """Return the user in these URIs, or "" if they name no user, several users or a node."""
     uris = list(uris)
     users = [uri.removeprefix(USER_URI) for uri in uris if uri.startswith(USER_URI)]
     return users[0] if len(users) == 1 and not nodes_in(uris) else ""
 
 
 def holds_for(nodes: frozenset[str], node_id: str) -> bool:
-    """Whether a certificate for these is one for this node."""
+    """Return whether a certificate with these node ids is valid for this node."""
     return node_id in nodes or ANY_NODE in nodes

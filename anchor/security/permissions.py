@@ -1,8 +1,8 @@
-"""What a user may do with which keys. Pure: spans of keys, and whether one lies in them.
+"""Read and write permissions on key ranges. This module is pure.
 
-A grant is a span (:data:`anchor.fsm.Span`): a single key, or all that begin alike. Several that
-touch add up, so whoever may read ``a`` to ``m`` and ``m`` to ``z`` may list ``a`` to ``z``. What is
-asked for has to lie in what is granted as a whole: nothing is cut to fit.
+A grant is a key range (:data:`anchor.fsm.Span`): a single key or a prefix. Adjacent grants are
+merged, so a user who may read ``a`` to ``m`` and ``m`` to ``z`` may list ``a`` to ``z``. A
+requested range must lie entirely within the grants; it is never trimmed to fit.
 """
 
 from __future__ import annotations
@@ -21,26 +21,26 @@ ALL_KEYS: Span = (b"", None)
 
 
 def span_of_key(key: bytes) -> Span:
-    """Give the span that has this key alone."""
+    """Return the range that contains only this key."""
     return key, key + b"\0"
 
 
 def span_of_prefix(prefix: bytes) -> Span:
-    """Give the span of all keys that begin so."""
+    """Return the range of all keys with this prefix."""
     return span_of(prefix, prefix_end(prefix))
 
 
 def is_single_key(span: Span) -> bool:
-    """Whether it has one key alone, and is no prefix."""
+    """Return whether the range contains exactly one key."""
     return span[1] == span[0] + b"\0"
 
 
 def add_up(spans: Iterable[Span]) -> tuple[Span, ...]:
-    """Give the fewest spans that have the same keys, in order."""
+    """Merge overlapping and adjacent ranges, and return them in order."""
     joined: list[Span] = []
     for start, end in sorted(spans, key=lambda span: span[0]):
         if end is not None and end <= start:
-            continue  # it has no key
+            continue  # an empty range
         if joined:
             first, last = joined[-1]
             if last is None:
@@ -53,7 +53,7 @@ def add_up(spans: Iterable[Span]) -> tuple[Span, ...]:
 
 
 def has_span(spans: tuple[Span, ...], asked: Span) -> bool:
-    """Whether one of these, which were added up, has all of it. What has no key lies nowhere."""
+    """Return whether one of these merged ranges contains ``requested``; False if that is empty."""
     start, end = asked
     if end is not None and end <= start:
         return False
@@ -64,8 +64,8 @@ def has_span(spans: tuple[Span, ...], asked: Span) -> bool:
 
 
 def has_key(spans: tuple[Span, ...], key: bytes) -> bool:
-    """Whether one of these has a key."""
-    for first, last in spans:  # noqa: SIM110 - this is asked with each request
+    """Return whether one of these ranges contains the key."""
+    for first, last in spans:  # noqa: SIM110 - hot path; faster than any()
         if first <= key and (last is None or key < last):
             return True
     return False
@@ -73,7 +73,11 @@ def has_key(spans: tuple[Span, ...], key: bytes) -> bool:
 
 @frozen
 class Rights:
-    """What somebody may do. Whoever administers may do anything: make them by :func:`rights_of`."""
+    """What a user may do. The field names are stored in the access records.
+
+    Build effective permissions with :func:`combine_permissions`, which gives administrators
+    everything.
+    """
 
     reads: tuple[Span, ...] = ()
     writes: tuple[Span, ...] = ()
@@ -81,15 +85,15 @@ class Rights:
     administers: bool = False
 
     def may_read(self, span: Span) -> bool:
-        """Whether all of these keys may be read."""
+        """Return whether all keys in the range may be read."""
         return has_span(self.reads, span)
 
     def may_write(self, span: Span) -> bool:
-        """Whether all of these keys may be written, and deleted."""
+        """Return whether all keys in the range may be written and deleted."""
         return has_span(self.writes, span)
 
     def prefixes(self) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
-        """Give the prefixes that may be read, and written: ``startswith`` looks at all at once."""
+        """Return the readable and the writable prefixes, as tuples for ``bytes.startswith``."""
         return _prefixes_among(self.reads), _prefixes_among(self.writes)
 
 
@@ -102,7 +106,7 @@ ALL_RIGHTS = Rights((ALL_KEYS,), (ALL_KEYS,), sees_state=True, administers=True)
 
 
 def rights_of(grants: Iterable[Rights]) -> Rights:
-    """Add up what is granted in several places."""
+    """Return the union of several grants. An administrator gets all permissions."""
     grants = list(grants)
     if any(each.administers for each in grants):
         return ALL_RIGHTS

@@ -1,6 +1,6 @@
-"""The folder that ``secure new`` makes: an authority, and a folder for each node to take along.
+"""The directory that ``secure new`` creates: a CA, and one subdirectory to copy to each node.
 
-Nothing that is there is written over, but by ``renew``. What is made appears whole or not at all.
+Only renewal overwrites existing files. Each new directory appears atomically.
 """
 
 from __future__ import annotations
@@ -27,15 +27,13 @@ Contents = dict[str, bytes]
 
 
 class FolderError(Exception):
-    """It cannot be done; the message says why, and what to do."""
+    """The operation failed. The message gives the reason and a hint."""
 
 
 def create(directory: Path, nodes: Mapping[str, Iterable[str]]) -> list[Path]:
-    """Make an authority, the administrator's token, and a folder for each node: id and hosts."""
+    """Create a CA, the administrator token and a directory per node (``nodes``: hosts by id)."""
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-        raise FolderError(
-            f"{directory} is there already; add to it with secure add, or name another"
-        )
+        raise FolderError(f"{directory} already exists; add to it with secure add, or name another")
     authority = Authority.new()
     _appear(
         directory,
@@ -49,7 +47,7 @@ def create(directory: Path, nodes: Mapping[str, Iterable[str]]) -> list[Path]:
 
 
 def _administrator() -> Contents:
-    """Make a token, and its hash for nodes."""
+    """Generate an administrator token, and the hash that nodes are given."""
     token = TOKEN_BEGINS + secrets.token_urlsafe(32)
     admin_hash = hashlib.sha256(token.encode()).hexdigest()
     return {
@@ -61,7 +59,7 @@ def _administrator() -> Contents:
 def add(
     directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str] = ()
 ) -> list[Path]:
-    """Make folders for more nodes and users; gives their paths."""
+    """Create directories for more nodes and users, and return their paths."""
     authority = _authority_in(directory)
     made: dict[Path, Contents] = {}
     for node_id, hosts in nodes.items():
@@ -73,14 +71,14 @@ def add(
         made[directory / f"user-{user}"] = _files_of(authority, pair, names.USER_FILES)
     for folder in made:
         if folder.exists():
-            raise FolderError(f"{folder} is there already; renew it with secure renew {directory}")
+            raise FolderError(f"{folder} already exists; renew it with secure renew {directory}")
     for folder, contents in made.items():
         _appear(folder, contents)
     return list(made)
 
 
 def renew(directory: Path) -> list[Path]:
-    """Give every folder in it a new certificate and key, for the names that the old one had."""
+    """Replace the certificate and key in every subdirectory, keeping the names."""
     authority = _authority_in(directory)
     done = []
     for certificate_name, key_name in (names.NODE_FILES, names.USER_FILES):
@@ -88,24 +86,24 @@ def renew(directory: Path) -> list[Path]:
             try:
                 pair = renewed(authority, old.read_bytes())
             except ValueError as error:
-                why = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it anew"
+                why = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
                 raise FolderError(why) from None
-            # The key first: a node that looks now finds that they do not fit, and looks again.
+            # The key first. A node that reloads now finds a mismatch and tries again later.
             _replace(old.parent / key_name, pair.key)
             _replace(old, pair.certificate)
             done.append(old.parent)
     if not done:
         raise FolderError(
-            f"{directory} has no folder with a certificate; make some with secure add"
+            f"{directory} has no subdirectory with a certificate; create one with secure add"
         )
     return done
 
 
 def replace_administrator(directory: Path) -> list[Path]:
-    """Make a new token for the administrator, and put its hash into every node's folder here.
+    """Create a new administrator token and write its hash to every node directory here.
 
-    ``directory`` may be one such folder: whoever has the machine gets back in. Or it is new, for
-    nodes whose certificates lie elsewhere.
+    ``directory`` may itself be a node's directory, so that an operator with access to the machine
+    can recover. It may also be a new directory, for nodes whose certificates are elsewhere.
     """
     folders = [old.parent for old in sorted(directory.glob(f"*/{names.ADMIN_HASH_FILE}"))]
     made = _administrator()
@@ -114,7 +112,7 @@ def replace_administrator(directory: Path) -> list[Path]:
         return [directory]
     known = names.ADMIN_HASH_FILE, names.NODE_FILES[0]
     if not (folders or any((directory / name).exists() for name in known)):
-        raise FolderError(f"{directory} has no node's certificate; name what secure new has made")
+        raise FolderError(f"{directory} has no node certificate; use the output of secure new")
     for name, content in made.items():
         _replace(directory / name, content)
     for folder in folders:
@@ -135,7 +133,7 @@ def _authority_in(directory: Path) -> Authority:
     try:
         authority = Authority.load(Pair(*(path.read_bytes() for path in paths)))
     except FileNotFoundError as error:
-        raise FolderError(f"{error.filename} is missing; name what secure new has made") from None
+        raise FolderError(f"{error.filename} is missing; use the output of secure new") from None
     except ValueError as error:
         raise FolderError(f"{paths[0]} and {paths[1]} cannot be used: {error}") from None
     if authority.expires_at <= datetime.now(UTC):
@@ -158,7 +156,7 @@ def ca_expiry_warning(directory: Path) -> str:
 
 
 def _appear(directory: Path, contents: Contents) -> None:
-    """Make a folder with these files at once: whoever sees it sees all of it."""
+    """Atomically create a directory with these files."""
     directory.parent.mkdir(parents=True, exist_ok=True)
     unfinished = Path(tempfile.mkdtemp(prefix=f".{directory.name}-", dir=directory.parent))
     try:
@@ -178,7 +176,7 @@ def _replace(path: Path, content: bytes) -> None:
 
 
 def _write(path: Path, content: bytes) -> None:
-    """Only certificates are for others to read."""
+    """Write and fsync a new file. Only certificates are readable by other users."""
     mode = 0o644 if path.name.strip(".").removesuffix(".new").endswith(".crt") else 0o600
     file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with os.fdopen(file, "wb") as opened:

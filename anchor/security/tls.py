@@ -1,18 +1,17 @@
-"""An encrypted connection, which looks like any other socket that does not wait.
+"""An established TLS connection with the interface of a non-blocking socket.
 
-The duties of a socket, kept so that nobody has to know
-=======================================================
+It keeps three properties of a socket, so that callers need no special cases:
 
-1. **Whoever waits until there is something to read finds it.** The system knows only of what it
-   still has itself. So ``recv`` reads all that came, even if that is a record (16 KiB) more than it
-   was asked for: nothing stays here that nobody would be woken for.
-2. **What ``send`` says it took has left.** A record cannot be sent by halves. If the system does
-   not take all of it, the rest waits here, and ``send`` keeps back one byte of its count: so its
-   caller comes again with that byte at least, which is then passed over.
-3. **An end is told apart from a broken connection**: a goodbye (``close_notify``) comes before an
-   end in order. None comes before a reset, which is how a socket whose ``SO_LINGER`` is 0 ends.
+1. **Readiness is accurate.** The kernel reports only the bytes that it still holds. ``recv``
+   therefore returns everything that it has decrypted, even if that is up to one record (16 KiB)
+   more than was requested, so that no data stays here unnoticed.
+2. **Bytes that ``send`` reports have been sent.** A record cannot be partly withdrawn. If the
+   kernel does not accept all of it, the rest is buffered and ``send`` reports one byte less. The
+   caller then calls again with at least that byte, which is skipped.
+3. **A clean close is distinguishable from a broken connection.** A clean close sends
+   ``close_notify``. A reset (a close with ``SO_LINGER`` 0) does not.
 
-The handshake is over before one is made: see :mod:`anchor.security.handshakes`.
+The handshake happens earlier, in :mod:`anchor.security.handshakes`.
 """
 
 from __future__ import annotations
@@ -28,13 +27,13 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    # Receives what is encrypted, takes it in and tells its length, gives it decrypted, holds it.
+    # Receive ciphertext, feed it to OpenSSL (returns its length), read plaintext; the input buffer.
     _Hearing = tuple[
         Callable[[int], bytes], Callable[[bytes], int], Callable[[int], bytes], ssl.MemoryBIO
     ]
 
-RECORD_BYTES = 16 << 10  # RFC 8446 §5.1: no record has more
-_TOGETHER_BYTES = 64 << 10  # are encrypted before any of them is sent
+RECORD_BYTES = 16 << 10  # RFC 8446 §5.1: the maximum plaintext of a record
+_TOGETHER_BYTES = 64 << 10  # the most that is encrypted before sending
 _RESETS = struct.Struct("ii").pack(1, 0)  # struct linger
 
 
@@ -43,9 +42,9 @@ def _nothing(_size: int) -> bytes:
 
 
 class TlsStream:
-    """Encrypts what it sends through a socket, and decrypts what comes.
+    """Encrypts and decrypts the data on a non-blocking socket.
 
-    ``recv`` and ``send`` begin with the usual case, which most requests are: one record.
+    ``recv`` and ``send`` start with the common case, a single record.
     """
 
     __slots__ = (
@@ -65,39 +64,39 @@ class TlsStream:
         self._session = session
         self._incoming = incoming
         self._outgoing = outgoing
-        # Named one by one: with ``__getattr__`` Python would look up all attributes the long way.
+        # Bound one by one, because ``__getattr__`` would slow down every attribute lookup.
         self.family, self.type, self.proto = sock.family, sock.type, sock.proto
         self.fileno, self.getsockopt = sock.fileno, sock.getsockopt
         self.getsockname, self.getpeername = sock.getsockname, sock.getpeername
-        # Each request comes by these: taken at once they are found sooner than one by one. What
-        # SSLObject wraps does the same, with a call less.
+        # Hot path: unpacking a tuple is faster than separate lookups, and using the object inside
+        # SSLObject saves a call.
         inner = getattr(session, "_sslobj", session)
         self._hearing: _Hearing = sock.recv, incoming.write, inner.read, incoming
         self._saying = inner.write, outgoing.read, sock.send
-        self._unsent: bytes | memoryview = b""  # encrypted
-        self._kept_back = False  # a byte that is encrypted, and was not said to be taken
-        self._heard_all = self._said_all = False  # as a goodbye said
+        self._unsent: bytes | memoryview = b""  # ciphertext
+        self._kept_back = False  # one byte is encrypted but not yet reported as sent
+        self._heard_all = self._said_all = False  # close_notify received, sent
         self._resets = False
 
-    # ----------------------------------------------------------------- hearing
+    # ----------------------------------------------------------------- receiving
 
     def recv(self, size: int, _flags: int = 0) -> bytes:
-        """Give all that came; nothing at the end. Raises BlockingIOError while there is nothing."""
+        """Return all available data, or b"" at the end; raises BlockingIOError if there is none."""
         receive, feed, read, incoming = self._hearing
-        room = feed(receive(size))  # more than is in it: a record is shorter once it is decrypted
+        room = feed(receive(size))  # an upper bound: plaintext is shorter than its record
         try:
             heard = read(room)
         except ssl.SSLWantReadError:
             heard = b""
         except ssl.SSLError:
-            self._flush()  # what was wrong
+            self._flush()  # send the alert
             raise
         if heard and len(heard) < room and not incoming.pending:
-            return heard  # if we have to say something to it (new keys), the next ``send`` does
+            return heard  # the next ``send`` flushes any key update
         return self._hear_on(heard, room)
 
     def _hear_on(self, heard: bytes, received: int) -> bytes:
-        """See what else came, if anything did."""
+        """Finish a ``recv`` that did not consist of exactly one record."""
         if not received or self._heard_all:
             return b""
         if self._said_all:
@@ -108,16 +107,16 @@ class TlsStream:
         return heard
 
     def _pass_over(self) -> None:
-        """Decrypt no more, as one side has said goodbye.
+        """Discard further input instead of decrypting it, after either side's ``close_notify``.
 
-        What follows a goodbye may be anybody's. And who has said one, and reads on, waits for the
-        end alone: what comes could not be decrypted.
+        Bytes after the peer's ``close_notify`` are not authenticated. After our own, nothing can be
+        decrypted, and the caller only reads to wait for the end.
         """
         receive, *_, incoming = self._hearing
         self._hearing = receive, len, _nothing, incoming
 
     def heard(self) -> bytes:
-        """Give what came already, if that is a whole record."""
+        """Return the plaintext of all complete records that have been received."""
         read = self._session.read
         heard = b""
         try:
@@ -125,7 +124,7 @@ class TlsStream:
             while piece and self._incoming.pending:
                 piece = read(RECORD_BYTES)
                 heard += piece
-            if not piece:  # a goodbye, and the system may not know of an end yet
+            if not piece:  # close_notify; the TCP connection may still be open
                 self._heard_all = True
                 self._pass_over()
                 with suppress(OSError):
@@ -133,14 +132,14 @@ class TlsStream:
         except ssl.SSLWantReadError:
             pass
         finally:
-            if self._outgoing.pending:  # new keys (RFC 8446 §4.6.3), or what was wrong
+            if self._outgoing.pending:  # a key update (RFC 8446 §4.6.3) or an alert
                 self._flush()
         return heard
 
-    # ----------------------------------------------------------------- saying
+    # ----------------------------------------------------------------- sending
 
     def send(self, payload: bytes | bytearray | memoryview, _flags: int = 0) -> int:
-        """Send as much as the system takes. Raises BlockingIOError if that is nothing."""
+        """Send as much as the kernel accepts; raises BlockingIOError if that is nothing."""
         size = len(payload)
         if not 0 < size <= _TOGETHER_BYTES or self._unsent or self._kept_back:
             return self._send_in_pieces(memoryview(payload))
@@ -171,7 +170,7 @@ class TlsStream:
         return taken
 
     def _flush(self) -> bool:
-        """Have the system take what is encrypted; whether it took all."""
+        """Send the buffered ciphertext; return whether the kernel accepted all of it."""
         encrypted = self._outgoing.read()
         if self._unsent:
             encrypted = b"".join((self._unsent, encrypted))
@@ -185,15 +184,15 @@ class TlsStream:
         self._unsent = memoryview(encrypted)[sent:]
         return False
 
-    # ----------------------------------------------------------------- its end
+    # ----------------------------------------------------------------- closing
 
-    def setsockopt(self, level: int, option: int, value: Any) -> None:  # noqa: ANN401 - as it is
+    def setsockopt(self, level: int, option: int, value: Any) -> None:  # noqa: ANN401 - as in socket.setsockopt
         self._socket.setsockopt(level, option, value)
         if (level, option) == (socket.SOL_SOCKET, socket.SO_LINGER):
             self._resets = value == _RESETS
 
     def shutdown(self, how: int) -> None:
-        """End one direction, or both."""
+        """Shut down one direction or both."""
         if how != socket.SHUT_RD:
             self._say_goodbye()
         self._socket.shutdown(how)
@@ -203,12 +202,12 @@ class TlsStream:
         self._socket.close()
 
     def _say_goodbye(self) -> None:
-        """Say that all was said, if it was and that can be said now."""
+        """Send ``close_notify``, unless data is still unsent or the connection will be reset."""
         if self._said_all or self._resets or self._unsent:
             return
         self._said_all = True
         self._pass_over()
-        with suppress(OSError):  # it waits for the other side's goodbye, which we do not
+        with suppress(OSError):  # it would wait for the peer's close_notify
             self._session.unwrap()
         with suppress(OSError):
             self._flush()

@@ -1,15 +1,15 @@
-"""How a token is brought. The parent process reads this too: it loads nothing."""
+"""Parses bearer tokens. The parent process imports this module, so it has no dependencies."""
 
 from __future__ import annotations
 
-TOKEN_BEGINS = "anchor_"  # noqa: S105 - so that a token is known for one, wherever it turns up
+TOKEN_BEGINS = "anchor_"  # noqa: S105 - makes a leaked token recognizable
 
 
 def token_in(authorization: bytes | None) -> bytes | None:
-    """Give the token of ``Authorization: Bearer TOKEN``; b"" if there is something else."""
+    """Return the token in an Authorization header, or b"" if the scheme is not Bearer."""
     if authorization is None:
         return None
     scheme, _, token = authorization.partition(b" ")
-    if not token:  # etcd's clients say nothing else
+    if not token:  # etcd clients send the bare token
         return scheme
     return token.strip() if scheme.lower() == b"bearer" else b""

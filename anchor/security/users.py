@@ -1,18 +1,16 @@
-"""Users, roles and tokens: what they are, and their bytes as access records.
+"""Users, roles and tokens, and their encoding as access records.
 
-===================  ===========================================================================
-``user/`` + name     what it may do itself, its roles, and its password
-``role/`` + name     what whoever has that role may do
-``token/`` + hash    whose it is; the hash is the SHA-256 of the token, in hexadecimal digits
-``entered/`` + hash  the administrator's token of a node's folder was made known: once, so that one
-                     that was taken back does not come again
-``~open/`` + id      that member still lets in who brings nothing
-``~logins``          the keys of those who log in with a password, and since when
-===================  ===========================================================================
+- ``user/NAME``: the user's own grants, roles and password hash
+- ``role/NAME``: the role's grants
+- ``token/HASH``: the token's user; HASH is the token's SHA-256 in hexadecimal
+- ``entered/HASH``: this administrator token from a node's directory has been registered. It is
+  registered only once, so that a revoked token does not return.
+- ``~open/ID``: this member is permissive
+- ``~logins``: the keys that sign login tokens, and when the newest was created
 
-What begins with ``~`` is in no backup.
+Records whose names start with ``~`` are excluded from backups.
 
-A record is a JSON object. One that this version cannot read gives no right to anybody.
+A record is a JSON object. A record that this version cannot read grants nothing.
 """
 
 from __future__ import annotations
@@ -38,90 +36,90 @@ USER, ROLE, TOKEN, ENTERED, OPEN = b"user/", b"role/", b"token/", b"entered/", b
 LOGINS = b"~logins"
 
 ADMINISTRATOR = "admin"
-"""What the first user is called, to whom the administrator's token belongs."""
+"""The name of the first user, who owns the administrator token."""
 
 TOKEN_ID_DIGITS = 12
-"""So much of a token's hash tells it from others, for people."""
+"""The number of hexadecimal digits of a token's hash that form its id."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 
 
 def is_name(text: str) -> bool:
-    """Whether a user or a role may be called so."""
+    """Return whether this is a valid user or role name."""
     return _NAME.fullmatch(text) is not None
 
 
 def hash_of_token(token: bytes) -> bytes:
-    """Give that by which a token is known. It was drawn from 2**256: it needs no salt."""
+    """Return the hash under which a token is stored. A token has 256 random bits, so no salt."""
     return hashlib.sha256(token).digest()
 
 
 @frozen
 class User:
-    """Somebody: ``grants`` are as they were given, to be added up with those of the roles."""
+    """A user. ``grants`` are stored as given, and combined with those of the roles when used."""
 
     grants: Rights = NO_RIGHTS
     roles: tuple[str, ...] = ()
-    password: str = ""  # what is kept of it; "" if there is none
+    password: str = ""  # the password hash, or "" if there is no password
 
     def encode(self) -> bytes:
-        """Write the record."""
+        """Encode the record."""
         return _encode({**_fields_of(self.grants), "roles": self.roles, "password": self.password})
 
 
 @frozen
 class Token:
-    """Whoever has it is this user. ``created`` is in seconds since 1970."""
+    """A token that authenticates as ``user``. ``created`` is in seconds since 1970."""
 
     user: str
     created: int = 0
 
     def encode(self) -> bytes:
-        """Write the record."""
+        """Encode the record."""
         return _encode({"user": self.user, "created": self.created})
 
 
 def encode_role(grants: Rights) -> bytes:
-    """Write a role's record."""
+    """Encode a role's record."""
     return _encode(_fields_of(grants))
 
 
 @frozen
 class LoginKeys:
-    """What logins are signed with: the first, and one more until they are renewed again."""
+    """The current key that signs login tokens, followed by the previous one."""
 
     keys: tuple[bytes, ...] = ()
     since: int = 0  # in seconds since 1970
 
     def renewed(self, key: bytes, now: float) -> LoginKeys:
-        """Give them with a new one."""
+        """Return the keys after rotating in a new one."""
         return LoginKeys((key, *self.keys[:1]), int(now))
 
     def encode(self) -> bytes:
-        """Write the record."""
+        """Encode the record."""
         return _encode({"keys": [key.hex() for key in self.keys], "since": self.since})
 
 
 @dataclass(frozen=True)
 class Accounts:
-    """All that the access records of one version say."""
+    """The decoded access records at one version."""
 
     version: int = 0
     users: dict[str, User] = field(default_factory=dict)
     roles: dict[str, Rights] = field(default_factory=dict)
-    tokens: dict[bytes, Token] = field(default_factory=dict)  # by their hashes
-    entered: frozenset[bytes] = frozenset()  # hashes
+    tokens: dict[bytes, Token] = field(default_factory=dict)  # by hash
+    entered: frozenset[bytes] = frozenset()  # hashes of the administrator tokens registered so far
     open_nodes: frozenset[str] = frozenset()
     logins: LoginKeys = field(default_factory=LoginKeys)
     records: Mapping[bytes, bytes] = field(default_factory=dict, repr=False, compare=False)
 
     def changed(self, changes: Mapping[bytes, bytes]) -> Accounts:
-        """Give them as they would be with these changes."""
+        """Return the accounts as they would be after these changes."""
         return Accounts.load(self.version, {**self.records, **changes})
 
     @classmethod
     def load(cls, version: int, records: Mapping[bytes, bytes]) -> Accounts:
-        """Read them; what cannot be read is passed over."""
+        """Decode the records, skipping those that cannot be read."""
         found = cls(version)
         entered: set[bytes] = set()
         open_nodes: set[str] = set()
@@ -159,7 +157,7 @@ class Accounts:
         )
 
     def rights_of(self, name: str) -> Rights | None:
-        """Add up what a user may do; None if there is none of this name."""
+        """Return a user's effective permissions, or None if the user does not exist."""
         user = self.users.get(name)
         if user is None:
             return None
@@ -167,7 +165,7 @@ class Accounts:
         return rights_of([user.grants, *roles])
 
     def who_logged_in(self, token: bytes) -> str:
-        """Give the user whose login has this token; "" if it is none."""
+        """Return the user of a valid login token, or ""."""
         name = token.removeprefix(LOGIN_BEGINS).partition(b":")[0].decode(errors="replace")
         user = self.users.get(name)
         if user is None or not is_login(token, name, user.password, self.logins.keys):
@@ -175,21 +173,21 @@ class Accounts:
         return name
 
     def with_login_key(self) -> dict[bytes, bytes]:
-        """Give the record that has one more key to sign logins with, made now."""
+        """Return the record that rotates in a new login key."""
         return {LOGINS: self.logins.renewed(secrets.token_bytes(32), time.time()).encode()}
 
     def tokens_of(self, name: str) -> dict[bytes, Token]:
-        """Give a user's tokens by their hashes."""
+        """Return a user's tokens by hash."""
         return {hashed: token for hashed, token in self.tokens.items() if token.user == name}
 
 
 def token_name(hashed: bytes) -> bytes:
-    """Give the name of a token's record."""
+    """Return the name of a token's record."""
     return TOKEN + hashed.hex().encode()
 
 
 def token_id(hashed: bytes) -> str:
-    """Give what a token is called where people read: it cannot be used for one."""
+    """Return a token's public id, which cannot be used to authenticate."""
     return hashed.hex()[:TOKEN_ID_DIGITS]
 
 
@@ -199,10 +197,10 @@ def _encode(fields: Mapping[str, object]) -> bytes:
 
 
 def _fields_in(record: bytes, types: Mapping[str, type]) -> dict[str, Any]:
-    """Read a record; a field that is not known raises a TypeError: it may take something away."""
+    """Decode a record. An unknown field raises TypeError, because it might restrict access."""
     fields: dict[str, Any] = json.loads(record)
     if any(type(value) is not types.get(name) for name, value in fields.items()):
-        raise TypeError("this version has no such record")
+        raise TypeError("the record has an unknown field")
     return fields
 
 
@@ -222,7 +220,7 @@ def _fields_of(rights: Rights) -> dict[str, object]:
 
 
 def _texts_of(span: Span) -> list[str | None]:
-    """Write keys as text in which each character is a byte."""
+    """Encode a key range as Latin-1 text, one character per byte."""
     start, end = span
     return [start.decode("latin-1"), None if end is None else end.decode("latin-1")]
 
@@ -242,5 +240,5 @@ def _rights_of(fields: dict[str, Any]) -> Rights:
 def _span_of(texts: list[str | None]) -> Span:
     start, end = texts
     if start is None or not isinstance(texts, list):
-        raise ValueError("a span begins nowhere")
+        raise ValueError("a key range has no start")
     return start.encode("latin-1"), None if end is None else end.encode("latin-1")

@@ -1,12 +1,12 @@
-"""``GET /snapshot``: a backup of all there is, made while it is sent.
+"""``GET /snapshot``: streams a full backup while it is being created.
 
-It is as of one entry, the one that ``X-Applied-Index`` names, and as fresh as ``X-Consistency``
-asks: by default it holds every write that was answered before it was asked for. Its length is known
-only once it has been read, so there is no Content-Length: an answer that breaks off lacks its last
-chunk, and a file its end (:mod:`anchor.storage.backup_format`).
+The backup reflects the log entry named by ``X-Applied-Index``, at the consistency level given in
+``X-Consistency``. By default it contains every write acknowledged before the request. Its length is
+not known in advance, so the response is chunked. A truncated response lacks the final chunk, and
+the file lacks its end marker (:mod:`anchor.storage.backup_format`).
 
-A node keeps what the backup sees as long as it is read, so a client that stops reading is given
-``Limits.send_timeout`` for each piece, and no more than a few may read at once.
+The node retains the backup's state while it is read. A client therefore gets
+``Limits.send_timeout`` for each chunk, and only a few backups may run at once.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class BackupOfAll:
         self._timeout = limits.request_timeout
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Begin a backup and let it follow; of HEAD, only say what would."""
+        """Start a backup and stream it. For HEAD, send only the headers."""
         asked = req.get_header("X-Consistency")
         consistency = consistency_of(None if asked is None else asked.encode("latin-1"))
         stream = self._store.backup(consistency, self._timeout)
@@ -46,4 +46,4 @@ class BackupOfAll:
         resp.stream = stream
         if req.method == "HEAD":
             stream.close()
-            resp.stream = iter(())  # not none at all: that would have a length, of 0
+            resp.stream = iter(())  # no stream at all would send Content-Length: 0

@@ -1,8 +1,8 @@
-"""``GET /events``: what has happened to this node, once or as it happens.
+"""``GET /events``: the node's event log, as a list, a long poll or a stream.
 
-Whoever asks with ``wait`` is answered as soon as there is something new. With ``Accept:
-text/event-stream`` the answer does not end (server-sent events, WHATWG HTML §9.2). Neither keeps
-anything but its place: who is slow, or away for long, finds what the node still has.
+With ``wait``, the response is sent as soon as there is a new event. With ``Accept:
+text/event-stream``, events are streamed as server-sent events (WHATWG HTML §9.2). Only the client's
+position is stored, so a slow or reconnecting client gets the events that the node still retains.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from anchor.node.events import Event, Events
 
 MAX_WAIT_SECONDS = 60.0
-KEEP_ALIVE_SECONDS = 15.0  # a stream with nothing to say says so, for proxies on the way
+KEEP_ALIVE_SECONDS = 15.0  # an idle stream sends a comment, so that proxies keep it open
 _NUMBER = re.compile(r"[0-9]{1,15}")
 
 
@@ -36,7 +36,7 @@ class Happenings:
         self.listeners = Listeners(store.events)
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Tell what came after ``since``, now, within ``wait`` seconds, or for ever."""
+        """Return the events after ``since``: at once, within ``wait`` seconds, or as a stream."""
         since = _number_of(req.get_param("since", default="0"))
         wait = req.get_param("wait", default="0")
         seconds = min(seconds_of(wait.encode(), "wait"), MAX_WAIT_SECONDS)
@@ -58,17 +58,17 @@ class Happenings:
 
     def _stream(self, req: falcon.Request, resp: falcon.Response, since: int) -> None:
         resp.content_type = "text/event-stream"
-        last_seen = req.get_header("Last-Event-ID") or ""  # of a client that is back
+        last_seen = req.get_header("Last-Event-ID") or ""  # sent by a reconnecting client
         if _NUMBER.fullmatch(last_seen):
             since = int(last_seen)
         if req.method == "HEAD":
-            resp.stream = iter(())  # not none at all: that would have a length, of 0
+            resp.stream = iter(())  # no stream at all would send Content-Length: 0
         else:
             resp.stream = EventStream(self._events, since, Listener(self.listeners, req.env))
 
 
 class EventStream:
-    """Events as server-sent events, for as long as somebody takes them."""
+    """Yields server-sent events until the client disconnects."""
 
     def __init__(self, events: Events, since: int, listener: Listener) -> None:
         self._events = events
@@ -80,7 +80,7 @@ class EventStream:
         return self
 
     def __next__(self) -> bytes:
-        """Give what there is at first, if only a greeting; later what is new, or a sign of life."""
+        """Return the retry delay and the backlog first, then new events or a keep-alive."""
         if not self._begun:
             self._begun = True
             return b"retry: 1000\n\n" + self._written(self._events.after(self._last))
@@ -103,7 +103,7 @@ class EventStream:
 
 
 def _number_of(text: str) -> int:
-    """Read an event's number; raises a Problem."""
+    """Parse an event number; raises Problem."""
     if not _NUMBER.fullmatch(text):
         raise bad_request("since is not a number")
     return int(text)

@@ -1,7 +1,7 @@
-"""Whether this node works, and is fit to serve: for load balancers, supervisors and people.
+"""Liveness and readiness checks for load balancers, supervisors and operators.
 
-The status says it all, and a problem says why not. With ``?verbose`` there is a line for each thing
-that was looked at, whatever the status.
+The status code gives the result, and a problem body gives the reason for a failure. With
+``?verbose`` the body has one line per check, whatever the result.
 """
 
 from __future__ import annotations
@@ -24,16 +24,16 @@ _TEXT_LINES = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-sto
 
 _JSON_LINES = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
 
-_LASTING = {Removed.code, WrongCluster.code}  # until a person does something about it
+_LASTING = {Removed.code, WrongCluster.code}  # these need an operator to intervene
 
 
 def process_works() -> list[Check]:
-    """The checks of ``/livez``: a process that answers is alive."""
-    return [Check("process", True, "this process answers")]
+    """Return the checks of ``/livez``: a process that responds is alive."""
+    return [Check("process", True, "this process responds")]
 
 
 class Health:
-    """``/livez`` and ``/readyz``, each with what it looks at."""
+    """``/livez`` or ``/readyz``, depending on the checks that it is given."""
 
     def __init__(self, look: Callable[[], Sequence[Check]]) -> None:
         self._look = look
@@ -57,7 +57,7 @@ def _line(check: Check) -> str:
 
 
 class EtcdHealth:
-    """``/health``: the same as ``/readyz``, as those who watch over etcd read it."""
+    """``/health``: the result of ``/readyz`` in the format that etcd's monitors expect."""
 
     def __init__(self, look: Callable[[], Sequence[Check]]) -> None:
         self._look = look
@@ -70,7 +70,7 @@ class EtcdHealth:
 
 
 class Version:
-    """``/version``: anchor's own, and that of the API that it has in common with etcd."""
+    """``/version``: anchor's version, and the etcd API version that it is compatible with."""
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
         version = {

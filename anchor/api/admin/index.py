@@ -1,4 +1,4 @@
-"""``GET /``: what is here, for whoever looks with a browser or ``curl`` first."""
+"""``GET /``: a short overview of the API for a first visit with a browser or ``curl``."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ _TEXT = """\
 This is anchor {version}, a key-value store. {leader}
 
   /kv/KEY                     GET, PUT and DELETE a key; the body is its value
-  /kv?prefix=P                the keys that begin with P
-  /watch?prefix=P             their changes, as they happen
-  /locks                      who holds which lock, and who waits
-  /status  /members  /events  this node, its cluster, and what happened
+  /kv?prefix=P                list the keys with prefix P
+  /watch?prefix=P             stream the changes to those keys
+  /locks                      lock holders and waiters
+  /status  /members  /events  node status, cluster members and the event log
   /readyz  /metrics           for load balancers and for Prometheus
 
   curl -X PUT {url}/kv/greeting -d hello
@@ -29,7 +29,7 @@ This is anchor {version}, a key-value store. {leader}
 
 
 class Welcome:
-    """``/``: a few lines for people."""
+    """``/``."""
 
     def __init__(self, store: Store) -> None:
         self._store = store

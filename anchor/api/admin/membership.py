@@ -1,4 +1,7 @@
-"""Changes of members and leader: reads what a body asks for, and has the node do it."""
+"""Handlers for membership changes and leadership transfer.
+
+Each handler parses a JSON body, waits for the change, and raises Problem or NodeError on failure.
+"""
 
 from __future__ import annotations
 
@@ -22,21 +25,20 @@ _ADDRESS = re.compile(r"(?:[A-Za-z0-9._-]{1,253}|\[[0-9A-Fa-f:.%]{2,64}\]):([0-9
 
 
 class MembershipChange(Protocol):
-    """Something a body may ask for."""
+    """A handler that takes a request body."""
 
     def __call__(self, body: bytes) -> Answer:
-        """Do what the body says; raises a Problem or a NodeError."""
+        """Apply the change that the body describes."""
 
 
 class Join:
-    """Make a node a member of the cluster."""
+    """Adds a node to the cluster."""
 
     def __init__(self, membership: Membership, limits: Limits) -> None:
         self._membership = membership
         self._limits = limits
 
     def __call__(self, body: bytes) -> Answer:
-        """Do what the body says; raises a Problem or a NodeError."""
         member = _member(parse_object(body, _MEMBER))
         self._membership.admit(
             member.id,
@@ -49,28 +51,26 @@ class Join:
 
 
 class Remove:
-    """Let a member go."""
+    """Removes a member."""
 
     def __init__(self, membership: Membership, limits: Limits) -> None:
         self._membership = membership
         self._limits = limits
 
     def __call__(self, body: bytes) -> Answer:
-        """Do what the body says; raises a Problem or a NodeError."""
         asked = parse_object(body, {"id": str})
         self._membership.expel(_member_id(asked), self._limits.membership_timeout)
         return ok()
 
 
 class Replacement:
-    """Make the members those of a list: ``[{…}, …]`` or ``{"members": […], "force": …}``."""
+    """Replaces the member list with ``[{…}, …]`` or ``{"members": […], "force": …}``."""
 
     def __init__(self, membership: Membership, limits: Limits) -> None:
         self._membership = membership
         self._limits = limits
 
     def __call__(self, body: bytes) -> Answer:
-        """Do what the body says; raises a Problem or a NodeError."""
         parsed = parse(body)
         if isinstance(parsed, list):
             parsed = {"members": parsed}
@@ -86,14 +86,14 @@ class Replacement:
 
 
 class Promotion:
-    """Give a member a vote."""
+    """Promotes a learner to a voter."""
 
     def __init__(self, membership: Membership, limits: Limits) -> None:
         self._membership = membership
         self._limits = limits
 
     def __call__(self, member_id: str, body: bytes) -> Answer:
-        """Promote it; raises a Problem or a NodeError. The body says nothing."""
+        """Promote the member. The body must be empty or ``{}``."""
         if body:
             parse_object(body, {})
         self._membership.promote(_member_id({"id": member_id}), self._limits.membership_timeout)
@@ -101,14 +101,14 @@ class Promotion:
 
 
 class Transfer:
-    """Let another member lead."""
+    """Transfers leadership to another member."""
 
     def __init__(self, membership: Membership, limits: Limits) -> None:
         self._membership = membership
         self._limits = limits
 
     def __call__(self, body: bytes) -> Answer:
-        """Do what the body says, and say who leads then; raises a Problem or a NodeError."""
+        """Transfer leadership and return the new leader."""
         asked = parse_object(body, {"id": str}) if body else {}
         member_id = _member_id(asked) if asked else ""
         self._membership.transfer_leadership(member_id, self._limits.membership_timeout)
@@ -116,7 +116,7 @@ class Transfer:
 
 
 def leader_of(store: Store) -> Mapping[str, object]:
-    """Say who leads; raises a NodeError if nobody does, or if nobody should follow that one."""
+    """Describe the leader; raises NodeError if there is none or this is the wrong cluster."""
     if why := store.status().get("wrong_cluster"):
         raise WrongCluster(str(why))
     return store.membership.leader()

@@ -1,7 +1,8 @@
-"""``GET /metrics``: what the node and its front door have counted, in Prometheus's text format.
+"""``GET /metrics``: node and HTTP metrics in the Prometheus text format.
 
-Nothing of ``prometheus_client`` runs before somebody asks: it costs µs a call, and to import it may
-take longer than a heartbeat. So the first one who asks waits for that, and the node does not.
+``prometheus_client`` is not used until the first scrape: its counters cost microseconds per call,
+and importing it can take longer than a heartbeat interval. The first scrape imports it in a thread,
+so that the node keeps running.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class Metrics:
 
 
 def _registry(collector: NodeCollector) -> CollectorRegistry:
-    """Make a registry of our own: what others put into the process's is not asked for."""
+    """Create a private registry, so that collectors in the global one are not exported."""
     from prometheus_client import CollectorRegistry, ProcessCollector  # noqa: PLC0415 - see above
 
     registry = CollectorRegistry()
@@ -56,7 +57,7 @@ def _registry(collector: NodeCollector) -> CollectorRegistry:
 
 
 class NodeCollector:
-    """Turns the counters into what ``prometheus_client`` writes."""
+    """Converts anchor's counters to ``prometheus_client`` metric families."""
 
     def __init__(
         self, store: Store, traffic: Traffic, listeners: Listeners, refusals: Mapping[str, int]
@@ -67,7 +68,7 @@ class NodeCollector:
         self._listeners = listeners
 
     def collect(self) -> Iterator[Metric]:
-        """Read everything, as of now."""
+        """Yield the current value of every metric."""
         for family in self._store.figures():
             yield _metric(family)
         yield from self._front_door()
@@ -77,7 +78,7 @@ class NodeCollector:
 
         answers = core.CounterMetricFamily(
             "anchor_http_requests_total",
-            "Answered requests.",
+            "Completed requests, by route and status.",
             labels=["route", "status"],
         )
         for labels, count in sorted(self._traffic.answers().items()):
@@ -85,7 +86,7 @@ class NodeCollector:
         yield answers
         refusals = core.CounterMetricFamily(
             "anchor_http_refusals_total",
-            "Requests of clients who may not ask for that, by the code of the answer.",
+            "Requests denied by authentication or authorization, by error code.",
             labels=["reason"],
         )
         for reason, count in sorted(self._refusals.items()):
@@ -95,7 +96,7 @@ class NodeCollector:
         if board is not None:
             spent = core.CounterMetricFamily(
                 "anchor_front_cpu_seconds_total",
-                "Processor time of each front process (--workers).",
+                "CPU time of each frontend process (--workers).",
                 labels=["front"],
             )
             for place, row in enumerate(board.fronts, 1):
@@ -103,11 +104,11 @@ class NodeCollector:
             yield spent
         connections = self._traffic.connections
         yield core.GaugeMetricFamily(
-            "anchor_http_connections", "Open connections of clients.", len(connections or ())
+            "anchor_http_connections", "Open client connections.", len(connections or ())
         )
         yield core.GaugeMetricFamily(
             "anchor_http_event_listeners",
-            "Clients that wait for an event.",
+            "Clients waiting for an event.",
             self._listeners.count,
         )
 

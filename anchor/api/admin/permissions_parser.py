@@ -1,9 +1,8 @@
-"""Rights as JSON: what is granted, and what is taken back.
+"""Parses the permissions in grant and revoke requests.
 
-They are written by :func:`anchor.api.auth.permissions_json.described_rights`.
-
-``{"read": [{"prefix": "app/"}], "write": [{"key": "app/x"}], "state": true, "admin": false}``: each
-may be missing. A prefix or a key is text, unless ``"encoding"`` says ``base64``.
+The format is ``{"read": [{"prefix": "app/"}], "write": [{"key": "app/x"}], "state": true, "admin":
+false}``, and every field is optional. A prefix or key is text unless ``"encoding"`` is ``base64``.
+:mod:`anchor.api.auth.permissions_json` writes the same format.
 """
 
 from __future__ import annotations
@@ -27,19 +26,21 @@ _PLACE = {"prefix": str, "key": str, "encoding": str}
 
 
 def grants_of(asked: object, what: str) -> Rights:
-    """Read them; raises a Problem."""
+    """Parse permissions from a JSON object; raises Problem."""
     fields = check_object(asked, GRANT_FIELDS, what)
     reads, writes = (
         tuple(map(_span_of, cast("list[object]", fields.get(name, []))))
         for name in ("read", "write")
     )
     if len(reads) + len(writes) > MOST_GRANTS:
-        raise bad_request(f"a user has at most {MOST_GRANTS} grants; a prefix has many keys")
+        raise bad_request(
+            f"a user has at most {MOST_GRANTS} grants; grant a prefix to cover many keys"
+        )
     return Rights(reads, writes, fields.get("state") is True, fields.get("admin") is True)
 
 
 def with_grants(rights: Rights, more: Rights) -> Rights:
-    """Add some."""
+    """Return ``permissions`` with the added grants."""
     return Rights(
         tuple(dict.fromkeys((*rights.reads, *more.reads))),
         tuple(dict.fromkeys((*rights.writes, *more.writes))),
@@ -49,7 +50,7 @@ def with_grants(rights: Rights, more: Rights) -> Rights:
 
 
 def without_grants(rights: Rights, less: Rights) -> Rights:
-    """Take some back, each as it was given; raises a Problem for one that was not."""
+    """Remove grants; raises Problem unless each one matches an existing grant exactly."""
     for name, given, taken in (
         ("read", rights.reads, less.reads),
         ("write", rights.writes, less.writes),
@@ -58,7 +59,7 @@ def without_grants(rights: Rights, less: Rights) -> Rights:
             if span not in given:
                 place = named("prefix", "encoding", span[0])["prefix"]
                 raise bad_request(
-                    f'there is no such grant to {name} "{place}"; take back what was given'
+                    f'there is no such grant to {name} "{place}"; revoke it as it was granted'
                 )
     return Rights(
         tuple(span for span in rights.reads if span not in less.reads),

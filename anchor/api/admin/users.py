@@ -1,7 +1,7 @@
-"""``/users`` and ``/tokens``: who is known here, and what they may do.
+"""``/users`` and ``/tokens``: manage users, their permissions and their tokens.
 
-A token is told once, in the answer to whoever has it made. What is kept of it is its hash, and
-people call it by the beginning of that.
+A token is returned only once, in the response that creates it. The cluster stores its hash, and a
+prefix of that hash is the token's id.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ _CHANGES: Mapping[str, type] = {"grant": dict, "revoke": dict}
 
 
 class Users:
-    """``/users``: all of them."""
+    """``/users``."""
 
     def __init__(self, registrar: Registrar) -> None:
         self._registrar = registrar
@@ -66,7 +66,7 @@ class OneUser:
         send(json_answer(_described(self._registrar.newest(), name)), resp)
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        """Grant and revoke; a user that is not there is made."""
+        """Grant and revoke permissions, creating the user if necessary."""
         asked = parse_object(json_body_of(req, self._limit), _CHANGES)
         more, less = (grants_of(asked.get(field, {}), f'"{field}"') for field in _CHANGES)
         _check_name(name)
@@ -80,7 +80,7 @@ class OneUser:
         send(json_answer(_described(self._registrar.gate.accounts, name)), resp)
 
     def on_delete(self, _req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        """Let a user be known no more, nor any of its tokens."""
+        """Delete a user and all of its tokens."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             _user_in(accounts, name)
@@ -92,7 +92,7 @@ class OneUser:
 
 
 class NewToken:
-    """``/users/{name}/tokens``: makes one, and the user too if there is none of that name."""
+    """``/users/{name}/tokens``: creates a token, and the user if it does not exist."""
 
     def __init__(self, registrar: Registrar, limits: Limits) -> None:
         self._registrar = registrar
@@ -114,7 +114,7 @@ class NewToken:
                 raise Problem(
                     409,
                     "user_exists",
-                    f"there is a user {name} with other rights: say none for one more token, or "
+                    f"the user {name} exists with other permissions: omit them to add a token, or "
                     "change them first; nothing was done",
                 )
             return made
@@ -125,14 +125,14 @@ class NewToken:
 
 
 class OneToken:
-    """``/tokens/{token_id}``: takes one back."""
+    """``/tokens/{token_id}``: revokes a token."""
 
     def __init__(self, registrar: Registrar) -> None:
         self._registrar = registrar
 
     def on_delete(self, _req: falcon.Request, resp: falcon.Response, token_id: str) -> None:
         if not _ID.fullmatch(token_id):
-            raise bad_request(f"a token is called by {TOKEN_ID_DIGITS} hexadecimal digits")
+            raise bad_request(f"a token id has {TOKEN_ID_DIGITS} hexadecimal digits")
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             found = [each for each in accounts.tokens if each.hex().startswith(token_id)]
@@ -147,7 +147,7 @@ class OneToken:
 def _check_name(name: str) -> None:
     if not is_name(name):
         raise bad_request(
-            "a user is called by up to 64 letters, digits, and . _ @ -, a letter or digit first"
+            "a user name has up to 64 letters, digits and . _ @ -, a letter or digit first"
         )
 
 
@@ -161,7 +161,7 @@ def _user_in(accounts: Accounts, name: str) -> User:
 def _guarded(
     change: Callable[[Accounts], dict[bytes, bytes]],
 ) -> Callable[[Accounts], dict[bytes, bytes]]:
-    """Refuse a change after which nobody could make another: no token of an administrator."""
+    """Wrap a change so that it is rejected if it leaves no administrator with a token."""
 
     def guarded(accounts: Accounts) -> dict[bytes, bytes]:
         changes = change(accounts)
@@ -169,7 +169,7 @@ def _guarded(
             raise Problem(
                 409,
                 "last_administrator",
-                "then nobody could administer any more: make another administrator's token first; "
+                "this would remove the last administrator: create a token for another one first; "
                 "nothing was done",
             )
         return changes

@@ -1,8 +1,9 @@
-"""Who did what, and who was refused: in the log, in ``/events`` and, counted, in ``/metrics``.
+"""The audit log: administrative actions and denied requests.
 
-Each act of administration is said. Of refusals only the first of a kind is, and then each minute
-how many there were: nobody can fill a disk with them. No token is ever in what is said, not even
-one that somebody took for a name.
+Entries go to the log and to ``/events``, and denials are counted in ``/metrics``. Every
+administrative action is recorded. Only the first denial per user, address and reason is recorded,
+followed by a count each minute, so that a client cannot fill the disk. Tokens are redacted, even
+where a client sent one as a name.
 """
 
 from __future__ import annotations
@@ -25,14 +26,14 @@ if TYPE_CHECKING:
 
 GATHERED_SECONDS = 60.0
 MOST_KINDS = 32
-"""So many kinds of refusals are told apart in that time; the others are one."""
-_SAID_MAX = 300  # characters of what was asked for
+"""Distinct denial groups per interval. Further denials are grouped as "others"."""
+_SAID_MAX = 300  # of the description of a request
 _UNSEEN = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _TOKEN = re.compile(rf"{TOKEN_BEGINS}[\w-]+")
 
 
 class _Kind(NamedTuple):
-    """Refusals of one kind are said once."""
+    """Denials with the same user, address and reason are logged once per interval."""
 
     who: str
     place: str
@@ -43,22 +44,22 @@ _OTHERS = "others"
 
 
 class Audit:
-    """Says it, for one node. Never switches greenlets."""
+    """Writes the audit log of one node. Never switches greenlets."""
 
     def __init__(self, events: Events, later: Callable[..., object] = gevent.spawn_later) -> None:
         self._events = events
         self._later = later
-        self._silent: dict[_Kind, int] = {}  # how many were not said
+        self._silent: dict[_Kind, int] = {}  # denials not logged yet, by group
         self.refusals: Counter[str] = Counter()
 
     def did(self, what: str, outcome: object = "") -> None:
-        """Say that who asks now has administered."""
+        """Record an administrative action of the current caller."""
         who, where = _who(), _where()
         message = f"{who} at {where}: {_shown(what)}{outcome and f': {outcome}'}"
         self._events.say("audit", message, user=who, place=where)
 
     def refused(self, reason: str, detail: str, who: str = "") -> None:
-        """Note that somebody was refused, or who asks now; ``reason`` is the answer's code."""
+        """Record a denial with error code ``reason``, for ``user`` or else the current caller."""
         self.refusals[reason] += 1
         kind = _Kind(who or _who(), _where(), reason)
         if kind not in self._silent and len(self._silent) >= MOST_KINDS:
@@ -72,7 +73,7 @@ class Audit:
         self._say(kind, _shown(detail))
 
     def _sum_up(self) -> None:
-        """Say how many more there were; who goes on is told of again in a minute, not before."""
+        """Log the suppressed counts. A group that is still active stays suppressed for a minute."""
         self._silent, silent = {}, self._silent
         for kind, count in silent.items():
             if count:
@@ -83,7 +84,7 @@ class Audit:
 
     def _say(self, kind: _Kind, detail: str, count: int = 1) -> None:
         who, where, reason = kind
-        message = f"refused {who} at {where}: {reason}: {detail}"
+        message = f"denied {who} at {where}: {reason}: {detail}"
         facts = {"user": who, "place": where, "reason": reason, "count": count}
         self._events.say("refusal", message, logging.WARNING, **facts)
 
@@ -94,7 +95,7 @@ def _who() -> str:
         return caller.name
     if caller.certified:
         return f"the unknown user {caller.certified}"
-    return "an unknown token" if caller.hashed else "somebody without a token"
+    return "an unknown token" if caller.hashed else "a client without a token"
 
 
 def _where() -> str:
@@ -102,6 +103,6 @@ def _where() -> str:
 
 
 def _shown(text: str) -> str:
-    """Give it without tokens, and on one line: nobody writes lines of his own by a key's name."""
+    """Redact tokens and escape control characters, so that a key name cannot forge log lines."""
     seen = _UNSEEN.sub(lambda found: f"\\x{ord(found[0]):02x}", text[: 2 * _SAID_MAX])
     return _TOKEN.sub(f"{TOKEN_BEGINS}…", seen)[:_SAID_MAX]

@@ -1,15 +1,15 @@
-"""The store as its callers may use it: each call is judged by who asks, whichever door it came by.
+"""A store wrapper that authorizes every call, whichever API it came through.
 
-It stands between all routes and the node, so none can read or write a key past it. Who asks is
+It sits between all handlers and the node, so no handler can bypass it. The caller is
 :data:`anchor.security.access_policy.current`.
 
-- A read is judged before it waits for the newest state, and once more behind that, if rights have
-  changed meanwhile.
-- A write is judged here by the rights that this node knows. If the leader knows newer ones, it is
-  sent back (:mod:`anchor.replica.auth_revision`), and judged again.
-- What happens only if a key is as expected tells how it is. So who may not read it may not ask for
-  that, nor is told anything of what was there before.
-- Which sessions a write may use is judged with it: :mod:`anchor.api.auth.ownership`.
+- A read is authorized before it waits for the latest state, and again afterwards if permissions
+  changed in the meantime.
+- A write is authorized with the permissions that this node knows. If the leader has newer ones, it
+  rejects the write (:mod:`anchor.replica.auth_revision`), which is then authorized again.
+- A conditional write reveals the state of its key, so it also needs read permission. A caller
+  without read permission is never shown previous values.
+- :mod:`anchor.api.auth.ownership` checks the sessions that a write uses.
 """
 
 from __future__ import annotations
@@ -70,13 +70,13 @@ if TYPE_CHECKING:
     from anchor.security.access_policy import AccessRecords, Policy
 
     _T = TypeVar("_T")
-    _Judged = TypeVar("_Judged")
+    _Authorized = TypeVar("_Authorized")
 
-# Each request comes by these: to look them up anew takes as long as to use them.
+# Bound once, because on the hot path the attribute lookup costs as much as the call.
 _who_asks = current.get
 
-_BY_CONDITION = ", as its condition does"
-_BY_TRANSACTION = ", as this transaction does"
+_BY_CONDITION = ", which its condition requires"
+_BY_TRANSACTION = ", which this transaction requires"
 
 
 def judged(
@@ -85,7 +85,7 @@ def judged(
     timeout_seconds: float,
     certificate: Certificate | None = None,
 ) -> JudgedStore:
-    """Put a judge before a store, and say besides what there is to see of its certificate."""
+    """Wrap a store in authorization, and add the certificate to its status and metrics."""
 
     def is_other_member(node_id: str) -> bool:
         return node_id != store.member_id and node_id in member_ids(store)
@@ -98,7 +98,7 @@ def judged(
 
 
 class JudgedStore:
-    """An :class:`anchor.api.store.Store` that does for each caller what that one may do."""
+    """An :class:`anchor.api.store.Store` that enforces the current caller's permissions."""
 
     def __init__(
         self,
@@ -112,29 +112,30 @@ class JudgedStore:
         self.registrar = registrar
         self.judge = self._judge = judge
         self._records = judge.gate.records
-        self._read, self._write = store.read, store.write  # each request comes by here
+        self._read, self._write = store.read, store.write  # bound once for the hot path
         self._judged_watches = JudgedWatches(store, judge)
         self._owners = Owners(store, judge)
 
     # ----------------------------------------------------------------- reads
 
     def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
-        """Read a key. With none this waits for the newest state, which anybody may."""
+        """Read a key. An empty key only waits for the latest state and needs no permission."""
         if not key:
             self._read(key, consistency, timeout_seconds)
             return None
-        # This is on the way of most requests: it does what ``check_reads`` does.
+        # Hot path: an inlined form of ``check_reads``.
         caller, records = _who_asks(), self._records
         version = records.access_version
         if caller.version != version or not key.startswith(caller.reads):
             self._judge.check_reads(span_of_key(key))
         found = self._read(key, consistency, timeout_seconds)
-        if version != records.access_version:  # the caller's may be new: others ask as the same one
+        # Not ``caller.version``: a concurrent request of the same caller may have refreshed it.
+        if version != records.access_version:
             self._judge.check_reads(span_of_key(key))
         return found
 
     def _reading(self, span: Span, read: Callable[[], _T]) -> _T:
-        """Read what has this span, judged before and behind."""
+        """Call ``read``, authorizing the key range before and, if necessary, afterwards."""
         self._judge.check_reads(span)
         version = self._records.access_version
         found = read()
@@ -159,9 +160,9 @@ class JudgedStore:
         return self._store.deleted_before(key, revision)
 
     def get_first(self, prefix: bytes) -> bytes | None:
-        """Give the first key below a prefix to who may read all of them.
+        """Return the first key with a prefix, if the caller may read the whole prefix.
 
-        Who may only delete them is told whether there is one: by the prefix, in place of its name.
+        A caller with only write permission gets the prefix itself in place of the key's name.
         """
         rights, span = self._judge.rights(), span_of_prefix(prefix)
         if rights is not None and rights.may_write(span) and not rights.may_read(span):
@@ -176,7 +177,7 @@ class JudgedStore:
         return self._store.between(span, revision, context)
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
-        """Say what a change has replaced: the values only to who may read them."""
+        """Return what a revision replaced, omitting values that the caller may not read."""
         rights = self._judge.rights()
         reads = () if rights is None else rights.reads
         return [
@@ -214,7 +215,7 @@ class JudgedStore:
         )
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> Backup:
-        """Begin a backup: it has all keys, and the hashes of all tokens."""
+        """Start a backup. It contains all keys and token hashes, so it needs an administrator."""
         self._judge.check_administers()
         return self._store.backup(consistency, timeout_seconds)
 
@@ -223,16 +224,16 @@ class JudgedStore:
     def write(
         self, command: bytes, key: bytes | None, timeout_seconds: float
     ) -> Result | SessionResult:
-        """Have a write of this key applied, or a command about no key."""
+        """Apply a write to ``key``, or another command if ``key`` is None."""
         if key is None:
             return self._writing(
                 partial(self._judged_command, command),
-                lambda judged: self._write(judged, None, timeout_seconds),
+                lambda checked: self._write(checked, None, timeout_seconds),
                 timeout_seconds,
             )
         caller = _who_asks()
         may_write = caller.version == self._records.access_version and key.startswith(caller.writes)
-        says_no_more = len(command) == 2 + command[1]  # than its value: so it is with short ones
+        says_no_more = len(command) == 2 + command[1]  # recognizes only short commands
         if may_write and (says_no_more or self._owners.knows(caller, command[more_at(command) :])):
             try:
                 return self._write(command, key, timeout_seconds)
@@ -240,12 +241,12 @@ class JudgedStore:
                 self._judge.catch_up()
         return self._writing(
             partial(self._judged_write, command, key),
-            lambda judged: self._write(judged, key, timeout_seconds),
+            lambda checked: self._write(checked, key, timeout_seconds),
             timeout_seconds,
         )
 
     def _judged_write(self, command: bytes, key: bytes, request: Request) -> bytes:
-        """Give a write as who asks may have it done; raises a NodeError if that one may not."""
+        """Return the write as the caller may apply it; raises NodeError if it is denied."""
         self._judge.check_writes(span_of_key(key))
         if not self._judge.may_read(key):
             condition, *_ = decode_more(command[more_at(command) :])
@@ -255,25 +256,27 @@ class JudgedStore:
 
     def _writing(
         self,
-        judge: Callable[[Request], _Judged],
-        write: Callable[[_Judged], _T],
+        authorize: Callable[[Request], _Authorized],
+        write: Callable[[_Authorized], _T],
         timeout_seconds: float,
     ) -> _T:
-        """Write what was judged: once more if this node was behind, while there is time.
+        """Authorize and write, retrying until the timeout if this node's state was stale.
 
-        Rights have changed on the way then; or there is no session with a number that was named,
-        though there is one here: it has ended, and the number may be another's.
+        The state was stale if permissions changed during the write, or if a session named only by
+        its number exists here but not when the write is applied: it has expired, and the number may
+        have been reused.
 
-        Raises RightsChanged if they go on to change faster than a write gets to the leader.
+        Raises ``RightsChanged`` if permissions keep changing faster than a write reaches the
+        leader.
         """
         ends = time.monotonic() + timeout_seconds
         while True:
             version, request = self._records.access_version, self._owners.request()
-            judged = judge(request)
-            if version != self._records.access_version:  # a part has older rights
+            checked = authorize(request)
+            if version != self._records.access_version:  # some checks used older permissions
                 continue
             try:
-                done = write(judged)
+                done = write(checked)
             except RightsChanged:
                 if time.monotonic() >= ends:
                     raise
@@ -284,15 +287,15 @@ class JudgedStore:
             self._judge.catch_up()
 
     def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
-        def judged(request: Request) -> list[bytes]:
+        def authorize_all(request: Request) -> list[bytes]:
             rights = self._judge.rights()
             if rights is None or rights.writes != (ALL_KEYS,):
                 self._judge.check_writes(*map(span_of_key, keys_written(commands)))
             return [*map(request.of_write, commands)]
 
         return self._writing(
-            judged,
-            lambda judged: self._store.write_all(judged, timeout_seconds),
+            authorize_all,
+            lambda checked: self._store.write_all(checked, timeout_seconds),
             timeout_seconds,
         )
 
@@ -301,14 +304,14 @@ class JudgedStore:
     ) -> Result | SessionResult:
         return self._writing(
             partial(self._judged_command, command),
-            lambda judged: self._store.transact(judged, keys, timeout_seconds),
+            lambda checked: self._store.transact(checked, keys, timeout_seconds),
             timeout_seconds,
         )
 
     def _judged_command(self, encoded: bytes, request: Request) -> bytes:
-        """Do the same with any other command."""
+        """Return any other command as the caller may apply it; raises NodeError if denied."""
         command, rights = decode_command(encoded), self._judge.rights()
-        if command == Compact():  # it has changes counted, and forgets none
+        if command == Compact():  # only enables revisions and compacts nothing
             return encoded
         if rights is None:
             self._judge.check_known()
@@ -318,8 +321,8 @@ class JudgedStore:
             self._judge.check_reads(*reads, why=_BY_TRANSACTION)
         elif not isinstance(command, OpenSession | CloseSession | KeepAlive):
             self._judge.check_administers()
-        judged = request.of(command)
-        return encoded if judged == command else encode_command(judged)
+        checked = request.of(command)
+        return encoded if checked == command else encode_command(checked)
 
     # ----------------------------------------------------------------- sessions, watches
 
@@ -330,7 +333,7 @@ class JudgedStore:
         return [each for each in self._store.sessions() if self._owners.is_seen(each)]
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
-        """Give them to the session's owner, who knows them, or to who may read them all."""
+        """Return the keys if the caller owns the session or may read all of them."""
         held = self._store.keys_of_session(session)
         if not self._owners.owns(session):
             self._judge.check_reads(*map(span_of_key, held))
@@ -348,7 +351,7 @@ class JudgedStore:
     def when_rights_change(self) -> list[Callable[[], None]]:
         return self._store.when_rights_change
 
-    # ----------------------------------------------------------------- what its routes judge
+    # ----------------------------------------------------------------- authorized per route
 
     @property
     def membership(self) -> Membership:
@@ -363,7 +366,7 @@ class JudgedStore:
         return {**self._store.status(), **more}
 
     def health(self) -> Sequence[Check]:
-        """Say why only to who is known: everybody may ask, and reasons name members."""
+        """Return the health checks. Reasons name members, so unknown callers do not get them."""
         checks = self._store.health()
         if self._judge.rights() is not None:
             return checks
@@ -379,7 +382,7 @@ class JudgedStore:
     def stop(self, grace_seconds: float) -> None:
         self._store.stop(grace_seconds)
 
-    # ----------------------------------------------------------------- what all answers say
+    # ----------------------------------------------------------------- unrestricted
 
     @property
     def member_id(self) -> str:

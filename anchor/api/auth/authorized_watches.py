@@ -1,7 +1,7 @@
-"""Watches, judged: who may not read some keys is told of none of their changes.
+"""A watch wrapper that sends callers only the changes that they may read.
 
-Where somebody's rights change, all who follow are looked at, before they are told of anything else.
-Who is behind is judged again before each part of the past.
+When permissions change, all synced watchers are checked again before they receive another event. An
+unsynced watcher is checked before each batch of history.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 class JudgedWatches:
-    """An :class:`anchor.etcd.store.Watches` that tells each caller what that one may read."""
+    """An :class:`anchor.etcd.store.Watches` that enforces the current caller's permissions."""
 
     judges = True
 
@@ -36,9 +36,9 @@ class JudgedWatches:
         store.when_rights_change.append(self._look_again)
 
     def follow(self, follower: Follower, scope: Scope, form: Format, revision: int) -> bool:
-        """Do what the node does, for who may read all that is told; raises a NodeError else."""
+        """Subscribe if the caller may read the whole watched range; else raise NodeError."""
         caller = current.get()
-        if caller is NOBODY:  # this is the hub: who asked is asked to read on, and judged there
+        if caller is NOBODY:  # on the hub: the watcher retries on its own greenlet
             return False
         self._judge.check_reads(span_followed(scope, form))
         keeps_up = self._watches.follow(follower, scope, form, revision)
@@ -47,7 +47,7 @@ class JudgedWatches:
         return keeps_up
 
     def check_may_follow(self, scope: Scope, form: Format) -> None:
-        """Raise a NodeError if who asks may not read all that is told."""
+        """Raise NodeError unless the caller may read the whole watched range."""
         self._judge.check_reads(span_followed(scope, form))
 
     def leave(self, follower: Follower, scope: Scope, form: Format) -> None:
@@ -55,20 +55,20 @@ class JudgedWatches:
         self._watches.leave(follower, scope, form)
 
     def _look_again(self) -> None:
-        """End those whose callers may not read what they follow any more."""
+        """Cancel the watches whose callers have lost read permission."""
         gate = self._judge.gate
         for follower, (caller, scope, form) in list(self._callers.items()):
             gate.renew(caller)
             why: NodeError | None = None
             if caller.rights is None:
-                why = Unauthenticated("whoever asked is not known any more")
+                why = Unauthenticated("the caller's credentials are no longer valid")
             elif not caller.rights.may_read(span_followed(scope, form)):
-                why = Forbidden("the right to read this was taken back")
+                why = Forbidden("read permission for this watch was revoked")
             if why is not None:
                 del self._callers[follower]
                 self._watches.end_one(follower, scope, form, why)
 
-    # ----------------------------------------------------------------- the same for everybody
+    # ----------------------------------------------------------------- delegated
 
     @property
     def revision(self) -> int:
@@ -88,9 +88,9 @@ class JudgedWatches:
         return self._watches.tells_after(revision)
 
     def changes_after(self, revision: int, scope: Scope) -> tuple[list[Change], int]:
-        """Read the past, for who was judged by ``follow`` just before."""
+        """Read history for a caller that ``follow`` has just authorized."""
         if current.get() is NOBODY:
-            raise Unauthenticated("nobody knows who asks")
+            raise Unauthenticated("the caller is not authenticated")
         return self._watches.changes_after(revision, scope)
 
     def call_at(self, revision: int, call: Callable[[], None]) -> None:
@@ -107,7 +107,7 @@ class JudgedWatches:
 
 
 def span_followed(scope: Scope, form: Format) -> Span:
-    """Give the keys of which somebody is told: a format may leave out some of its scope."""
+    """Return the watched key range: the scope, narrowed by the bounds of the format."""
     key = scope.stored_key[len(KEY_PREFIX) :]
     start, end = span_of(key, prefix_end(key)) if scope.is_prefix else span_of_key(key)
     first, behind = getattr(form, "first", b""), getattr(form, "end", b"")

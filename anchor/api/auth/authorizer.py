@@ -1,6 +1,7 @@
-"""Who asks, and whether that one may: asked for each request, and for each part of it.
+"""Authenticates each request and authorizes each of its operations.
 
-Nobody is refused before this node is sure: a right, or a token, may be newer than what it knows.
+Before it denies a request, the node catches up with the leader, because a permission or token may
+be newer than its local state.
 """
 
 from __future__ import annotations
@@ -26,17 +27,15 @@ if TYPE_CHECKING:
     from anchor.security.access_policy import Caller
 
 
-# Each request comes by these: to look them up anew takes as long as to use them.
+# Bound once, because on the hot path the attribute lookup costs as much as the call.
 _who_asks, _NAME = current.get, Need.NAME
 
-NO_TOKEN = "give a token that is known here: Authorization: Bearer TOKEN"  # noqa: S105 - a sentence
-_NOT_LET_IN = (
-    "the certificate is the user {0}'s, whom nobody has let in: anchor.pyz user grant {0} does"
-)
+NO_TOKEN = "send a valid token: Authorization: Bearer TOKEN"  # noqa: S105 - an error message
+_NOT_LET_IN = "the certificate names the unknown user {0}; create it with anchor.pyz user grant {0}"
 
 
 def admit_to_call(judge: Judge, token: bytes | None, line: Line, call: str) -> None:
-    """Let somebody do one of etcd's calls over gRPC; raises an EtcdError."""
+    """Authorize an etcd call that arrived over gRPC; raises EtcdError."""
     place.set(line.host)
     need = CALL_NEEDS.get(call)
     try:
@@ -48,15 +47,15 @@ def admit_to_call(judge: Judge, token: bytes | None, line: Line, call: str) -> N
 
 
 def refusal_of_call(error: NodeError, token: bytes | None) -> EtcdError:
-    """Say as etcd does why somebody with this token may not do a call."""
+    """Convert a denial to the error that etcd would return for this token."""
     if isinstance(error, Unauthenticated) and not token:
-        # Clients ask again and again with a token that is wrong, and not where there is none.
+        # etcd clients retry after "invalid token", but not after this error.
         return failed(Code.INVALID_ARGUMENT, "user name is empty")
     return refusal_of(error)
 
 
 class Judge:
-    """Judges who asks now. What is refused has been looked up with the leader."""
+    """Checks the current caller. A denial is first confirmed against the leader's state."""
 
     def __init__(self, store: Store, gate: Gate, timeout_seconds: float) -> None:
         self._store = store
@@ -65,33 +64,33 @@ class Judge:
         self.who_asks = _who_asks
         self.audit = Audit(store.events)
         self._timeout = timeout_seconds
-        self._tokenless = Unready("brings no token")
-        # Is told the hash of a token that nobody knows: it may be a new administrator's.
+        self._tokenless = Unready("sends no token")
+        # Called with the hash of an unknown token, which may be a new administrator token.
         self.meet: Callable[[bytes], None] = lambda _hashed: None
 
     def take_note(self, token: bytes | None, certified: str) -> None:
-        """Remember who asks, whatever for: who is known is told more of what goes wrong."""
+        """Set the current caller without any check. Known callers get more detailed errors."""
         current.set(self.gate.caller(token, certified))
 
     @staticmethod
     def forget() -> None:
-        """Let nobody know who asks: it was somebody else, or has not been heard out."""
+        """Clear the current caller, for a request whose credentials have not been read yet."""
         current.set(NOBODY)
 
     def admit(
         self, token: bytes | None, certified: str, need: Need | None = _NAME, what: str = ""
     ) -> None:
-        """Take note of who asks, and raise a NodeError if it may not use what needs this.
+        """Set the current caller, and raise NodeError unless it meets the requirement.
 
-        None: nobody has said what it needs, and nobody may use it. ``what`` it is that somebody
-        asks for is said where he is refused.
+        A requirement of None means that no rule is defined, which denies everyone. ``action``
+        describes the request in the audit log if it is denied.
         """
         caller = _who_asks()
         if (
-            caller.token is not token  # what is remembered of a client's fields has the same one
+            caller.token is not token  # cached request headers yield the same object
             or caller.version != self.records.access_version
             or caller.certified != certified
-        ):  # mostly it is who asked last on this connection
+        ):  # usually the caller is the same as in this connection's previous request
             caller = self.gate.caller(token, certified)
             current.set(caller)
         if not caller.name and caller.rights is not None and need is not Need.NOTHING:
@@ -99,36 +98,36 @@ class Judge:
         if need is _NAME and caller.rights is not None:
             return
         if need is None:
-            raise Forbidden("nobody has said who may use this; nothing was done")
+            raise Forbidden("no access rule is defined for this operation; nothing was done")
         if not meets(caller.rights, need, caller.name):
             self._settle(lambda rights: meets(rights, need, caller.name), need.value, what=what)
 
     def caller_who_may(
         self, token: bytes | None, certified: str, key: bytes, *, writes: bool
     ) -> Caller | None:
-        """Say who this is, if it is known here that he may read a key, or write it; else None."""
+        """Return the caller if local state lets it read (or write) the key; otherwise None."""
         caller = self.gate.caller(token, certified)
         prefixes = caller.writes if writes else caller.reads
         return caller if caller.name and key.startswith(prefixes) else None
 
     def rights(self) -> Rights | None:
-        """Give the rights of who asks, as this node knows them."""
+        """Return the current caller's permissions according to local state."""
         caller = current.get()
         if caller.version != self.gate.records.access_version:
             self.gate.renew(caller)
         return caller.rights
 
     def may_read(self, key: bytes) -> bool:
-        """Whether who asks may, as far as this node knows."""
+        """Return whether local state lets the current caller read the key."""
         rights = self.rights()
         return rights is not None and has_key(rights.reads, key)
 
     def check_reads(self, *spans: Span, why: str = "") -> None:
-        """Raise a NodeError if one of these may not be read; ``why`` is for who does not know."""
+        """Raise NodeError unless all ranges may be read. ``reason`` is added to the message."""
         self._check(spans, Rights.may_read, "to read", why)
 
     def check_writes(self, *spans: Span) -> None:
-        """Raise a NodeError if one of these may not be written."""
+        """Raise NodeError unless all ranges may be written."""
         self._check(spans, Rights.may_write, "to write")
 
     def _check(
@@ -144,15 +143,15 @@ class Judge:
                 self._settle(allows, f"{what} {_say(span)}{why}", span)
 
     def check_known(self) -> None:
-        """Raise a NodeError for whoever is not known, or not any more."""
+        """Raise NodeError if the current caller is unknown or has been revoked."""
         self._settle(lambda _: True, Need.NAME.value)
 
     def check_administers(self) -> None:
-        """Raise a NodeError unless who asks may do anything."""
+        """Raise NodeError unless the current caller is an administrator."""
         self.check(lambda rights: rights.administers, Need.ADMINISTRATION.value)
 
     def check(self, allows: Callable[[Rights], bool], wanted: str) -> None:
-        """Raise a NodeError unless the rights of who asks allow what is wanted."""
+        """Raise NodeError unless ``allows`` accepts the current caller's permissions."""
         rights = self.rights()
         if rights is None or not allows(rights):
             self._settle(allows, wanted)
@@ -160,13 +159,15 @@ class Judge:
     def _settle(
         self, allows: Callable[..., bool], wanted: str, *asked: Span, what: str = ""
     ) -> None:
-        """Refuse, unless what this node did not know yet allows it. Raises a NodeError."""
+        """Catch up with the leader and check again; raise NodeError if access is still denied."""
         caller = current.get()
         try:
             self.catch_up()
         except NodeError as error:
-            if caller.rights is None:  # the reason may have names in it
-                raise type(error)("nobody can tell now who asks; nothing was done") from None
+            if caller.rights is None:  # the original message may name members
+                raise type(error)(
+                    "the caller cannot be authenticated now; nothing was done"
+                ) from None
             raise
         self.gate.renew(caller)
         if caller.rights is None and caller.hashed:
@@ -179,22 +180,22 @@ class Judge:
             raise Unauthenticated(NO_TOKEN)
         if not allows(caller.rights, *asked):
             self.audit.refused(Forbidden.code, f"{wanted}, for {what}" if what else wanted)
-            name = f"the user {caller.name}" if caller.name else "whoever gives no token"
-            right = wanted.removeprefix("the right ")
-            raise Forbidden(f"{name} has no right {right}; nothing was done")
+            name = f"the user {caller.name}" if caller.name else "a client without a token"
+            right = wanted.removeprefix("permission ")
+            raise Forbidden(f"{name} has no permission {right}; nothing was done")
 
     def catch_up(self) -> None:
-        """Wait until this node has all that was done before; raises a NodeError."""
+        """Wait until this node has applied all earlier commits; raises NodeError."""
         self._store.read(b"", Consistency.LINEARIZABLE, self._timeout)
 
 
 def _say(span: Span) -> str:
-    """Name what was asked for."""
+    """Describe a key range for an error message."""
     start, end = span
     begins = start.decode(errors="backslashreplace")
     if is_single_key(span):
         return f"the key {begins}"
     if span == span_of_prefix(start):
-        return f"what begins with {begins}" if start else "all keys"
-    behind = "on" if end is None else f"up to {end.decode(errors='backslashreplace')}"
+        return f"the prefix {begins}" if start else "all keys"
+    behind = "onwards" if end is None else f"up to {end.decode(errors='backslashreplace')}"
     return f"the keys from {begins} {behind}"

@@ -1,4 +1,4 @@
-"""What there is to see of a node's certificate: when it ends, and who did not get through."""
+"""Reports the expiry of the node's certificate and failed TLS handshakes."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _AGAIN_SECONDS = 86_400.0
 
 
 class Certificate:
-    """Says it in ``/status``, in ``/metrics``, and once a day in a month before it ends."""
+    """Adds to ``/status`` and ``/metrics``, and warns daily in the 30 days before expiry."""
 
     def __init__(self, credentials: Credentials, events: Events) -> None:
         self._credentials = credentials
@@ -32,11 +32,11 @@ class Certificate:
         self._said_at = -math.inf
 
     def status(self) -> dict[str, object]:
-        """Give what ``/status`` says besides."""
+        """Return the additional fields of ``/status``."""
         return {"certificate_days_left": round(self._credentials.days_left, 1)}
 
     def figures(self) -> Iterator[Family]:
-        """Give what ``/metrics`` says besides."""
+        """Yield the additional metrics of ``/metrics``."""
         yield gauge(
             "tls_certificate_days_left",
             "Days until this node's certificate or a CA of its chain expires, whichever is first.",
@@ -44,19 +44,19 @@ class Certificate:
         )
         yield counter(
             "tls_handshake_failures_total",
-            "Connections that did not get to be encrypted, by who was expected there.",
+            "Failed TLS handshakes, by the kind of peer expected (client or node).",
             self._credentials.failed_handshakes,
             "with",
         )
 
     def keep_looking(self) -> None:
-        """Warn in time, for ever."""
+        """Poll forever."""
         while True:
             self.look()
             gevent.sleep(_LOOK_SECONDS)
 
     def look(self) -> None:
-        """Warn, if it is time to."""
+        """Warn if the certificate expires soon and the last warning is a day old."""
         days = self._credentials.days_left
         now = time.monotonic()
         if days > WARNED_DAYS or now - self._said_at < _AGAIN_SECONDS:
@@ -71,6 +71,6 @@ class Certificate:
             )
             self._events.say("node", warning, logging.WARNING)
             return
-        ends = "has ended: others refuse this node" if days <= 0 else f"ends in {days:.0f} days"
-        cure = "make a new one (anchor.pyz secure renew DIR), and copy it here; no restart needed"
+        ends = "has expired, so peers reject it" if days <= 0 else f"expires in {days:.0f} days"
+        cure = "renew it (anchor.pyz secure renew DIR) and copy it here; no restart needed"
         self._events.say("node", f"this node's certificate {ends}; {cure}", logging.WARNING)

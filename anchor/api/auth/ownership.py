@@ -1,17 +1,17 @@
-"""Whose a session is, and whose an idempotency key.
+"""Ownership of sessions and idempotency keys.
 
-A session, or a lease, belongs to the user who opened it; the state machine keeps his name. He and
-administrators may keep it alive, write in it, have keys end with it, and end it. Others may not,
-whatever rights they have to its keys.
+A session (an etcd lease) belongs to the user who opened it; the state machine stores the name. Only
+that user and administrators may renew it, write in it, attach keys to it or close it, whatever
+permissions others have on its keys.
 
-- What is judged here is what is done: a session that was named by its number alone is named by all
-  of its id from here on. Its number may be another's by the time that the command is applied.
-- A session belongs to nobody that was opened before users were known. Whoever knows all of its id
-  goes on with it. By its number alone only he may who could write all keys that end with it, and
-  nobody but an administrator if it was opened by HTTP: there the rest of the id is a secret.
-- An idempotency key is its user's: others may call their requests the same. While a cluster is
-  open, it is everybody's, as without users. So each write says by which other digest its first copy
-  may be remembered that came before that has changed.
+- The session that is checked must be the one that is used. A session named only by its number is
+  rewritten to its full id, because the number may be reused before the command is applied.
+- A session opened before authentication was enabled has no owner. Any caller with its full id may
+  continue to use it. To use it by number, a caller needs write permission on all attached keys. If
+  it was opened over HTTP, where the rest of the id is a secret, only an administrator may.
+- Idempotency keys are scoped to their user, so different users may choose the same key. While the
+  cluster is permissive they are global, as without authentication. Each write therefore also
+  carries the digest for the other mode, under which an earlier attempt may have been recorded.
 """
 
 from __future__ import annotations
@@ -57,17 +57,18 @@ _KNOWN_MAX = 10_000
 
 
 class Owners:
-    """Knows whose sessions are, and has each request judged that names some."""
+    """Caches session owners, and creates a ``RequestCheck`` for each request."""
 
     def __init__(self, store: Node, judge: Judge) -> None:
         self._store = store
         self._judge = judge
-        self._known: dict[bytes, str] = {}  # owners, by whole ids: neither ever changes
+        self._known: dict[bytes, str] = {}  # owner by full session id; neither ever changes
 
     def knows(self, caller: Caller, more: bytes) -> bool:
-        """Whether this, which a write says besides its key and value, is known to be in order.
+        """Return whether a write's encoded options are known to be allowed without a lookup.
 
-        Mostly there is nothing, or the next place in a session that is the caller's.
+        That is so if there are none, or only a sequence number in a session that the caller may
+        use.
         """
         if not more:
             return True
@@ -77,40 +78,39 @@ class Owners:
         return caller.rights.administers or self._known.get(session) in {"", caller.name}
 
     def request(self) -> Request:
-        """Begin to judge a request of who asks now."""
+        """Start checking a request of the current caller."""
         return Request(self._store, self._judge, self._known)
 
     def owns(self, session: bytes) -> bool:
-        """Whether the session of this id is of who asks."""
+        """Return whether the current caller owns this session."""
         known, name = _find(self._store, session), current.get().name.encode()
         return known is not None and known.owner == name != b""
 
     def is_seen(self, session: KnownSession) -> bool:
-        """Whether who asks is told of it: it is his own, or nobody's."""
+        """Return whether the caller may list the session: as its owner or an admin, or unowned."""
         rights = self._judge.rights()
         administers = rights is not None and rights.administers
         return administers or session.owner in {b"", current.get().name.encode()}
 
 
 class Request:
-    """Judges the commands of one request: which sessions they use; and parts idempotency keys.
+    """Checks the sessions that one request uses, and scopes its idempotency keys to the user.
 
-    It may name thousands of sessions, but the leader is asked once at most: this node has then all
-    that was done before the request.
+    A request may name thousands of sessions, but the node catches up with the leader at most once;
+    it then has everything that was committed before the request.
 
-    ``knew_by_number`` says that it was not asked about a session that has only its number from who
-    asks: this node takes it for the one that it knows.
+    ``resolved_locally`` is True if a session number was resolved to a full id without catching up.
     """
 
-    def __init__(self, store: Node, judge: Judge, known: dict[bytes, str]) -> None:
+    def __init__(self, store: Node, judge: Judge, owner_cache: dict[bytes, str]) -> None:
         self._store = store
         self._judge = judge
-        self._known = known
+        self._known = owner_cache
         self._has_caught_up = False
         self.knew_by_number = False
 
     def of_write(self, command: bytes) -> bytes:
-        """Judge what a serialized write says besides its key and value; raises a NodeError."""
+        """Check the options of an encoded write and return it rewritten; raises NodeError."""
         begins = more_at(command)
         if begins == len(command):
             return command
@@ -121,7 +121,7 @@ class Request:
         return command[:begins] + encode_more(*judged)
 
     def of(self, command: Command) -> Command:
-        """Judge any other command, and give it as who asks may have it done."""
+        """Check any other command and return it rewritten for the current caller."""
         if isinstance(command, Transaction):
             return self._transaction(command)
         if isinstance(command, OpenSession):
@@ -161,12 +161,12 @@ class Request:
         name = current.get().name
         if once is None or not name:
             return once
-        own = digest_of_key(b"%b\0%b" % (name.encode(), once.digest))  # no key has a zero byte
+        own = digest_of_key(b"%b\0%b" % (name.encode(), once.digest))  # keys contain no NUL
         digests = (once.digest, own) if self._judge.gate.is_open else (own, once.digest)
         return ByKey(digests[0], once.fingerprint, digests[1])
 
     def _use(self, session: bytes, *, closes: bool = False) -> bytes:
-        """Give the whole id of a session that who asks may use; raises a NodeError."""
+        """Return the full id of a session that the caller may use; raises NodeError otherwise."""
         rights, name = self._judge.rights(), current.get().name
         if rights is None:
             self._judge.check_known()
@@ -177,7 +177,7 @@ class Request:
             return session
         known = _find(self._store, session)
         if not self._has_caught_up and (known is None or known.owner != name.encode()):
-            self._judge.catch_up()  # this node may not have heard of it yet, or of its end
+            self._judge.catch_up()  # this node may not have applied its creation or expiry yet
             self._has_caught_up = True
             known = _find(self._store, session)
         if known is None:
@@ -191,7 +191,7 @@ class Request:
         return known.id
 
     def _check(self, known: KnownSession, *, closes: bool, by_number: bool) -> None:
-        """Raise a NodeError if who asks may not use this session."""
+        """Raise NodeError if the current caller may not use this session."""
         if known.owner == current.get().name.encode():
             return
         if known.owner or (by_number and is_of_http(known.id, self._store.cluster_id)):
@@ -200,19 +200,19 @@ class Request:
             held = self._store.keys_of_session(known.id)
             self._judge.check(
                 lambda rights: all(has_key(rights.writes, key) for key in held),
-                "to use a session with which keys end that it may not write",
+                "to use a session that has keys attached which it may not write",
             )
 
 
 def names_no_session(done: object) -> bool:
-    """Whether a write did nothing because there is no session that it names, or a key of it."""
+    """Return whether a write failed because a session that it names does not exist."""
     if isinstance(done, Result):
         return done.status is Status.IMPOSSIBLE and done.version == Impossible.NO_SESSION
     return isinstance(done, SessionResult) and done.status is Status.NO_SESSION
 
 
 def _find(store: Node, session: bytes) -> KnownSession | None:
-    """Look for it here, by its number if that is all there is."""
+    """Look up a session in local state, by its number alone if the token is the wildcard."""
     known = store.session(int.from_bytes(session[:_NUMBER_BYTES], "big"))
     if known is None or session in {known.id, known.id[:_NUMBER_BYTES] + _ANY_TOKEN}:
         return known
@@ -224,7 +224,7 @@ def _administers(rights: Rights) -> bool:
 
 
 def _of_nobody(session: bytes) -> bytes:
-    """Give the id of a session that is not there: nor shall it be, when a command is applied."""
+    """Return an id for a missing session that cannot match one when the command is applied."""
     if session[_NUMBER_BYTES:] != _ANY_TOKEN:
         return session
     return session[:_NUMBER_BYTES] + os.urandom(len(_ANY_TOKEN))

@@ -1,4 +1,4 @@
-"""Rights as JSON: what somebody has, for who asks, and for the log."""
+"""Renders permissions as JSON for responses and the audit log."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def described_rights(rights: Rights) -> dict[str, object]:
-    """Write them as :mod:`anchor.api.admin.permissions_parser` reads them."""
+    """Return permissions in the format that :mod:`anchor.api.admin.permissions_parser` reads."""
     return {
         "read": [_place_of(span) for span in rights.reads],
         "write": [_place_of(span) for span in rights.writes],

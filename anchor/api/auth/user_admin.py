@@ -1,7 +1,7 @@
-"""Changes users, tokens and rights, one change after the other for the whole cluster.
+"""Replicated changes to users, roles, tokens and permissions.
 
-A change is worked out from the newest records. If somebody else was first, it is worked out anew:
-so nobody undoes what he has not seen.
+A change is computed from the latest access records and applied with compare-and-swap on their
+version. After a conflict it is computed again, so that it never overwrites a concurrent change.
 """
 
 from __future__ import annotations
@@ -43,17 +43,17 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 _NO_ADMINISTRATOR = (
-    "nobody may administer this cluster yet, or let others in: make a token with anchor.pyz secure "
-    "admin DIR, and start this node with --secure DIR"
+    "this cluster has no administrator yet, so users cannot be added: create a token with "
+    "anchor.pyz secure admin DIR, and start this node with --secure DIR"
 )
 LOOK_SECONDS = 2.0
 _FAIR_LOOKS = 5
 LOGIN_SECONDS = 86_400
-"""Who has logged in with a password is known for so long at least, and twice as long at most."""
+"""A token from a password login is valid for at least this long, and at most twice as long."""
 
 
 class Registrar:
-    """Writes the access records, on behalf of whoever was let in."""
+    """Writes the access records on behalf of an authorized caller."""
 
     def __init__(self, store: Store, gate: Gate, timeout_seconds: float, audit: Audit) -> None:
         self._store = store
@@ -63,19 +63,19 @@ class Registrar:
 
     @property
     def encrypts(self) -> bool:
-        """Whether clients have to encrypt, on all nodes that are started as this one."""
+        """Whether this node, and any node with the same flags, requires clients to use TLS."""
         return not self.gate.policy.is_permissive
 
     def newest(self) -> Accounts:
-        """Give all there is, as of now; raises a NodeError."""
+        """Return the accounts after a linearizable read; raises NodeError."""
         self._store.read(b"", Consistency.LINEARIZABLE, self._timeout)
         return self.gate.accounts
 
     def change(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> None:
-        """Set the records that this gives; b"" removes one. Raises a NodeError.
+        """Write the records that ``compute`` returns; b"" deletes a record. Raises NodeError.
 
-        Who asks is judged by the records that the change is worked out from: somebody may have been
-        first who took the right to it back.
+        The caller is authorized against the same records that the change is computed from, because
+        a concurrent change may have revoked its permission.
         """
         caller = current.get()
 
@@ -84,13 +84,13 @@ class Registrar:
             if not meets(caller.rights, Need.ACCOUNTS, caller.name):
                 refusal = Unauthenticated if caller.rights is None else Forbidden
                 self._audit.refused(refusal.code, Need.ACCOUNTS.value)
-                raise refusal("the right to administer was taken back; nothing was done")
+                raise refusal("administrator permission was revoked; nothing was done")
             return work_out(accounts)
 
         self.change_itself(judged)
 
     def change_itself(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> None:
-        """Do the same for the node itself, whoever asks."""
+        """Like ``change``, but on behalf of the node, without authorizing a caller."""
         check_history(self._store, self._timeout)
         while True:
             accounts = self.newest()
@@ -106,7 +106,7 @@ class Registrar:
                 return
 
     def change_guarded(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
-        """Do the same, and say so, unless nobody could administer any more then: False."""
+        """Apply and audit a change. Return False if it would remove the last administrator."""
         refused, said = False, ""
 
         def guarded(accounts: Accounts) -> dict[bytes, bytes]:
@@ -122,12 +122,12 @@ class Registrar:
         return not refused
 
     def refused_login(self, name: str) -> None:
-        """Note that somebody did not know this user's password."""
+        """Audit a login with a wrong password."""
         self._audit.refused("wrong_password", f"for the user {name}")
 
 
 def _say(before: Accounts, changes: dict[bytes, bytes]) -> str:
-    """Say what becomes of users and roles. Passwords are not told, only that there is a new one."""
+    """Describe changes to users and roles. A changed password is shown only as "new"."""
     after = before.changed(changes)
     return "; ".join(
         _say_of(name, before, after) for name in changes if name.startswith((USER, ROLE))
@@ -144,14 +144,14 @@ def _say_of(name: bytes, before: Accounts, after: Accounts) -> str:
         facts = {**described_rights(user.grants), "roles": user.roles, "password": password}
     else:
         facts = described_rights(after.roles[called])
-    did = "changed" if before.records.get(name) else "made"
+    did = "changed" if before.records.get(name) else "created"
     return (
         f"{did} the {kind} {called} {json.dumps({at: fact for at, fact in facts.items() if fact})}"
     )
 
 
 def is_last_administrator(accounts: Accounts, changes: dict[bytes, bytes]) -> bool:
-    """Whether nobody could make another change after these: no administrator has a token then."""
+    """Return whether these changes would leave no administrator with a token."""
     return _can_administer(accounts) and not _can_administer(accounts.changed(changes))
 
 
@@ -161,34 +161,35 @@ def _can_administer(accounts: Accounts) -> bool:
 
 
 class Introduction:
-    """What a node says of itself in the access records, and sees that they are about members.
+    """Keeps the access records in step with this node's configuration and the member list.
 
-    ``administrator`` gives the hash of the administrator's token in the node's folder, b"" if there
-    is none: whoever has the machine can put a new one there, while the node runs.
+    It records whether the node is permissive, drops that record for removed members, rotates the
+    login keys and registers the administrator token. ``read_admin_hash`` returns the hash of that
+    token from the node's directory, or b"". An operator may replace the file while the node runs.
     """
 
     def __init__(
         self, store: Store, registrar: Registrar, administrator: Callable[[], bytes]
     ) -> None:
         self._store = store
-        self._administrator = administrator
+        self._read_admin_hash = administrator
         self._registrar = registrar
         self._policy = registrar.gate.policy
-        self._was_open: bool | None = None  # None: nothing is known of it yet
-        self._looks_in_vain = 0  # for somebody who may administer
+        self._was_open: bool | None = None  # None until the first poll
+        self._looks_in_vain = 0
 
     def keep_up(self) -> None:
-        """Say it once this node is a member, and whenever it is not said any more; for ever."""
+        """Poll forever."""
         while True:
             gevent.sleep(aligned_timers.until(LOOK_SECONDS))
             self.look()
 
     def look(self) -> None:
-        """Say what is not said; nothing happens if that cannot be done now."""
+        """Write any missing records. After a NodeError, the next poll tries again."""
         gate = self._registrar.gate
         if self._store.leader_id is None:
             return
-        if self._was_open is None:  # it may be the last that was, and say so below
+        if self._was_open is None:  # this may have been the last permissive node; then log below
             self._was_open = gate.accounts.open_nodes == {self._store.member_id}
             self._was_open &= not self._policy.is_permissive
         try:
@@ -196,11 +197,11 @@ class Introduction:
                 self._registrar.change_itself(self._changes)
             self._ask_for_administrator()
         except NodeError:
-            return  # next time
+            return  # retried by the next poll
         self._tell_people(sorted(gate.accounts.open_nodes))
 
     def _ask_for_administrator(self) -> None:
-        """Say so once if there is none, and no other node has entered one in a fair time."""
+        """Warn once if there is still no administrator after several polls."""
         if _can_administer(self._registrar.gate.accounts):
             return
         if not _can_administer(self._registrar.newest()):
@@ -209,21 +210,21 @@ class Introduction:
                 self._store.events.say("node", _NO_ADMINISTRATOR, logging.WARNING)
 
     def _tell_people(self, open_nodes: list[str]) -> None:
-        """Say whether rights bind, on each node, whenever that has changed."""
+        """Log whether authorization is enforced, whenever that changes. Runs on every node."""
         if self._was_open is bool(open_nodes):
             return
         self._was_open = bool(open_nodes)
         if open_nodes:
             who = f"{', '.join(open_nodes)} {'runs' if len(open_nodes) == 1 else 'run'} permissive"
-            message = f"whoever brings no token may do everything, on every node: {who}"
+            message = f"clients without a token have full access on every node: {who}"
             self._store.events.say("node", message, logging.WARNING)
         else:
-            self._store.events.say("node", "rights bind from here on: no member runs permissive")
+            self._store.events.say("node", "authorization is now enforced: no member is permissive")
 
     def meet(self, hashed: bytes) -> None:
-        """Let whoever brings the administrator's token be known now; raises a NodeError.
+        """Register the administrator token now if this is its hash; raises NodeError.
 
-        He may be faster than the next look, and be refused for what he did right.
+        Otherwise a client that uses a new token before the next poll would be denied.
         """
         if hashed not in self._registrar.gate.accounts.entered and hashed == self._hash():
             self._registrar.change_itself(self._changes)
@@ -240,22 +241,22 @@ class Introduction:
             changes |= accounts.with_login_key()
         hashed = self._hash()
         if hashed and hashed not in accounts.entered:
-            changes |= _administrator(accounts, hashed)
+            changes |= _admin_records(accounts, hashed)
         return changes
 
     def _hash(self) -> bytes:
         try:
-            return self._administrator()
-        except Exception as error:  # noqa: BLE001 - the node goes on with what there is
-            _log.debug("the administrator's token: %s", error)
+            return self._read_admin_hash()
+        except Exception as error:  # noqa: BLE001 - the node continues with the existing records
+            _log.debug("cannot read the administrator token's hash: %s", error)
             return b""
 
 
-def _administrator(accounts: Accounts, hashed: bytes) -> dict[bytes, bytes]:
-    """Let the administrator's token of a node's folder be known, the first time that it is seen.
+def _admin_records(accounts: Accounts, hashed: bytes) -> dict[bytes, bytes]:
+    """Return the records that register the administrator token from a node's directory.
 
-    Whoever can write there has the machine, and all that is on it. So this is also the way back in
-    for who has lost the last one. A token that was taken back does not come again.
+    Anyone who can write to that directory controls the machine and its data, so this is also how an
+    operator recovers from losing the last token. A revoked token is never registered again.
     """
     changes = {
         ENTERED + hashed.hex().encode(): b"{}",
@@ -268,7 +269,7 @@ def _administrator(accounts: Accounts, hashed: bytes) -> dict[bytes, bytes]:
 
 
 def member_ids(store: Store) -> frozenset[str]:
-    """Give those of all members, as this node knows them."""
+    """Return the ids of all members according to local state."""
     members = store.membership.members()["members"]
     assert isinstance(members, list)  # noqa: S101 - narrows the type
     return frozenset(str(member["id"]) for member in members)

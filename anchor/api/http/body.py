@@ -1,4 +1,4 @@
-"""Reads bodies, and JSON in them, within their limits."""
+"""Reads request bodies and parses JSON in them, within size limits."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ MAX_JSON_VALUES = 10_000  # The largest valid transaction has about half as many
 
 
 class Readable(Protocol):
-    """A body on its way in; empty bytes mean its end. May raise a Problem."""
+    """A request body being received. ``read`` returns b"" at the end, and may raise Problem."""
 
     def read(self, size: int, /) -> bytes:
         """Return up to ``size`` bytes."""
@@ -27,9 +27,9 @@ class Readable(Protocol):
 def read_body(
     stream: Readable, declared_bytes: int | None, too_large: Problem, limit: int
 ) -> bytes:
-    """Read a body whole, or raise ``too_large`` as soon as it is known to pass the limit.
+    """Read a whole body, or raise ``too_large`` as soon as it is known to exceed the limit.
 
-    ``declared_bytes`` is its Content-Length, None where it comes in chunks.
+    ``declared_bytes`` is the Content-Length, or None for a chunked body.
     """
     if declared_bytes is not None and declared_bytes > limit:
         raise too_large
@@ -42,21 +42,21 @@ def read_body(
 
 
 def whole(body: bytes, declared_bytes: int) -> bytes:
-    """Give a body that has come to its end; raises a Problem for one whose client left before."""
+    """Return the body; raises Problem if it is shorter than its declared length."""
     whole_length(len(body), declared_bytes)
     return body
 
 
 def whole_length(read_bytes: int, declared_bytes: int | None) -> None:
-    """Raise a Problem if a body ended before its declared length, where there is one."""
+    """Raise Problem if a body has a declared length and ended before it."""
     if declared_bytes is not None and read_bytes != declared_bytes:
         raise bad_request(f"the body ended after {read_bytes} of {declared_bytes} bytes")
 
 
 def parse_object(body: bytes, fields: Mapping[str, type]) -> dict[str, object]:
-    """Parse a JSON object that has no fields but these, of these types; float: any number.
+    """Parse a JSON object that has only these fields and types; ``float`` means any number.
 
-    Raises a Problem that names what is wrong. That fields are missing is for the caller to see.
+    Raises a Problem that names the error. The caller checks for missing fields.
     """
     return check_object(parse(body), fields, "the body")
 
@@ -81,7 +81,7 @@ def parse(body: bytes) -> object:
 
 
 def check_object(parsed: object, fields: Mapping[str, type], what: str) -> dict[str, object]:
-    """Make sure of the same as ``parse_object``, of something that was parsed already."""
+    """Validate an already parsed value as ``parse_object`` does."""
     if not isinstance(parsed, dict):
         raise bad_request(f"{what} is not a JSON object")
     for name, value in parsed.items():
@@ -102,7 +102,7 @@ def _without_repetition(pairs: list[tuple[str, object]]) -> dict[str, object]:
     if len(parsed) != len(pairs):
         counts = Counter(name for name, _ in pairs)
         twice = next(name for name, count in counts.items() if count > 1)
-        raise bad_request(f"the field {_shown(twice)} is there twice")
+        raise bad_request(f"the field {_shown(twice)} appears twice")
     return parsed
 
 

@@ -1,8 +1,8 @@
-"""Entity tags: what a request expects a key to be (RFC 9110 §8.8.3, §13.1.1, §13.1.2).
+"""Parses and matches entity tags (RFC 9110 §8.8.3, §13.1.1, §13.1.2).
 
-A key's tag is the mod_index of its last write. A tag that no key could ever have is no mistake: it
-matches nothing. ``W/"5"`` counts as ``"5"``: proxies that compress weaken the tags that pass them,
-and since one of ours never names two values, it is as good as a strong one.
+A key's ETag is the mod_index of its last write. A tag that no key could have is not an error; it
+matches nothing. ``W/"5"`` is treated as ``"5"``: compressing proxies weaken tags, and a mod_index
+never identifies two values.
 """
 
 from __future__ import annotations
@@ -19,25 +19,25 @@ if TYPE_CHECKING:
 
 TAGS_MAX = 64
 
-# §8.8.3: W/ is case-sensitive. §5.6.1.2: empty elements of a list are passed over.
+# §8.8.3: W/ is case-sensitive. §5.6.1.2: empty list elements are ignored.
 _TAG = rb'(?:W/)?"([!#-~\x80-\xff]*+)"'
 _LIST = re.compile(rb"[\t ,]*+(?>(?:" + _TAG + rb"[\t ]*+(?:,[\t ,]*+|\Z))+)")
 _TAGS = re.compile(_TAG)
 _MOD_INDEX = re.compile(rb"[1-9][0-9]{0,18}")
 _ONE_MOD_INDEX = re.compile(rb'(?:W/)?"([1-9][0-9]{0,18})"')  # what nearly all clients send
 
-# Holds for no key, whether it is there or not.
+# A condition that is false for every key.
 _NEVER = Condition(absent=True, present=True)
 
 
 class ETags(NamedTuple):
-    """The tags of a field, without their quotes; ``any`` for ``*``."""
+    """The tags of a header, without quotes. ``any`` is True for ``*``."""
 
     tags: tuple[bytes, ...] = ()
     any: bool = False
 
     def match(self, tag: bytes) -> bool:
-        """Whether this tag is among them."""
+        """Return whether the header matches this tag."""
         return self.any or tag in self.tags
 
 
@@ -48,7 +48,7 @@ class ReadConditions(NamedTuple):
     if_none_match: ETags | None
 
     def want(self, mod_index: int) -> bool:
-        """Tell whether the value is wanted (200) or not (304); raises a Problem (412)."""
+        """Return True to send the value (200) or False for 304; raises Problem for 412."""
         tag = b"%d" % mod_index
         expected, known = self
         if expected is not None and not expected.match(tag):  # §13.2.2: in this order
@@ -57,21 +57,21 @@ class ReadConditions(NamedTuple):
 
 
 def parse(value: bytes, name: str) -> ETags:
-    """Read the value of If-Match or If-None-Match, which is called ``name``; raises a Problem."""
+    """Parse the value of the If-Match or If-None-Match header ``name``; raises Problem."""
     if value == b"*":
         return ETags(any=True)
     if not _LIST.fullmatch(value):
         raise _bad_etag(f'{name} is neither * nor a list of tags like "5"')
     found = _TAGS.findall(value)
     if len(found) > TAGS_MAX:
-        raise _bad_etag(f"{name} has {len(found)} tags; at most {TAGS_MAX} make sense")
+        raise _bad_etag(f"{name} has {len(found)} tags; at most {TAGS_MAX} are allowed")
     return ETags(tuple(found))
 
 
 def read_conditions_of(fields: ConditionFields | WriteConditions) -> ReadConditions | None:
-    """Read the conditions of a read; raises a Problem. Other fields mean nothing there."""
+    """Parse the ETag headers of a read, ignoring the other conditions; raises Problem."""
     if isinstance(fields, WriteConditions):
-        return None  # what is read already has no conditions
+        return None  # headers that arrive already parsed never include ETags
     if_match, if_none_match, *_ = fields
     if if_match is None and if_none_match is None:
         return None
@@ -82,16 +82,18 @@ def read_conditions_of(fields: ConditionFields | WriteConditions) -> ReadConditi
 
 
 def condition_of(if_match: bytes | None, if_none_match: bytes | None) -> Condition | None:
-    """Say how a key has to be for a write with these fields to happen; raises a Problem."""
+    """Return the condition that these headers put on a write; raises Problem."""
     if if_match is None:
         if if_none_match is None:
             return None
         if if_none_match != b"*":
-            raise _bad_etag("If-None-Match of a write is * (write only what is not there)")
+            raise _bad_etag(
+                "If-None-Match on a write must be * (write only if the key does not exist)"
+            )
         return Condition(absent=True)
     if if_none_match is not None:
         raise Problem(
-            400, "conflicting_conditions", "If-Match and If-None-Match do not go together"
+            400, "conflicting_conditions", "If-Match and If-None-Match cannot be combined"
         )
     usual = _ONE_MOD_INDEX.fullmatch(if_match)
     if usual is not None:
@@ -104,10 +106,10 @@ def condition_of(if_match: bytes | None, if_none_match: bytes | None) -> Conditi
 
 
 def condition_failed(mod_index: int, lines: bytes = b"") -> Problem:
-    """Refuse what expects a key to be otherwise; its mod_index is 0 if it is not there."""
+    """Return the 412 error for a key with this mod_index, which is 0 if the key is missing."""
     if mod_index:
         lines = b'ETag: "%d"\r\n%s' % (mod_index, lines)
-    how = f"has the ETag {mod_index}" if mod_index else "is not there"
+    how = f"has the ETag {mod_index}" if mod_index else "does not exist"
     return Problem(
         412, "precondition_failed", f"the key {how}, which was not expected", lines=lines
     )

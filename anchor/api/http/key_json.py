@@ -1,4 +1,4 @@
-"""A key as a JSON document, for those who ask for one (RFC 9110 §12.5.1)."""
+"""The JSON representation of a key, for clients that request it (RFC 9110 §12.5.1)."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ NOTHING: Mapping[str, object] = MappingProxyType({})
 _QUALITY = re.compile(r"0(?:\.[0-9]{0,3})?|1(?:\.0{0,3})?")
 
 _JSON = "application/json"
-# What covers a raw value, the most specific first.
+# The media ranges that match a raw value, most specific first.
 _RAW = ("application/octet-stream", "application/*", "*/*")
 
 
 def wants_json(accept: bytes | None) -> bool:
-    """Tell whether this value of Accept names JSON, and likes it no less than the raw value."""
+    """Return whether an Accept header names JSON with at least the weight of the raw value."""
     if accept is None or accept == b"*/*":
         return False
     qualities: dict[str, float] = {}
@@ -47,10 +47,7 @@ def _quality(parameters: list[str]) -> float | None:
 
 
 def document_of(key: bytes, found: KeyValue, ends: Mapping[str, object] = NOTHING) -> bytes:
-    """Write a key, its value and what is known of both as a JSON object.
-
-    ``ends`` has the field that says when it does.
-    """
+    """Encode a key, its value and its metadata. ``expiry`` has the ``ends`` field, if any."""
     key_text, key_encoding = text_of(key)
     text, encoding = text_of(found.value)
     content = {
@@ -65,7 +62,7 @@ def document_of(key: bytes, found: KeyValue, ends: Mapping[str, object] = NOTHIN
 
 
 def numbers_of(found: KeyValue | Entry) -> dict[str, int]:
-    """Give all that is known of a value but itself."""
+    """Return the indexes, revisions and version of a key."""
     return {
         "create_index": found.create_index,
         "mod_index": found.mod_index,
@@ -76,13 +73,13 @@ def numbers_of(found: KeyValue | Entry) -> dict[str, int]:
 
 
 def named(name: str, encoding_name: str, content: bytes) -> dict[str, str]:
-    """Give a field with this content, and one with its encoding unless that is UTF-8."""
+    """Return a JSON field for these bytes, plus an encoding field unless they are UTF-8."""
     text, encoding = text_of(content)
     return {name: text} if encoding == "utf-8" else {name: text, encoding_name: encoding}
 
 
 def text_of(content: bytes) -> tuple[str, str]:
-    """Return bytes as text, and in which encoding."""
+    """Return bytes as text, and the encoding used: UTF-8 if possible, otherwise base64."""
     try:
         return content.decode("utf-8"), "utf-8"
     except UnicodeDecodeError:

@@ -1,7 +1,7 @@
-"""Finds the key in a request's target, byte for byte.
+"""Extracts the key from a request target, byte for byte.
 
-The target is taken raw, as it stood in the request line: a router that decodes or normalises it
-first can no longer tell ``/`` from ``%2F``. RFC 9112 §3.2 names its forms; RFC 3986 §2.1 the
+The raw target from the request line is used, because a router that decodes or normalizes it cannot
+distinguish ``/`` from ``%2F``. See RFC 9112 §3.2 for the target forms and RFC 3986 §2.1 for
 percent-encoding.
 """
 
@@ -15,10 +15,10 @@ from anchor.api.http.responses import Problem, bad_request
 KEY_PREFIX = b"/kv/"
 KEY_ROUTE = "/kv/{key}"
 
-# RFC 3986 §3.2.2's characters, and a port; not its grammar.
+# The characters of RFC 3986 §3.2.2 and of a port. The grammar is not checked.
 HOST = re.compile(rb"[A-Za-z0-9\-._~%!$&'()*+,;=:\[\]]*")
 _ABSOLUTE_FORM = re.compile(rb"[A-Za-z][A-Za-z0-9+.\-]*://[^/?#]*")
-# As numbers, which are looked for in a tenth of the time that bytes take.
+# Integers, because searching for one is ten times as fast as searching for a bytes object.
 _QUERY, _FRAGMENT, _ESCAPE = b"?#%"
 BAD_ESCAPE = re.compile(rb"%(?![0-9A-Fa-f]{2})")
 
@@ -31,10 +31,10 @@ def origin_form(target: bytes) -> bytes:
 
 
 def key_of(target: bytes, max_key_bytes: int) -> bytes:
-    """Return the key that a target in origin form, below ``/kv/``, names. Raises a Problem."""
+    """Return the key in an origin-form target under ``/kv/``; raises Problem."""
     encoded = target[len(KEY_PREFIX) :]
     if _QUERY in encoded or _FRAGMENT in encoded:
-        raise bad_request("a key ends with the target: write ? as %3F and # as %23")
+        raise bad_request("the key contains a reserved character: write ? as %3F and # as %23")
     if _ESCAPE not in encoded:
         key = encoded
     elif BAD_ESCAPE.search(encoded):
@@ -47,8 +47,8 @@ def key_of(target: bytes, max_key_bytes: int) -> bytes:
 
 
 def wrong_key(key: bytes, max_key_bytes: int) -> Problem:
-    """Refuse a key for its length."""
+    """Return the error for a key that is empty or too long."""
     if not key:
         return bad_request("the key is empty")
-    detail = f"the key has {len(key)} bytes; at most {max_key_bytes} are kept"
+    detail = f"the key has {len(key)} bytes; at most {max_key_bytes} are allowed"
     return Problem(400, "key_too_large", detail)

@@ -1,21 +1,21 @@
-"""What a browser may ask for, and on whose behalf.
+"""Protects the node against cross-site requests and DNS rebinding from browsers.
 
-Any web page can have the browser that shows it send requests to any address that this browser
-reaches: to a node on the same machine, or behind the company's firewall. The browser says so, in
-fields that no page can change (Fetch, https://fetch.spec.whatwg.org):
+Any web page can make a browser send requests to any address that the browser can reach, including a
+node on the same machine or behind a firewall. The browser describes such requests in headers that
+pages cannot change (Fetch, https://fetch.spec.whatwg.org):
 
-1. ``Sec-Fetch-Site`` says how the page that asks is related to the node. It comes over TLS, and
-   from the node's own machine.
-2. ``Origin`` names that page: with every write, and every read that it wants to see.
-3. Over plain HTTP an image or a script of another page comes without either. The page cannot see
-   what it was answered; ``Cross-Origin-Resource-Policy`` hides whether there was anything, too.
+1. ``Sec-Fetch-Site`` gives the relation between the page and the node. It is sent over TLS and to
+   localhost.
+2. ``Origin`` names the page. It is sent with every write, and every read that the page can inspect.
+3. Over plain HTTP, a cross-site image or script request has neither header. The page cannot read
+   the response, and ``Cross-Origin-Resource-Policy`` also hides whether the resource exists.
 
-A page can also have the name that it came from mean the node's address from now on (DNS rebinding).
-Then it is the node's own page, for the browser. But the browser says that name, as ``Host``, and an
-attacker has none that the node knows.
+With DNS rebinding, a page makes its own host name resolve to the node, so that the browser treats
+the node as same-origin. The browser still sends that name as ``Host``, and the node rejects names
+that it does not know.
 
-``Accept-Language`` tells browsers from programs. Node.js has it too, with ``Sec-Fetch-Mode`` and
-without ``Sec-Fetch-Site``, as no browser does. Programs may ask by any name, and by no page.
+``Accept-Language`` distinguishes browsers from programs. Node.js sends it too, but with
+``Sec-Fetch-Mode`` and without ``Sec-Fetch-Site``, which no browser does. Programs are not checked.
 """
 
 from __future__ import annotations
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
     import falcon
 
 FOREIGN_PAGE = "foreign_page"
-"""The code of what is refused here."""
+"""The error code of requests rejected here."""
 
 _LINKED = frozenset(
     {"/", "/health", "/leader", "/livez", "/members", "/metrics", "/readyz", "/status", "/version"}
 )
-"""What other pages may link to. It tells nothing of keys, not even by whether it is there."""
+"""Paths that other sites may link to. They reveal nothing about keys, even by their status."""
 
 _SHOWN = (
     "ETag, Retry-After, X-Applied-Index, X-Consistency, X-Raft-Leader, X-Raft-Term, X-Replayed, "
@@ -52,7 +52,7 @@ _ALLOWED = (
 
 
 def is_browser(environ: Mapping[str, str]) -> bool:
-    """Whether a request looks like a browser's; ``fast_parser.py`` goes by the same fields."""
+    """Return whether a request looks like a browser's. ``fast_parser.py`` uses the same headers."""
     return (
         "HTTP_ORIGIN" in environ
         or "HTTP_SEC_FETCH_SITE" in environ
@@ -61,10 +61,10 @@ def is_browser(environ: Mapping[str, str]) -> bool:
 
 
 class Browsers:
-    """Refuses what browsers may not ask for: Falcon's middleware, before anything is done.
+    """Falcon middleware that rejects disallowed browser requests before any handler runs.
 
-    ``names`` are hosts that the node was told, ``origins`` the pages that may ask, like
-    ``https://a.example``; ``certified`` gives the names in its certificate, as they are now.
+    ``names`` are the node's configured host names. ``origins`` are the allowed pages, such as
+    ``https://a.example``. ``certificate_names`` returns the host names in the current certificate.
     """
 
     def __init__(
@@ -78,7 +78,7 @@ class Browsers:
         self._certified = certified
 
     def process_request(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Let it pass, or answer a question about what may pass; raises a Problem."""
+        """Accept the request or respond to a CORS preflight; raises Problem otherwise."""
         environ = req.env
         if not is_browser(environ):
             return
@@ -91,18 +91,18 @@ class Browsers:
         name = _name_in(host)
         if not (_is_address(name) or self._knows(name)):
             raise _refusal(
-                f"a browser calls this node {host[:100]}, which it was not told; "
+                f"a browser used the unknown host name {host[:100]} for this node; "
                 f"open it by its IP address, or start it with --allow-origin {req.scheme}://{host[:100]}"
             )
         if _is_for_another_page(req, host):
             origin = environ.get("HTTP_ORIGIN", "null")[:100]
-            cure = "" if origin == "null" else f"; --allow-origin {origin} would let it"
-            raise _refusal(f"another web page has asked for this{cure}")
+            cure = "" if origin == "null" else f"; --allow-origin {origin} would allow it"
+            raise _refusal(f"this request came from another web page{cure}")
 
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
     ) -> None:
-        """Say who may see the answer."""
+        """Add the headers that control which pages may read the response."""
         if not is_browser(req.env):
             return
         origin = req.env.get("HTTP_ORIGIN", "")
@@ -131,7 +131,7 @@ def _is_for_another_page(req: falcon.Request, host: str) -> bool:
         and environ.get("HTTP_SEC_FETCH_DEST") == "document"
         and req.path in _LINKED
     )
-    return site not in {"same-origin", "none"} and not is_link  # none: a person has typed it
+    return site not in {"same-origin", "none"} and not is_link  # none: the user typed the URL
 
 
 def _refusal(detail: str) -> Problem:
@@ -139,7 +139,7 @@ def _refusal(detail: str) -> Problem:
 
 
 def _name_in(where: str) -> str:
-    """Give the host of ``host:port``, or of an origin."""
+    """Return the host name in ``host:port`` or in an origin."""
     return re.sub(r":[0-9]*$", "", where.rpartition("://")[2]).removesuffix(".").lower()
 
 

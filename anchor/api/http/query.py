@@ -1,4 +1,4 @@
-"""Numbers and times as people write them in a query."""
+"""Parses revisions and durations in query strings."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ _UNITS = {b"ms": 0.001, b"s": 1.0, None: 1.0, b"m": 60.0, b"h": 3600.0}
 
 
 def revision_of(text: bytes, name: str) -> int:
-    """Read a revision; raises a Problem."""
+    """Parse a revision; raises Problem."""
     if not _REVISION.fullmatch(text) or not int(text):
-        raise bad_request(f"{name} is not a whole number from 1 on")
+        raise bad_request(f"{name} is not a positive integer")
     return int(text)
 
 
 def seconds_of(text: bytes, name: str) -> float:
-    """Read a time: a plain number is seconds. Raises a Problem."""
+    """Parse a duration into seconds, the default unit; raises Problem."""
     found = _SECONDS.fullmatch(text)
     if found is None:
-        raise bad_request(f"{name} is not a time, like 30s or 5m")
+        raise bad_request(f"{name} is not a duration, such as 30s or 5m")
     return float(found[1]) * _UNITS[found[2]]

@@ -1,4 +1,4 @@
-"""What a request asks for in its header fields: either path gathers it."""
+"""The parsed request headers that both the fast path and the Falcon path produce."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class ConditionFields(NamedTuple):
-    """On what conditions a request shall be done; None for a field that is not there."""
+    """The raw precondition and idempotency headers. A missing header is None."""
 
     if_match: bytes | None = None
     if_none_match: bytes | None = None
@@ -29,14 +29,13 @@ CONDITION_NAMES = (
     "X-Acked",
     "Idempotency-Key",
 )
-"""The names of those fields, in their order."""
+"""The header names, in the order of the fields of ``ConditionHeaders``."""
 
 
 class Asked(NamedTuple):
-    """What the fields say that mean something under ``/kv/``.
+    """The headers that apply to ``/kv/`` requests, with surrounding whitespace removed.
 
-    Their values are as they were sent, less the blanks around them. ``conditions`` is None where
-    there is none of them, as in most requests.
+    ``conditions`` is None if the request has no condition headers, which is the usual case.
     """
 
     consistency: bytes | None = None
@@ -45,18 +44,18 @@ class Asked(NamedTuple):
 
 
 class WriteConditions(NamedTuple):
-    """What the fields mean to a write. At most one of session and key is there."""
+    """The parsed conditions of a write. At most one of ``session`` and ``key_digest`` is set."""
 
     condition: Condition | None
-    session: bytes | None  # its id
+    session: bytes | None  # the session id
     sequence: int
-    kept: int  # answers, of the session
+    kept: int  # how many results the session must retain
     key_digest: bytes | None  # of the idempotency key
 
 
 AskedValues: TypeAlias = "tuple[bytes | None, bool, ConditionFields | WriteConditions | None]"
-"""``Asked`` without names, which take longer to make; a place in a session may be read."""
+"""``RequestHeaders`` as a cheaper plain tuple, in which session headers may already be parsed."""
 
-# The state machine has the same. But the parent process reads this file, and shall not load that.
+# Duplicated from the state machine, which the parent process must not import.
 named: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
-"""Makes a NamedTuple of a tuple as its ``_make`` does, in half the time."""
+"""Builds a NamedTuple from a tuple like ``_make``, in half the time."""

@@ -1,4 +1,4 @@
-"""Answers, and what is answered instead of a result: problems (RFC 9457)."""
+"""HTTP responses, and errors as problem details (RFC 9457)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
     from anchor.node.reads.stream import ResponseStream
 
-# RFC 9110's names; Python's depend on its version.
+# The reason phrases of RFC 9110; Python's vary by version.
 TITLES = {status.value: status.phrase for status in HTTPStatus} | {
     413: "Content Too Large",
     422: "Unprocessable Content",
@@ -24,9 +24,9 @@ _STATUS_LINES = {
 
 
 class Answer(NamedTuple):
-    """What to send. Both paths to it send the same.
+    """A complete response, used by both the fast path and Falcon.
 
-    ``headers`` are complete lines, each with its CRLF; framing and Date are the sender's business.
+    ``headers`` holds complete lines, each ending in CRLF. The sender adds framing and Date.
     """
 
     status: int
@@ -43,10 +43,10 @@ class StreamedAnswer(NamedTuple):
 
 
 class Problem(Exception):  # noqa: N818 - RFC 9457's own word
-    """A request that gets no result. ``str()`` is one sentence for a person.
+    """An error response. ``str()`` returns a human-readable sentence.
 
-    ``lines`` are more of the answer's headers, ``more`` is more of its body. ``revision``: the one
-    that it is as of, if that is not the present one.
+    ``headers`` holds extra header lines and ``extra`` holds extra JSON fields. ``revision`` is the
+    revision that the error refers to, or 0 for the current one.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
         self.revision = 0
 
     def answer(self, leader_id: str | None) -> Answer:
-        """Render it as problem+json. The type is ``about:blank``: ``code`` says what it is."""
+        """Render as problem+json. The type is ``about:blank``; ``code`` identifies the error."""
         headers = b"Content-Type: application/problem+json\r\n" + self.lines
         if self.retryable and self.status == HTTPStatus.SERVICE_UNAVAILABLE:
             headers += b"Retry-After: 1\r\n"
@@ -85,45 +85,43 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
 
 
 def ok() -> Answer:
-    """Say that it is done."""
+    """Return a plain ``200 OK``."""
     return Answer(200, b"Content-Type: text/plain; charset=utf-8\r\n", b"OK")
 
 
 def json_answer(content: Mapping[str, object]) -> Answer:
-    """Give a JSON object that no cache may keep."""
+    """Return an uncacheable JSON response."""
     headers = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
     return Answer(200, headers, json.dumps(content).encode() + b"\n")
 
 
 def bad_request(detail: str) -> Problem:
-    """Refuse what makes no sense."""
+    """Return a 400 error."""
     return Problem(400, "bad_request", detail)
 
 
 def bad_idempotency_key() -> Problem:
-    """Refuse a key that is none."""
-    detail = (
-        "Idempotency-Key is not 1 to 255 visible ASCII characters; blanks and commas go in quotes"
-    )
+    """Return the error for a malformed Idempotency-Key."""
+    detail = "Idempotency-Key is not 1 to 255 visible ASCII characters; quote spaces and commas"
     return Problem(400, "bad_idempotency_key", detail)
 
 
 def not_found(detail: str) -> Problem:
-    """Say that there is no such thing."""
+    """Return a 404 error."""
     return Problem(404, "not_found", detail)
 
 
 def method_not_allowed(method: str, allow: str) -> Problem:
-    """Refuse a method, naming those that there are."""
+    """Return a 405 error that lists the allowed methods."""
     detail = f"this path takes {allow}, not {method[:20]}"
     return Problem(405, "method_not_allowed", detail, lines=f"Allow: {allow}\r\n".encode())
 
 
 def on_the_wire(answer: Answer, date_line: bytes, *, without_body: bool, close: bool) -> bytes:
-    """Turn an answer into the bytes of an HTTP/1.1 response."""
+    """Serialize a response as HTTP/1.1."""
     status, headers, body = answer
     connection = b"Connection: close\r\n" if close else b""
-    if status == 304:  # RFC 9110 §15.4.5: it ends with its header
+    if status == 304:  # RFC 9110 §15.4.5: a 304 has no body
         return b"%s%s%s%s\r\n" % (_STATUS_LINES[status], date_line, headers, connection)
     return b"%s%s%sContent-Length: %d\r\n%s\r\n%s" % (
         _STATUS_LINES[status],
@@ -146,8 +144,8 @@ def chunked_head(answer: StreamedAnswer, date_line: bytes, *, close: bool) -> by
 
 
 def send(answer: Answer | StreamedAnswer, resp: falcon.Response) -> None:
-    """Hand an answer to Falcon."""
-    resp.status = f"{answer.status} {TITLES[answer.status]}"  # Falcon has names of its own
+    """Copy a response into Falcon's response object."""
+    resp.status = f"{answer.status} {TITLES[answer.status]}"  # Falcon's reason phrases differ
     for line in answer.headers.decode("latin-1").splitlines():
         name, _, value = line.partition(": ")
         resp.set_header(name, value)

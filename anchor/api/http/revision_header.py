@@ -1,4 +1,4 @@
-"""Whether this cluster counts its changes, which all that is about revisions needs."""
+"""The ``X-Revision`` header, and the check that the cluster supports revisions."""
 
 from __future__ import annotations
 
@@ -12,14 +12,11 @@ if TYPE_CHECKING:
 
 
 def check_history(store: Store, timeout_seconds: float) -> None:
-    """Raise a NodeError if a member of the cluster knows no revisions, or nobody can tell.
-
-    Afterwards this node has one.
-    """
+    """Raise NodeError unless all members support revisions. On success this node has a revision."""
     if not counts_revisions(store, timeout_seconds):
         raise UpgradeInProgress
 
 
 def revision_line(revision: int) -> bytes:
-    """Give the line of an answer's head that says its revision; nothing while there are none."""
+    """Return the ``X-Revision`` header line, or b"" if there are no revisions yet."""
     return b"X-Revision: %d\r\n" % revision if revision else b""

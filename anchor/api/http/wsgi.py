@@ -1,4 +1,4 @@
-"""What a request that Falcon carries asks for, and its body."""
+"""Reads the headers and body of a request that is served through Falcon."""
 
 from __future__ import annotations
 
@@ -15,22 +15,22 @@ if TYPE_CHECKING:
     import falcon
 
 CERTIFIED = "anchor.user"
-"""Has the user in the client's certificate; "" if there is none."""
+"""Environ key for the user in the client certificate, or "" if there is none."""
 
 CONNECTION = "anchor.connection"
-"""Has the ``Connection`` of the request. It is missing under another WSGI server."""
+"""Environ key for the request's ``Connection``. It is missing under another WSGI server."""
 
 RERUN = "anchor.rerun"
-"""Is set when a GET runs a second time, after it has waited for memory for its response."""
+"""Environ key that is set when a GET runs again after waiting for response memory."""
 
-TOLD = "anchor.told"
-"""Has the JSON that came with a request, once it was read."""
+TOLD = "anchor.json_body"
+"""Environ key for the JSON body, once it has been read."""
 
 _CONDITION_VARIABLES = [f"HTTP_{name.upper().replace('-', '_')}" for name in CONDITION_NAMES]
 
 
 def asked_of(environ: Mapping[str, str]) -> Asked:
-    """Gather what a request asks for."""
+    """Extract the headers that apply to ``/kv/`` requests."""
     consistency, accept, *conditions = (
         None if value is None else value.encode("latin-1")
         for value in map(environ.get, ("HTTP_X_CONSISTENCY", "HTTP_ACCEPT", *_CONDITION_VARIABLES))
@@ -40,13 +40,13 @@ def asked_of(environ: Mapping[str, str]) -> Asked:
 
 
 def body_of(req: falcon.Request, too_large: Problem, limit: int) -> bytes:
-    """Read a request's body whole, within a limit."""
+    """Read a whole request body; raises ``too_large`` if it exceeds the limit."""
     declared = req.env.get("CONTENT_LENGTH")
     return read_body(req.env["wsgi.input"], int(declared) if declared else None, too_large, limit)
 
 
 def json_body_of(req: falcon.Request, limit: int) -> bytes:
-    """Read a body that is JSON, or nothing, whole."""
-    too_large = Problem(413, "body_too_large", f"at most {limit} bytes make sense here")
+    """Read a whole JSON body, which may be empty, without parsing it."""
+    too_large = Problem(413, "body_too_large", f"the body may have at most {limit} bytes")
     body = req.env[TOLD] = body_of(req, too_large, limit)
     return body

@@ -1,12 +1,13 @@
-"""``POST /kv``: writes many keys, given as lines, in bounded memory.
+"""``POST /kv``: imports many keys from NDJSON in bounded memory.
 
-The lines are done in their order, in entries of up to :data:`ENTRY_LINES`. One entry is committed
-while the next one gathers; it is handed over when the one before is applied, so whatever ends a
-load ends it between two entries, and the answer can say where. A key may come again in an entry:
-nobody sees the state amid one, and no line is answered with an ETag, so none names two values.
+Lines are applied in order, in log entries of up to :data:`ENTRY_LINES`. One entry is committed
+while the next is filled, and the next is proposed only after the previous one is applied. An import
+therefore always stops between two entries, and the response can report where. A key may repeat
+within an entry: intermediate states are invisible and no line gets an ETag, so no ETag identifies
+two values.
 
-To send answered lines again does no harm, unless somebody else wrote those keys meanwhile: each
-line says what shall be, not what shall change.
+Resending applied lines is harmless unless another client has written those keys since, because each
+line sets a state rather than modifying one.
 """
 
 from __future__ import annotations
@@ -38,25 +39,25 @@ if TYPE_CHECKING:
 ENTRY_LINES = 2000
 ENTRY_BYTES = 512 << 10
 LOADS_MAX = 16
-"""At once, for each holds what it has read ahead."""
+"""The limit on concurrent imports, each of which buffers the lines that it has read ahead."""
 
 _PIECE_BYTES = 64 << 10
 
 
 class Loads:
-    """All that are under way on this node."""
+    """Runs the imports of this node and limits their number."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
         self._store = store
         self._limits = limits
         self._count = 0
-        # One entry of one load at a time: more would be no faster, and hold all other clients up.
+        # Only one import commits at a time: more would be no faster and would delay other clients.
         self._turn = BoundedSemaphore()
 
     def __call__(self, read: Callable[[int], bytes]) -> Answer:
-        """Take all lines that ``read`` gives, and answer with counts; raises a Problem."""
+        """Import all lines that ``read`` returns and respond with counts; raises Problem."""
         if self._count >= LOADS_MAX:
-            detail = f"{LOADS_MAX} bodies of lines are being read already; nothing was done"
+            detail = f"{LOADS_MAX} imports are already running; nothing was done"
             raise Problem(503, "overloaded", detail, retryable=True)
         self._count += 1
         try:
@@ -66,27 +67,27 @@ class Loads:
 
 
 class Load:
-    """One body of lines on its way into the log."""
+    """One import request."""
 
     def __init__(self, store: Store, limits: Limits, turn: BoundedSemaphore) -> None:
         self._store = store
         self._turn = turn
         self._timeout = limits.request_timeout
         self._lines = Lines(limits)
-        # What gathers for the next entry.
+        # The batch being filled for the next entry.
         self._commands: list[bytes] = []
-        self._numbers: list[int] = []  # of their lines
+        self._numbers: list[int] = []  # the line number of each command
         self._size_bytes = 0
-        # What is being committed, and its last line.
+        # The batch being committed, and its last line number.
         self._committing: gevent.Greenlet[..., Problem | None] | None = None
         self._committing_to = 0
         self._lines_done = 0
         self._lines_unknown = 0
-        self._refused_line = 0  # one whose key cannot end as it says
-        self._revision = 0  # of the last that is done
+        self._refused_line = 0  # a line whose key could not be attached to its session
+        self._revision = 0  # of the last applied batch
 
     def run(self, read: Callable[[int], bytes]) -> Answer:
-        """Do all lines; a Problem says how far it got. What came before a bad line is done."""
+        """Apply all lines before the first invalid one. A Problem reports how many were applied."""
         stopped: Problem | None = None
         for act in (partial(self._take_all, read), self._hand_over, self._settle):
             try:
@@ -94,7 +95,7 @@ class Load:
             except Problem as problem:
                 stopped = stopped or problem
         if stopped is not None:
-            if self._lines_done:  # it was told of the lines alone that it refused
+            if self._lines_done:  # "nothing was done" applies only to the rejected batch
                 after = f"nothing after line {self._lines_done} was done"
                 stopped.args = (str(stopped).replace("nothing was done", after),)
             stopped.more = {"lines_done": self._lines_done, "lines_unknown": self._lines_unknown}
@@ -120,7 +121,7 @@ class Load:
             self._take(rest + b"\n")
 
     def _take(self, block: bytes) -> None:
-        """Gather the writes of some whole lines, and hand over each time it is enough."""
+        """Add complete lines to the batch, and submit the batch whenever it is full."""
         for command in self._lines.read(block):
             if len(self._commands) == ENTRY_LINES or self._size_bytes + len(command) > ENTRY_BYTES:
                 self._hand_over(but_for=1)
@@ -129,7 +130,7 @@ class Load:
             self._size_bytes += len(command)
 
     def _hand_over(self, *, but_for: int = 0) -> None:
-        """Begin to commit what has gathered: all lines read so far, but for the last ones."""
+        """Start committing the batch, which covers all lines read except the last ``exclude``."""
         self._settle()
         if not self._commands:
             return
@@ -138,7 +139,7 @@ class Load:
         self._commands, self._numbers, self._size_bytes = [], [], 0
 
     def _commit(self, commands: list[bytes], numbers: list[int]) -> Problem | None:
-        """Not raised, as nobody may be there yet to catch it."""
+        """Commit a batch. Errors are returned, because nothing may be waiting to catch them yet."""
         try:
             if self._lines.some_end:
                 check_history(self._store, self._timeout)
@@ -148,12 +149,12 @@ class Load:
             self._refused_line = number = numbers[error.place]
             problem = why_not(error.why, ends_of_write(commands[error.place]), self._store)
             return Problem(problem.status, problem.code, f"line {number}: {problem}")
-        except Exception as error:  # noqa: BLE001 - whatever it is, it becomes an answer
+        except Exception as error:  # noqa: BLE001 - every error becomes a response
             return as_problem(error)
         return None
 
     def _settle(self) -> None:
-        """Wait for what is being committed; raises the Problem if it was not."""
+        """Wait for the batch being committed; raises Problem if it failed."""
         if self._committing is None:
             return
         problem, self._committing = self._committing.get(), None
@@ -164,5 +165,5 @@ class Load:
             self._lines_done = self._refused_line - 1
         if self._refused_line or problem.code == CommitUnknown.code:
             self._lines_unknown = self._committing_to - self._lines_done
-        self._commands = []  # what comes behind a gap is not done
+        self._commands = []  # nothing after a failed batch is applied
         raise problem

@@ -1,4 +1,4 @@
-"""``/kv`` itself: lists keys, and writes many in one request."""
+"""``/kv``: lists, exports, imports and deletes many keys in one request."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 NDJSON = "application/x-ndjson"
 
-# What asks for more than that something be written.
+# Headers that make a write conditional or partial, which an import does not support.
 _CONDITIONS = (*CONDITION_NAMES, "Content-Range")
 
 
@@ -40,7 +40,7 @@ class ManyKeys:
         self._delete = Deletions(store, limits.request_timeout)
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """List keys; or with values, as lines, where those are asked for."""
+        """List keys, or export keys and values if the client accepts NDJSON."""
         consistency = consistency_in(req)
         if NDJSON in map(_media_type, req.accept.split(",")):
             self._export(req, resp, consistency)
@@ -63,10 +63,10 @@ class ManyKeys:
         resp.stream = EntryLines(entries)
         if req.method == "HEAD":
             entries.close()
-            resp.stream = iter(())  # as for a backup
+            resp.stream = iter(())  # no stream at all would send Content-Length: 0
 
     def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Write what the lines of the body say."""
+        """Import the NDJSON lines in the body."""
         parameters_of(query_of(req), ())
         if _media_type(req.content_type or "") != NDJSON:
             raise Problem(415, "unsupported_media_type", f"many keys are written as {NDJSON}")
@@ -78,13 +78,13 @@ class ManyKeys:
         self._say_state(resp)
 
     def on_delete(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Delete the keys below a prefix, as many as one command may."""
+        """Delete the keys with a prefix, up to the limit of one command."""
         asked = parameters_of(query_of(req), ("prefix", "all"))
         prefix = asked.get("prefix", b"")
         if asked.get("all", b"false") not in {b"true", b"false"} or (
             bool(prefix) == (asked.get("all") == b"true")
         ):
-            detail = "give the prefix of the keys to delete; all keys go with all=true"
+            detail = "give the prefix of the keys to delete; use all=true to delete all keys"
             raise bad_request(f"{detail}; nothing was done")
         send(self._delete(prefix, asked_of(req.env).conditions), resp)
         resp.set_header("X-Applied-Index", str(self._store.applied_index))
@@ -96,41 +96,41 @@ class ManyKeys:
 
 
 class EntryLines:
-    """Keys and values as lines, made while they are sent."""
+    """Streams keys and values as NDJSON."""
 
     def __init__(self, entries: Entries) -> None:
         self._entries = entries
 
     def __iter__(self) -> Iterator[bytes]:
-        """Give some lines at a time, or a part of a long one, and others a turn between."""
+        """Yield batches of lines, or parts of a long line, letting other requests run between."""
         for entries in self._entries:
-            *others, last = entries  # only the last of some can be large
+            *others, last = entries  # only the last entry of a batch can be large
             if len(last[1]) <= PIECE_CHARACTERS:
                 yield write_lines(entries)
                 continue
-            if others:  # nothing at all would end a chunked body
+            if others:  # an empty chunk would end the response
                 yield write_lines(others)
             for part in write_line(last):
                 yield part
                 give_way()
 
     def close(self) -> None:
-        """Let go of the state."""
+        """Release the snapshot."""
         self._entries.close()
 
 
 def _media_type(element: str) -> str:
-    """Give the type that an element of Accept, or a Content-Type, names."""
+    """Return the media type in an Accept element or a Content-Type, without parameters."""
     return element.partition(";")[0].strip().lower()
 
 
 def consistency_in(req: falcon.Request) -> Consistency:
-    """Read how fresh an answer has to be; raises a Problem."""
+    """Parse the X-Consistency header; raises Problem."""
     asked = req.get_header("X-Consistency")
     return consistency_of(None if asked is None else asked.encode("latin-1"))
 
 
 def query_of(req: falcon.Request) -> bytes:
-    """Give what follows the question mark, as it was sent."""
+    """Return the raw query string."""
     query: str = req.env["QUERY_STRING"]
     return query.encode("latin-1")

@@ -1,6 +1,6 @@
-"""Says what somebody sent instead of lines of JSON, and how to convert it.
+"""Recognizes import input that is not NDJSON and suggests how to convert it.
 
-Only what was refused gets here, so this may look at it for as long as it likes.
+Only rejected input reaches this module, so speed is not a concern.
 """
 
 from __future__ import annotations
@@ -10,11 +10,11 @@ import re
 
 _CODE_PAGE = "it is not UTF-8; save the file as UTF-8"
 _UTF_16 = "it is UTF-16, as Windows writes it; save the file as UTF-8"
-_NO_TEXT = "it is no text; `anchor.pyz import --help` says what is taken"
-OLD_MAC = "its lines end as on old Macs; save it with the line ends of Unix or Windows"
-_ARRAY = "it is a JSON array; a line for each element makes it right: jq -c '.[]'"
-_SPREAD = "it goes on over several lines; an object a line makes it right: jq -c ."
-# To convert these takes more than a line of jq: quotes, separators in them, marks, line ends.
+_NO_TEXT = "it is not text; `anchor.pyz import --help` lists the accepted formats"
+OLD_MAC = "it has old Mac (CR) line endings; save it with Unix or Windows line endings"
+_ARRAY = "it is a JSON array; convert it to one element per line: jq -c '.[]'"
+_SPREAD = "it spans several lines; convert it to one object per line: jq -c ."
+# These formats need more than a jq one-liner, because of quoting, BOMs and line endings.
 _ENV = (
     "it looks like a .env file; `anchor.pyz import` takes those; a value with signs like $, # or "
     '" in it belongs in single quotes'
@@ -23,31 +23,31 @@ _CSV = (
     "it looks like a table; `anchor.pyz import` takes those of two columns whose first line is "
     "key,value, without blanks"
 )
-_MAP = "it is an object of many keys; a line for each makes it right: jq -c 'to_entries[]'"
+_MAP = "it is an object of many keys; convert it to one key per line: jq -c 'to_entries[]'"
 _TYPES = {int: "a number", float: "a number", bool: "true or false"}
 _END_CHARACTERS = 1000  # Only the two ends of a longer line are examined.
 
-# How files begin that are no text.
+# The magic numbers of binary files.
 _FILES = (
     (b"\x1f\x8b", "it is compressed; unpack it with gunzip"),
     (b"PK\x03\x04", "it is a workbook or another zip file; save the table as CSV, in UTF-8"),
     (b"\x89anchor", "it is a backup; `anchor.pyz snapshot restore` takes those"),
 )
-# What a line looks like, and what helps; the first that fits.
+# Line patterns and their hints. The first match is used.
 _CURES = (
     (r"\[", _ARRAY),
     (r"\{\s*[\u201c\u201d\u201e\u2018\u2019']", 'JSON is written with plain double quotes: "'),
     (
         r'(?>([^"\u00a0]|"([^"\\]|\\.)*")*)\u00a0',
-        "there is a no-break space; type a blank in its place",
+        "there is a no-break space; replace it with a normal space",
     ),
     (r"\{[^{}]*\}\s*\{", "it has several objects; curl keeps their lines only with --data-binary"),
     (
         r'"[A-Z]\w+" : ',
         "it looks like etcdctl's fields; `anchor.pyz import` takes what -w json prints",
     ),
-    (r'[{}\]],?$|"[^"]*"\s*:', _SPREAD),  # a part of what was printed for people to read
-    (r"\{.*,\s*\}?$", "there is a comma too many"),
+    (r'[{}\]],?$|"[^"]*"\s*:', _SPREAD),  # part of pretty-printed JSON
+    (r"\{.*,\s*\}?$", "there is a trailing comma"),
     (r"```|#|//|/\*", "JSON has neither comments nor fences; leave that line out"),
     (r"(export\s+)?[A-Za-z_][\w.-]*\s*=", _ENV),
     (r"[^{}\[\],;\t]+[,;\t]", _CSV),
@@ -56,7 +56,7 @@ _CURES = (
 
 
 def cure_of_text(line: bytes) -> str:
-    """Say what a line is that is not JSON, and what helps; nothing if that cannot be told."""
+    """Return a hint for a line that is not JSON, or "" if its format is not recognized."""
     for beginning, cure in _FILES:
         if line.startswith(beginning):
             return cure
@@ -76,15 +76,15 @@ def cure_of_text(line: bytes) -> str:
 
 
 def is_utf_16(text: bytes) -> bool:
-    """Whether it is what editors on Windows call Unicode."""
+    """Return whether the text looks like UTF-16, which Windows editors call "Unicode"."""
     if text.startswith((b"\xff\xfe", b"\xfe\xff")):
         return True
-    # Without a mark: the other half of most characters is zero, and never two in a row.
+    # Without a BOM: one byte of most characters is zero, but never two bytes in a row.
     return 0 < len(text) <= 4 * text.count(b"\0") and b"\0\0" not in text
 
 
 def cure_of_fields(fields: dict[str, object], known: set[str]) -> str:
-    """Say what is wrong with the fields of an object, and what helps."""
+    """Return a hint for a JSON object that has the wrong fields."""
     if "kvs" in fields:
         return "it is what etcdctl prints; `anchor.pyz import` takes the file as it is"
     if {"key", "flags", "value"} <= fields.keys():
@@ -100,7 +100,7 @@ def cure_of_fields(fields: dict[str, object], known: set[str]) -> str:
 
 
 def _is_map(fields: dict[str, object]) -> bool:
-    """Whether its names are keys: none of them means anything here."""
+    """Return whether the object maps keys to values instead of using the import fields."""
     names = {name.lower() for name in fields}
     is_plain = all(isinstance(value, str | int | float) for value in fields.values())
     return bool(names) and is_plain and names.isdisjoint({"key", "value", "delete"})

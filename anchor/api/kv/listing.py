@@ -1,4 +1,4 @@
-"""``GET /kv``: lists keys in order, a page at a time."""
+"""``GET /kv``: lists keys in order, one page at a time."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class Listing:
         self._timeout = limits.request_timeout
 
     def __call__(self, query: bytes, consistency: Consistency) -> Answer:
-        """Answer; raises a Problem or a NodeError."""
+        """Return one page; raises Problem or NodeError."""
         asked = parameters_of(query, _PARAMETERS)
         keys = KeyRange(*(asked.get(name, b"") for name in ("prefix", "after", "delimiter")))
         limit = limit_of(asked.get("limit", b"%d" % KEYS_MAX))
@@ -59,7 +59,7 @@ class Listing:
         return Answer(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
 
     def revision_in(self, asked: dict[str, bytes]) -> int:
-        """Give the revision that is asked for; 0 if none is. Raises a Problem or a NodeError."""
+        """Return the requested revision, or 0 if there is none; raises Problem or NodeError."""
         if "revision" not in asked:
             return 0
         check_history(self._store, self._timeout)
@@ -85,14 +85,14 @@ def _entry_of(
 
 
 def limit_of(text: bytes) -> int:
-    """Read how many are asked for; raises a Problem."""
+    """Parse the ``limit`` parameter; raises Problem."""
     if not _LIMIT.fullmatch(text) or int(text) > KEYS_MAX:
         raise bad_request(f"limit is not a whole number from 1 to {KEYS_MAX}")
     return int(text)
 
 
 def parameters_of(query: bytes, known: Sequence[str]) -> dict[str, bytes]:
-    """Read a query as forms write it: a plus is a blank. Raises a Problem."""
+    """Parse a form-encoded query, in which a plus is a space; raises Problem."""
     parameters: dict[str, bytes] = {}
     for field in filter(None, query.split(b"&")):
         encoded_name, _, value = field.partition(b"=")
@@ -101,7 +101,7 @@ def parameters_of(query: bytes, known: Sequence[str]) -> dict[str, bytes]:
             detail = f"there is no parameter {name[:40]!r}; there are {', '.join(known)}"
             raise bad_request(f"{detail}; a ? in a key is written %3F")
         if name in parameters:
-            raise bad_request(f"the parameter {name} is there twice")
+            raise bad_request(f"the parameter {name} appears twice")
         if BAD_ESCAPE.search(value):
             raise bad_request(f"a % in {name} is not followed by two hexadecimal digits")
         parameters[name] = unquote_to_bytes(value.replace(b"+", b" "))

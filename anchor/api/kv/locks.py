@@ -1,4 +1,4 @@
-"""``GET /locks``: who holds which lock, and who waits for it."""
+"""``GET /locks``: lists locks with their holders and waiters."""
 
 from __future__ import annotations
 
@@ -30,7 +30,6 @@ class Locks:
         self._timeout = limits.request_timeout
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """List them."""
         consistency = consistency_in(req)
         send(self._list(query_of(req), consistency), resp)
         resp.set_header("Cache-Control", "no-store")

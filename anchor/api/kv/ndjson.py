@@ -1,18 +1,16 @@
-"""Writes as lines of JSON (NDJSON): how they are read, and how entries are written.
+"""Reads and writes NDJSON, the format of bulk import and export.
 
-==================================================  ===========================================
-``{"key", "value", "key_encoding"?, "encoding"?}``  ``key`` shall have ``value``; with ``ttl`` or
-                                                    ``session`` it ends
-``{"delete", "key_encoding"?}``                     that key shall not be there
-==================================================  ===========================================
+- ``{"key", "value", "key_encoding"?, "encoding"?}`` sets a key. With ``ttl`` or ``session`` the key
+  expires.
+- ``{"delete", "key_encoding"?}`` deletes a key.
 
-An encoding is ``utf-8``, unless it says ``base64``. Empty lines are passed over.
+An encoding is ``utf-8`` (the default) or ``base64``. Empty lines are skipped.
 
-There may be millions of them, so all that arrived together are parsed in one call, as a list. That
-is as strict as one after the other: no object goes over the end of a line, since each line begins
-with a brace behind one that ends with a brace, and nothing in an object has braces of its own; nor
-does any text, which has no bare line ends. Whatever does not look like that is parsed line by line,
-and the one that is wrong is named.
+There may be millions of lines, so all lines that arrive together are parsed in one call, as a list.
+This is as strict as parsing them one by one. No object can span two lines, because every line break
+lies between a closing and an opening brace, valid objects contain no nested objects, and JSON
+strings contain no raw line breaks. Input of any other shape is parsed line by line, so that the
+error can name the line.
 """
 
 from __future__ import annotations
@@ -53,18 +51,21 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 class Lines:
-    """Reads lines. ``count`` of them made sense so far, and ``deleted`` of those delete a key."""
+    """Parses lines into commands.
+
+    ``count`` lines were valid so far, ``deleted`` of them deletes.
+    """
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
-        # What takes a byte in a value may take six here: a zero is written \u0000.
+        # One byte of a value can take six here: NUL is written \u0000.
         self.max_line_bytes = 6 * (limits.max_key_bytes + limits.max_value_bytes) + 128
         self.count = 0
         self.deleted = 0
-        self.some_end = False  # keys
+        self.some_end = False  # whether any key so far has a TTL or session
 
     def read(self, block: bytes) -> Iterator[bytes]:
-        """Give the commands that these lines mean; raises a Problem when it gets to one."""
+        """Yield the commands for these lines; raises Problem at the first invalid one."""
         if not self.count:
             block = block.removeprefix(codecs.BOM_UTF8)
         if block.isspace():
@@ -83,16 +84,16 @@ class Lines:
             raise self.refusal(problem) from None
 
     def refusal(self, problem: Problem) -> Problem:
-        """Say of which line a problem is: the one behind the last that made sense."""
+        """Return the problem prefixed with the number of the line after the last valid one."""
         return Problem(problem.status, problem.code, f"line {self.count + 1}: {problem}")
 
     def too_long(self) -> Problem:
-        """Refuse a line over the limit before it has ended."""
+        """Return the error for an unfinished line that already exceeds the limit."""
         return self.refusal(bad_request(f"it has more than {self.max_line_bytes} bytes"))
 
     def _read_each(self, block: bytes) -> Iterator[bytes]:
         for line in block.split(b"\n")[:-1]:
-            # What was put together of several files may have a mark in the middle.
+            # Concatenated files may have a BOM in the middle.
             text = line.removeprefix(codecs.BOM_UTF8)
             write = self._write_of(_parse(text)) if text.strip() else None
             self.count += 1
@@ -100,7 +101,7 @@ class Lines:
                 yield write
 
     def _write_of(self, pairs: _Pairs) -> bytes:
-        if len(pairs) == 2:  # nearly all look like this
+        if len(pairs) == 2:  # the common case
             (first, key), (second, value) = pairs
             if first == "key" and second == "value" and type(key) is type(value) is str:
                 return self._put(_encoded(key), _encoded(value))
@@ -134,7 +135,7 @@ class Lines:
 
 
 def _parse_all(block: bytes) -> list[_Pairs] | None:
-    """Parse all lines at once; None if they do not look as most do."""
+    """Parse all lines in one call; return None if they do not have the usual shape."""
     lines = block.count(b"\n")
     if block[:1] != b"{" or block[-2:] != b"}\n" or block.count(b"}\n{") != lines - 1:
         return None
@@ -154,7 +155,7 @@ def _parse(line: bytes) -> _Pairs:
     except JsonLimitError as error:
         why = f"it {error}"
     except json.JSONDecodeError as error:
-        what = error.msg.removesuffix(" at")  # as some end
+        what = error.msg.removesuffix(" at")  # some messages end in " at"
         why = f"it is not JSON: {what} at character {error.pos + 1}"
     except ValueError as error:
         why = f"it is not JSON: {error}"
@@ -177,12 +178,12 @@ def _with(why: str, cure: str) -> str:
 def _encoded(text: str) -> bytes:
     try:
         return text.encode()
-    except UnicodeEncodeError:  # "\ud800" is JSON, and half a character
-        raise bad_request("there is text that UTF-8 cannot write; use base64") from None
+    except UnicodeEncodeError:  # "\ud800" is valid JSON but an unpaired surrogate
+        raise bad_request("the text cannot be encoded as UTF-8; use base64") from None
 
 
 def bytes_of(text: str, encoding: str | None) -> bytes:
-    """Read text in an encoding, UTF-8 unless it is told; raises a Problem."""
+    """Convert text in an encoding, UTF-8 by default, to bytes; raises Problem."""
     if encoding in {None, "utf-8"}:
         return _encoded(text)
     if encoding != "base64":
@@ -190,16 +191,16 @@ def bytes_of(text: str, encoding: str | None) -> bytes:
     try:
         return a2b_base64(text, strict_mode=True)
     except (NotBase64, ValueError):
-        raise bad_request("there is text that is no base64") from None
+        raise bad_request("the text is not valid base64") from None
 
 
 def write_lines(entries: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """Write keys and values, a line each, as ``Lines`` reads them."""
+    """Encode keys and values, one line each, in the format that ``NdjsonReader`` reads."""
     return b"".join(map(_line_of, entries))
 
 
 def write_line(entry: tuple[bytes, bytes]) -> Iterator[bytes]:
-    """Write a line of a large value piece by piece, since each MiB takes 3 ms."""
+    """Encode the line of a large value in chunks, because each MiB takes 3 ms."""
     fields = _fields_of(entry)
     text, fields["value"] = fields["value"], ""
     before, after = _encode(fields).encode().split(b'"value":""', 1)

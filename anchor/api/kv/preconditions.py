@@ -1,4 +1,4 @@
-"""The conditions of a write: only if the key is as expected, and once however often it is sent."""
+"""Conditional and idempotent writes: parses their headers and maps their results to errors."""
 
 from __future__ import annotations
 
@@ -28,32 +28,32 @@ if TYPE_CHECKING:
 
 SEQUENCE_MAX = 2**63 - 1
 _DIGITS_MAX = len(str(SEQUENCE_MAX))
-# No comma: it is what two fields are joined by, and those are not one key. In quotes, as a string
-# of RFC 9651 §3.3.3 is, it may have one, and blanks. What is remembered is what was sent.
+# Commas are excluded because they join repeated headers. A quoted string (RFC 9651 §3.3.3) may
+# contain commas and spaces. The key is used exactly as it was sent.
 _IDEMPOTENCY_KEY = re.compile(rb'[!-+\--~]+|"(?:[ !#-\[\]-~]|\\["\\])*"')
 _KEY_BYTES_MAX = 255
 
 REPLAYED_LINE = b"X-Replayed: true\r\n"
 
-_KEY_REUSED = "the Idempotency-Key was another request's; nothing was done"
+_KEY_REUSED = "the Idempotency-Key was used for another request; nothing was done"
 _REFUSALS = {
     Status.SEQUENCE_GAP: (
         409, "sequence_gap", "an earlier write of the session is missing; nothing was done",
     ),
     Status.SEQUENCE_FORGOTTEN: (
-        409, "sequence_forgotten", "this write was done before, and its answer is forgotten",
+        409, "sequence_forgotten", "this write was already applied, and its result was evicted",
     ),
     Status.REUSED: (
-        422, "sequence_reused", "the X-Sequence was another request's; nothing was done",
+        422, "sequence_reused", "the X-Sequence was used for another request; nothing was done",
     ),
     Status.TOO_MANY_KEYS: (
-        503, "overloaded", "too many idempotency keys are remembered already; nothing was done",
+        503, "overloaded", "too many idempotency keys are stored already; nothing was done",
     ),
 }  # fmt: skip
 
 
 def command_on(conditions: WriteConditions, command: bytes, ends: bytes = b"") -> bytes:
-    """Have a serialized put or deletion done on these conditions, of a key that ends so."""
+    """Append the conditions and the encoded expiry to an encoded put or delete."""
     condition, session, sequence, kept, key_digest = conditions
     if condition is not None:
         command += encode_condition(condition)
@@ -66,12 +66,12 @@ def command_on(conditions: WriteConditions, command: bytes, ends: bytes = b"") -
 
 
 def refusal_on(conditions: WriteConditions, result: Result, store: Store) -> Problem:
-    """Say for a client what a result means that is not DONE."""
+    """Return the error for a result whose status is not DONE."""
     status, session = result.status, conditions.session
     if status is Status.CONDITION_FAILED:
         again = REPLAYED_LINE if result.replayed else b""
         problem = condition_failed(result.mod_index, again)
-        problem.revision = result.revision  # others may have changed the key since
+        problem.revision = result.revision  # the key may have changed since
         return problem
     if status is Status.NO_SESSION and session is not None:
         return no_session(parse_id(hexlify(session)), store)
@@ -82,7 +82,7 @@ def refusal_on(conditions: WriteConditions, result: Result, store: Store) -> Pro
 
 
 def write_conditions_of(fields: ConditionFields | WriteConditions) -> WriteConditions:
-    """Read the fields of a write, unless somebody has; raises a Problem."""
+    """Parse a write's condition headers, unless they are already parsed; raises Problem."""
     if isinstance(fields, WriteConditions):
         return fields
     if_match, if_none_match, session, sequence, acked, idempotency_key = fields
@@ -91,16 +91,14 @@ def write_conditions_of(fields: ConditionFields | WriteConditions) -> WriteCondi
         condition = condition_of(if_match, if_none_match)
     if session is None:
         if sequence is not None or acked is not None:
-            raise _bad_sequence("X-Sequence and X-Acked say nothing without X-Session")
+            raise _bad_sequence("X-Sequence and X-Acked require X-Session")
         digest = None if idempotency_key is None else _digest_of(idempotency_key)
         by_key: WriteConditions = named(WriteConditions, (condition, None, 0, 0, digest))
         return by_key
     if idempotency_key is not None:
-        raise Problem(
-            400, "session_and_key", "a write of a session needs no Idempotency-Key, nor takes one"
-        )
+        raise Problem(400, "session_and_key", "X-Session and Idempotency-Key cannot be combined")
     if sequence is None:
-        raise _bad_sequence("a write of a session needs X-Sequence")
+        raise _bad_sequence("a write in a session needs X-Sequence")
     number = _whole_number(sequence)
     if not 1 <= number <= SEQUENCE_MAX:
         raise _bad_sequence(f"X-Sequence is not a whole number from 1 to {SEQUENCE_MAX}")
@@ -113,7 +111,7 @@ def write_conditions_of(fields: ConditionFields | WriteConditions) -> WriteCondi
 
 
 def _whole_number(value: bytes) -> int:
-    """Read digits; -1 if there is anything else, or more of them than needed."""
+    """Parse a decimal number; return -1 if it is malformed, too long or has leading zeros."""
     if not value.isdigit() or len(value) > _DIGITS_MAX or (value[:1] == b"0" and value != b"0"):
         return -1
     return int(value)

@@ -1,4 +1,4 @@
-"""``GET /kv/{key}?…``: what a key was at a ``revision``, or what it will be: ``wait`` for it."""
+"""``GET /kv/{key}?…``: reads a key at a past ``revision``, or ``wait``s for it to change."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ MAX_WAIT_SECONDS = 600.0
 
 
 class KeyQueries:
-    """Answers them."""
+    """Serves single-key reads that have a query string."""
 
     def __init__(self, store: Store, limits: Limits, key_values: KeyValues, places: Places) -> None:
         self._store = store
@@ -46,7 +46,7 @@ class KeyQueries:
         self._key_values = key_values
 
     def __call__(self, target: bytes, asked: Asked, environ: Mapping[str, Any]) -> Answer:
-        """Answer; raises a Problem or a NodeError."""
+        """Return the response; raises Problem or NodeError."""
         consistency = consistency_of(asked.consistency)
         path, _, query = target.partition(b"?")
         key = key_of(path, self._limits.max_key_bytes)
@@ -54,7 +54,7 @@ class KeyQueries:
         if ("revision" in parameters) is ("wait" in parameters):
             raise bad_request("give either revision or wait; a ? in a key is written %3F")
         if "since" in parameters and "wait" not in parameters:
-            raise bad_request("since belongs to wait")
+            raise bad_request("since requires wait")
         conditions = None if asked.conditions is None else read_conditions_of(asked.conditions)
         check_history(self._store, self._limits.request_timeout)
         if "revision" in parameters:
@@ -79,7 +79,7 @@ class KeyQueries:
             raise
 
     def _was_not_there(self, key: bytes, revision: int) -> Problem:
-        """Say so, and when it was deleted: who goes back in time goes on before that."""
+        """Return a 404 with the revision of the deletion, so that a client can look before it."""
         problem = not_found(f"there was no such key at revision {revision}")
         problem.revision = revision
         deleted_revision = self._store.deleted_before(key, revision)
@@ -89,7 +89,7 @@ class KeyQueries:
 
 
 class Waiting:
-    """One client that waits for a key to be another than it knows."""
+    """One request that waits for a key to differ from the version that the client has."""
 
     def __init__(
         self,
@@ -108,12 +108,12 @@ class Waiting:
     def wait(
         self, consistency: Consistency, timeout_seconds: float, seconds: float
     ) -> KeyValue | None:
-        """Give what the key is once that is news, or when the time is up. Raises a NodeError."""
+        """Return the key once it has changed or ``seconds`` have passed; raises NodeError."""
         store = self._store
         deadline = time.monotonic() + seconds
         found = store.read(self._key, consistency, timeout_seconds)
         first = _mod_index(found)
-        if self._since is not None:  # what has changed by now was missed
+        if self._since is not None:  # so that changes after ``since`` are reported at once
             first = _mod_index(
                 store.read_as_of(self._key, self._since, Consistency.STALE, timeout_seconds)
             )
@@ -127,7 +127,7 @@ class Waiting:
         return found
 
     def _is_news(self, first: int | None, found: KeyValue | None) -> bool:
-        """Whether to answer; one that is not there is waited for, and one that was is missed."""
+        """Return whether to respond now. Creating or deleting the key also counts as a change."""
         if found is not None and self._conditions is not None:
             return self._conditions.want(found.mod_index)
         return _mod_index(found) != first
@@ -138,7 +138,7 @@ def _mod_index(found: KeyValue | None) -> int | None:
 
 
 class _Silence:
-    """The format of who only wants to know that something happened."""
+    """A watch format that encodes nothing, for a watcher that only needs to wake up."""
 
     def changes(self, _changes: Sequence[Change]) -> Iterator[bytes]:
         return iter(())
@@ -151,7 +151,7 @@ _SILENCE = _Silence()
 
 
 class _Change:
-    """The next change of a key: a :class:`anchor.node.watch.fan_out.Follower`."""
+    """A :class:`anchor.node.watch.fan_out.Follower` that waits for the next change to a key."""
 
     def __init__(self, store: Store, key: bytes, revision: int) -> None:
         self._watches = store.watches
@@ -161,7 +161,7 @@ class _Change:
         self._why: NodeError | None = None
 
     def wait(self, seconds: float) -> None:
-        """Wait until it is applied here, or so long. Raises a NodeError."""
+        """Wait until a change is applied locally or the time is up; raises NodeError."""
         if self._watches.follow(self, self._scope, _SILENCE, self._revision):
             try:
                 self._happened.wait(seconds)

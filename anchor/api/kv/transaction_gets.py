@@ -24,7 +24,7 @@ _BLOCK_CHARACTERS = 64 << 10
 
 
 class LargeGet(dict[str, object]):
-    """The result of a get without its value, which ``blocks`` reads when it is its turn."""
+    """The result of a get without its value. ``blocks`` reads the value when it is sent."""
 
     def __init__(self, store: Store, key: bytes, revision: int, context: ReadContext) -> None:
         super().__init__(named("get", "key_encoding", key))

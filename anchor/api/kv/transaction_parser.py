@@ -1,19 +1,16 @@
-"""Reads transactions as people write them, in JSON, and names the place where one is wrong.
+"""Parses JSON transactions. Errors name the position of the invalid element.
 
-==========================================  ====================================================
-``{"if": […], "then": […], "else": […]}``   each of them may be missing
-``{"key", "version": 3}``                   a condition; ``mod_revision``, ``create_revision``,
-                                            ``mod_index`` and ``value`` are compared alike
-``{"key", "version": {">": 3}}``            ``=``, ``!=``, ``<`` and ``>``
-``{"key", "prefix": true, "version": 0}``   holds if it does for all keys that begin so, and for
-                                            one that is not there if there are none
-``{"put", "value"}``                        an operation; so are the next ones. With ``ttl`` or
-                                            ``session`` the key ends
-``{"delete"}``, ``{"delete", "prefix"}``    a key, or with ``"prefix": true`` all that begin so
-``{"get"}``                                 read as of the transaction
-==========================================  ====================================================
+- ``{"if": […], "then": […], "else": […]}`` is a transaction; each list is optional.
+- ``{"key", "version": 3}`` is a comparison. ``mod_revision``, ``create_revision``, ``mod_index``
+  and ``value`` work the same way.
+- ``{"key", "version": {">": 3}}`` uses one of the operators ``=``, ``!=``, ``<`` and ``>``.
+- ``{"key", "prefix": true, "version": 0}`` must hold for all keys with the prefix. If there are
+  none, it is evaluated for a missing key.
+- ``{"put", "value"}`` writes a key, which expires if ``ttl`` or ``session`` is given.
+- ``{"delete"}`` deletes a key, or all keys with that prefix if ``"prefix"`` is true.
+- ``{"get"}`` reads a key as of the transaction.
 
-Keys and values are text, unless ``key_encoding`` or ``encoding`` says ``base64``.
+Keys and values are text unless ``key_encoding`` or ``encoding`` is ``base64``.
 """
 
 from __future__ import annotations
@@ -73,13 +70,13 @@ _NAMES = {"comparisons": "if", "success": "then", "failure": "else"}
 
 
 class Reading:
-    """Reads them within limits."""
+    """Parses transactions and enforces the key and value size limits."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
 
     def transaction_of(self, parsed: object) -> Transaction:
-        """Read one; raises a Problem."""
+        """Convert parsed JSON to a transaction; raises Problem."""
         if not isinstance(parsed, dict):
             raise bad_request("a transaction is a JSON object with if, then and else")
         _check_fields(parsed, set(_NAMES.values()))
@@ -157,7 +154,7 @@ class Reading:
 def _each(
     parsed: dict[str, object], name: str, read: Callable[[dict[str, object]], _T]
 ) -> list[_T]:
-    """Read each element of a list; a Problem says which one it is about."""
+    """Parse each element of a list. A Problem is prefixed with the element's position."""
     elements = parsed.get(name, [])
     if not isinstance(elements, list):
         raise bad_request(f'"{name}" is not a list')
@@ -176,12 +173,12 @@ def _each(
 
 
 def _check_deletions(name: str, operations: tuple[Operation, ...]) -> None:
-    """Refuse to delete the same twice: etcd's transactions may, but here it is a slip."""
+    """Reject a repeated delete. etcd allows it, but in this API it is most likely a mistake."""
     deletions: set[DeleteRange] = set()
     for number, operation in enumerate(operations):
         if isinstance(operation, DeleteRange):
             if operation in deletions:
-                why = "another operation deletes the same; nothing was done"
+                why = "another operation deletes the same keys; nothing was done"
                 raise bad_request(f"{name}[{number}]: {why}")
             deletions.add(operation)
 

@@ -1,4 +1,4 @@
-"""``POST /txn``: changes several keys at once, if they are as expected; and what belongs to it."""
+"""``POST /txn``, ``POST /compact`` and ``DELETE /kv?prefix=``."""
 
 from __future__ import annotations
 
@@ -53,11 +53,11 @@ if TYPE_CHECKING:
     from anchor.fsm import Operation
 
 MAX_BYTES = 3 << 20
-"""The size of a transaction, as it stands in the log."""
+"""The maximum size of an encoded transaction in the log."""
 
-_BODY_BYTES = 8 << 20  # the same as JSON, where some characters take several
-_FORGOTTEN = "this was done before, and what it has read is forgotten"
-_UNTOLD = "this was done; what it has read cannot be told any more"
+_BODY_BYTES = 8 << 20  # the same limit for JSON, where a byte may take several characters
+_FORGOTTEN = "this transaction was already applied, and the values that it read are compacted"
+_UNTOLD = "this transaction was applied, but the values that it read are no longer available"
 _TOO_LARGE = Problem(413, "body_too_large", f"a transaction may have at most {MAX_BYTES} bytes")
 
 
@@ -69,7 +69,7 @@ class Transactions:
         self._limits = limits
 
     def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Do it; raises a Problem or a NodeError."""
+        """Apply a transaction; raises Problem or NodeError."""
         refuse_query(req)
         body = body_of(req, _TOO_LARGE, _BODY_BYTES)
         transaction = Reading(self._limits).transaction_of(parse(body))
@@ -88,14 +88,14 @@ class Transactions:
 
 
 class Deletions:
-    """``DELETE /kv?prefix=``: deletes many keys, as many at a time as one command may."""
+    """``DELETE /kv?prefix=``: deletes keys by prefix, up to the limit of one command."""
 
     def __init__(self, store: Store, timeout_seconds: float) -> None:
         self._store = store
         self._timeout = timeout_seconds
 
     def __call__(self, prefix: bytes, conditions: ConditionFields | None) -> Answer:
-        """Delete them; raises a Problem or a NodeError."""
+        """Delete one batch and report the next remaining key; raises Problem or NodeError."""
         check_history(self._store, self._timeout)
         doomed = DeleteRange(prefix, prefix_end(prefix), MOST_KEYS)
         transaction = Transaction((), (doomed,))
@@ -103,7 +103,7 @@ class Deletions:
         (deleted,) = decode_counts(result.counts)
         try:
             found = self._store.get_first(prefix) if deleted else None
-        except NodeError:  # as where the right was taken back since: who goes on is told that
+        except NodeError:  # e.g. permission was revoked; the client's next request reports it
             found = prefix
         following = None if found is None else text_of(found)
         content: dict[str, object] = {
@@ -116,23 +116,23 @@ class Deletions:
 
 
 class Compactions:
-    """``/compact``: forgets what was before a revision."""
+    """``/compact``: discards the history before a revision."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
         self._store = store
         self._limits = limits
 
     def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Forget it, on all members; raises a Problem or a NodeError."""
+        """Compact on all members; raises Problem or NodeError."""
         refuse_query(req)
         asked = parse_object(json_body_of(req, self._limits.max_json_bytes), {"revision": float})
         revision = asked.get("revision")
         if not isinstance(revision, int) or revision < 1:
-            raise bad_request('the field "revision" is not a whole number from 1 on')
+            raise bad_request('the field "revision" is not a positive integer')
         store, timeout = self._store, self._limits.request_timeout
         check_history(store, timeout)
         if revision > store.revision:
-            # This node may be behind: what does nothing shows how far the others are.
+            # This node may be behind. An empty compaction makes it catch up.
             store.write(encode_command(Compact()), None, timeout)
         if revision > store.revision:
             raise FutureRevision(f"the newest revision is {store.revision}")
@@ -141,9 +141,9 @@ class Compactions:
 
 
 def refuse_query(req: falcon.Request) -> None:
-    """Raise a Problem if there is one: whoever wrote it expects something else to happen."""
+    """Raise Problem if there is a query string, because ignoring it would mislead the client."""
     if req.env["QUERY_STRING"]:
-        raise bad_request("there are no parameters here; nothing was done")
+        raise bad_request("this path takes no parameters; nothing was done")
 
 
 def transact(
@@ -152,11 +152,11 @@ def transact(
     fields: ConditionFields | WriteConditions | None,
     timeout_seconds: float,
 ) -> Result:
-    """Have it done, once if that is asked. Raises a Problem or a NodeError."""
+    """Apply a transaction, at most once if the headers request it; raises Problem or NodeError."""
     conditions = None if fields is None else write_conditions_of(fields)
     if conditions is not None:
         if conditions.condition is not None:
-            raise bad_request("If-Match and If-None-Match are for one key; a transaction has if")
+            raise bad_request("If-Match and If-None-Match are for one key; a transaction uses if")
         fingerprint = fingerprint_of(encode_command(transaction))
         once: InSession | ByKey | None = None
         if conditions.session is not None:
@@ -169,7 +169,7 @@ def transact(
         raise _TOO_LARGE
     result = store.transact(command, keys_of(transaction), timeout_seconds)
     if not isinstance(result, Result):
-        raise TypeError(f"a transaction was answered {result}")
+        raise TypeError(f"unexpected result of a transaction: {result}")
     if result.status is Status.IMPOSSIBLE:
         raise _impossible(transaction, result, store)
     if conditions is not None and result.status is not Status.DONE:
@@ -180,7 +180,7 @@ def transact(
 def _impossible(transaction: Transaction, result: Result, store: Store) -> Exception:
     why = Impossible(result.version)
     if why in {Impossible.NO_SESSION, Impossible.SESSION_FULL}:
-        # If there are several sessions, it is not known which; mostly there is one.
+        # The result does not identify the session. Usually there is only one.
         operations = *transaction.success, *transaction.failure
         stores = [each for each in operations if isinstance(each, StoreValue)]
         ends = [each.ends for each in stores if each.ends and each.ends.session]
@@ -190,7 +190,7 @@ def _impossible(transaction: Transaction, result: Result, store: Store) -> Excep
     if why is Impossible.FUTURE_REVISION:
         return FutureRevision(f"the newest revision is {store.revision}")
     if why is Impossible.NO_VALUE:
-        return bad_request("a key that shall keep its value has none; nothing was done")
+        return bad_request("cannot keep the value of a missing key; nothing was done")
     detail = f"it would delete more than {MOST_KEYS} keys, or 16 MiB; nothing was done"
     return Problem(400, "transaction_too_large", detail)
 
@@ -198,26 +198,27 @@ def _impossible(transaction: Transaction, result: Result, store: Store) -> Excep
 def results_of(
     store: Store, transaction: Transaction, result: Result, context: ReadContext | None = None
 ) -> list[dict[str, object]]:
-    """Say what each operation did, and read what was asked for, as of the transaction.
+    """Return the result of each operation, reading the gets as of the transaction.
 
     With a context, the result of a get that would make the response large is a ``LargeGet``.
     """
     done = transaction.success if result.existed else transaction.failure
     counts = decode_counts(result.counts)
-    # One that changed nothing has made no revision.
+    # A transaction that changed nothing created no revision.
     before = result.revision - any(counts)
     results = []
     for place, (operation, count) in enumerate(zip(done, counts, strict=True)):
         if isinstance(operation, Range):
-            # It sees what came before it, and not what comes behind.
+            # A get sees the earlier operations of the transaction, but not the later ones.
             comes_first = not _writes(done[:place], operation.key)
             as_of = before if comes_first else result.revision
             is_readable = store.remembers(as_of) or (context and context.snapshot)
             if as_of < store.compacted and (result.replayed or not is_readable):
-                raise Problem(409, "sequence_forgotten", _FORGOTTEN)  # clients: it was done
+                # to clients, this code means "applied"
+                raise Problem(409, "sequence_forgotten", _FORGOTTEN)
             try:
                 results.append(result_of_get(store, operation.key, as_of, context))
-            except NodeError:  # as where the right was taken back since
+            except NodeError:  # e.g. permission was revoked
                 if not any(counts):
                     raise
                 raise Problem(409, "sequence_forgotten", _UNTOLD) from None
@@ -230,14 +231,14 @@ def _done(store: Store, operation: Operation, count: int) -> dict[str, object]:
     if isinstance(operation, StoreValue):
         done = named("put", "key_encoding", operation.key)
         if isinstance(store, JudgedStore) and not store.judge.may_read(operation.key):
-            return {**done}  # the version would tell whether the key was there before
+            return {**done}  # the version would reveal whether the key existed
         return {**done, "version": count}
-    assert isinstance(operation, DeleteRange)  # noqa: S101 - no other is read from JSON
+    assert isinstance(operation, DeleteRange)  # noqa: S101 - the parser creates no other kind
     return {**named("delete", "key_encoding", operation.key), "deleted": count}
 
 
 def _writes(operations: tuple[Operation, ...], key: bytes) -> bool:
-    """Whether one of these writes the key."""
+    """Return whether any of these operations writes the key."""
     return any(
         each.key == key
         if isinstance(each, StoreValue) or (isinstance(each, DeleteRange) and not each.range_end)

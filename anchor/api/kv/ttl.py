@@ -1,7 +1,8 @@
-"""When a key ends: how it is asked for, and how it is told.
+"""Key expiry: parses the ``ttl`` and ``session`` parameters and describes expiry in responses.
 
-``ttl`` is a time, like 15s: the key ends so long after it was written last. ``session`` is the id
-of one, with which it ends. That id is a secret, so nobody is told more than the session's number.
+With ``ttl``, a duration such as 15s, a key expires that long after its last write. With
+``session``, it is deleted when that session ends. A session id is a secret, so responses contain
+only the session's number.
 """
 
 from __future__ import annotations
@@ -23,15 +24,15 @@ if TYPE_CHECKING:
 NAMES = ("ttl", "session")
 TTL_SECONDS_MAX = 365 * 86_400
 
-_BAD_TTL = "ttl is not a time from 1s to 8760h, like 15s or 5m"
-_BOTH = "a key ends by its ttl or with its session, not by both"
+_BAD_TTL = "ttl is not a duration from 1s to 8760h, such as 15s or 5m"
+_BOTH = "a key may have a ttl or a session, but not both"
 _FULL = (
     f"a session holds at most {MOST_HELD.keys} keys, and {MOST_HELD.size_bytes >> 20} MiB in them"
 )
 
 
 def ends_of(asked: Mapping[str, bytes]) -> Ends | None:
-    """Read what the fields ``ttl`` and ``session`` say, if there are any; raises a Problem."""
+    """Parse ``ttl`` or ``session``; return None if neither is given. Raises Problem."""
     ttl, session = map(asked.get, NAMES)
     if ttl is not None and session is not None:
         raise bad_request(_BOTH)
@@ -49,7 +50,7 @@ def ends_of(asked: Mapping[str, bytes]) -> Ends | None:
 
 
 def ends_of_texts(fields: Mapping[str, object]) -> Ends | None:
-    """Do the same for fields of a JSON object."""
+    """Parse the same parameters from the fields of a JSON object."""
     asked = {}
     for name in NAMES:
         if name in fields:
@@ -61,19 +62,20 @@ def ends_of_texts(fields: Mapping[str, object]) -> Ends | None:
 
 
 def why_not(why: int, ends: Ends | None, store: Store) -> Problem:
-    """Say why a key could not be written that shall end so; ``why`` is one of Impossible.
+    """Return the error for a key that could not be attached to its session.
 
-    The write itself may be another session's, which goes on: a client has to tell them apart.
+    ``reason`` is an ``Impossible`` value. The code starts with ``key_`` because the write itself
+    may belong to another session that is still alive, and the client must distinguish the two.
     """
     if ends is None or why != Impossible.NO_SESSION:
         return Problem(409, "session_full", _FULL)
     problem = no_session(parse_id(hexlify(ends.session)), store)
-    detail = f"the key cannot end with that session: {problem}"
+    detail = f"the key cannot be attached to that session: {problem}"
     return Problem(problem.status, f"key_{problem.code}", detail)
 
 
 def described(ending: Ending | None) -> dict[str, object]:
-    """Give the field that says by what a key ends; none if it stays."""
+    """Return the ``ends`` field of a key, or no fields if the key does not expire."""
     if ending is None:
         return {}
     if ending.session:
@@ -83,7 +85,7 @@ def described(ending: Ending | None) -> dict[str, object]:
 
 
 def described_now(ending: Ending | None, store: Store) -> dict[str, object]:
-    """Do the same for a key as it is now: in how many seconds it ends, if nobody does anything."""
+    """Like ``describe_expiry``, but with the seconds left unless the key or session is renewed."""
     fields = described(ending)
     if ending is None:
         return fields

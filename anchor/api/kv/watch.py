@@ -1,4 +1,4 @@
-"""``GET /watch``: changes as they happen, or from an earlier revision on."""
+"""``GET /watch``: streams changes, live or starting from an earlier revision."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Watch:
         self.places = places
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        """Begin to tell; raises a Problem or a NodeError."""
+        """Start a watch stream; raises Problem or NodeError."""
         query: str = req.env["QUERY_STRING"]
         asked = parameters_of(query.encode("latin-1"), _PARAMETERS)
         scope = _scope_of(asked)
@@ -59,7 +59,8 @@ class Watch:
         except NodeError as error:
             if not (as_events and error.retryable):
                 raise
-            # Whatever is not 200 is the end for a browser. So it asks again, and may get elsewhere.
+            # A browser gives up after any status but 200. This way it reconnects, perhaps
+            # elsewhere.
             form = ChangeFormat(as_events=True, chunked=False)
             place = form.awaited(int(since)) if since else b""
             resp.data = b"retry: 1000\n" + place + form.ended(error)
@@ -75,22 +76,22 @@ class Watch:
         resp.stream = TakenOver(Watcher(self, self._store, scope, form, revision))
 
     def _begin_at(self, since: int | None) -> int:
-        """Give the revision behind which to begin; raises a Problem or a NodeError."""
+        """Return the revision after which the watch starts; raises Problem or NodeError."""
         store = self._store
         check_history(store, self._limits.request_timeout)
         store.watches.check()
         if since is None:
-            # What was answered before this request is no news to whoever sent it.
+            # Skip the writes that were acknowledged before this request.
             store.read(b"", Consistency.LINEARIZABLE, self._limits.request_timeout)
             return store.revision
-        # What was changed at the oldest revision may be told, though not what was before.
+        # The changes at the compaction revision are still available, but no earlier ones.
         if since < store.compacted - 1 or not store.watches.tells_after(since):
             raise Compacted(store.compacted)
         return since
 
 
 class _Unsent(NamedTuple):
-    """What a client did not take at once: this piece, and more of that part if ``is_more``."""
+    """The part of a batch that a client has not accepted: ``chunk``, then more if ``has_more``."""
 
     piece: bytes
     is_more: bool
@@ -100,7 +101,7 @@ class _Unsent(NamedTuple):
 
 
 class Watcher:
-    """A client that follows changes. Most of the time it is told them, and its greenlet sleeps."""
+    """One HTTP watch stream. While it is synced, the hub sends events and its greenlet sleeps."""
 
     __slots__ = (
         "_connection",
@@ -115,7 +116,7 @@ class Watcher:
         "_unsent",
         "chunked",
     )
-    _connection: Connection  # once it is served
+    _connection: Connection  # set by ``serve``
 
     def __init__(
         self, owner: Watch, store: Store, scope: Scope, form: ChangeFormat, revision: int
@@ -124,7 +125,7 @@ class Watcher:
         self._store = store
         self._scope = scope
         self._form = form
-        self._revision = revision  # up to which the client knows all changes
+        self._revision = revision  # the client has all changes up to this revision
         self._unsent: _Unsent | None = None
         self._told_at = 0.0
         self._ended: NodeError | None = None
@@ -132,7 +133,7 @@ class Watcher:
         self.chunked = form.chunked
 
     def close(self) -> None:
-        """Follow no more."""
+        """Unsubscribe and release the watch slot."""
         if self._is_open:
             self._is_open = False
             self._owner.places.taken -= 1
@@ -141,14 +142,14 @@ class Watcher:
     # ----------------------------------------------------------------- on its own greenlet
 
     def serve(self, connection: Connection) -> None:
-        """Tell of all changes, until the client hangs up or this node has to end it."""
+        """Stream changes until the client disconnects or the node cancels the watch."""
         self._connection = connection
         self._is_open = True
         self._owner.places.taken += 1
         try:
             if not self._await_beginning():
                 return
-            if self._form.as_events:  # who is cut off before the first change comes back to here
+            if self._form.as_events:  # gives the client a revision to resume from
                 connection.send_patiently(self._form.reached(self._revision))
             is_there = True
             while is_there:
@@ -160,9 +161,10 @@ class Watcher:
             connection.linger()
 
     def _await_beginning(self) -> bool:
-        """Wait until there is the revision that the client begins with; False if it hangs up.
+        """Wait until this node reaches the start revision. Return False if the client disconnects.
 
-        To say how far this node is would be wrong: who comes back to there is told too much.
+        No progress event is sent meanwhile: a client that resumed from this node's older revision
+        would receive events that it already has.
         """
         store, connection = self._store, self._connection
         if store.revision >= self._revision:
@@ -184,7 +186,7 @@ class Watcher:
             store.watches.forget(connection.rouse)
 
     def _catch_up(self) -> None:
-        """Tell what is not told yet, from the history; then be told. Raises a NodeError."""
+        """Send the missed changes from history, then subscribe to live ones; raises NodeError."""
         self._told_at = time.monotonic()
         unsent, self._unsent = self._unsent, None
         if unsent is not None:
@@ -201,9 +203,9 @@ class Watcher:
                 self._told_at = time.monotonic()
 
     def _send(self, after: int, revision: int | None = None, offset: int = 0) -> int:
-        """Send the part behind a revision, from an offset on; give up to where that is all.
+        """Send the batch after a revision, from a byte offset. Return its last revision.
 
-        While the client takes nothing, only a small piece is held here.
+        While the client is stalled, only one small chunk is held in memory.
         """
         place = self._scope, self._form, after
         while True:
@@ -212,8 +214,8 @@ class Watcher:
             try:
                 payload, revision = self._owner.parts.after(place, revision)
             except Compacted:
-                if offset:  # in the midst of a line there is no way to say so
-                    raise ConnectionAbortedError("what it was being sent is forgotten") from None
+                if offset:  # an error cannot be reported in the middle of a line
+                    raise ConnectionAbortedError("the events being sent were compacted") from None
                 raise
             offset += self._connection.send_now(memoryview(payload)[offset:])
             piece = payload[offset : offset + _PIECE_BYTES]
@@ -227,10 +229,10 @@ class Watcher:
             if is_all:
                 return revision
 
-    # ----------------------------------------------------------------- as a Follower, on the hub
+    # ----------------------------------------------------------------- callbacks, on the hub
 
     def take(self, payload: bytes, revision: int) -> bool:
-        """Send it, if the client takes it at once; else wake its greenlet to do so."""
+        """Send without blocking. If some bytes remain, wake the greenlet and return False."""
         after, self._revision = self._revision, revision
         sent = self._connection.send_now(payload)
         if sent == len(payload):
@@ -245,12 +247,12 @@ class Watcher:
         return False
 
     def fall_behind(self, revision: int) -> None:
-        """Read on from there."""
+        """Make the greenlet read history after this revision."""
         self._revision = revision
         self._connection.rouse()
 
     def end(self, why: NodeError) -> None:
-        """Be told no more."""
+        """Make the greenlet report the error and close the stream."""
         self._ended = why
         self._connection.rouse()
 

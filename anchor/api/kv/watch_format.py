@@ -1,7 +1,7 @@
-"""Changes as lines of JSON, or as server-sent events (WHATWG HTML §9.2).
+"""Encodes watch events as NDJSON or as server-sent events (WHATWG HTML §9.2).
 
-Each names its revision. Where a transaction made several changes, all but the last say that there
-is ``more``: who comes back with ``since`` should have seen a revision whole.
+Each event carries its revision. If a transaction made several changes, all but the last have
+``more`` set, so that a client resumes with ``since`` only after a complete revision.
 """
 
 from __future__ import annotations
@@ -24,10 +24,10 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 class ChangeFormat(NamedTuple):
-    """How somebody is told of changes: a :class:`anchor.node.watch.fan_out.Format`.
+    """The :class:`anchor.node.watch.fan_out.Format` of HTTP watches.
 
-    ``previous``: with what each replaced. ``chunked``: each time as a chunk of an answer (RFC 9112
-    §7.1).
+    ``previous`` adds the previous value to each event. ``as_events`` selects server-sent events.
+    ``chunked`` frames each batch as an HTTP chunk (RFC 9112 §7.1).
     """
 
     previous: bool = False
@@ -50,7 +50,7 @@ class ChangeFormat(NamedTuple):
         yield from lines
 
     def reached(self, revision: int) -> bytes:
-        """Say that all changes up to there have been told."""
+        """Encode a progress event: all changes up to this revision have been sent."""
         if self.as_events:
             return self.framed(
                 b'event: progress\nid: %d\ndata: {"revision":%d}\n\n' % ((revision,) * 2)
@@ -58,21 +58,21 @@ class ChangeFormat(NamedTuple):
         return self.framed(b'{"revision":%d}\n' % revision)
 
     def awaited(self, revision: int) -> bytes:
-        """Give a sign of life before that revision is there, of which nothing can be said yet.
+        """Encode a keep-alive for a watch whose start revision this node has not reached yet.
 
-        Neither is news to anybody: white space before a line of JSON (RFC 8259 §2), or a comment,
-        and where a browser that is cut off comes back to.
+        It carries no event: whitespace before a JSON line (RFC 8259 §2), or an SSE comment with the
+        id from which a browser resumes.
         """
         return self.framed(b":\nid: %d\n" % revision if self.as_events else b" ")
 
     def ended(self, why: NodeError) -> bytes:
-        """Say why no more will be told here."""
+        """Encode the error that ends the stream."""
         document = {"error": why.code, "detail": str(why), "retryable": why.retryable, **why.more}
         line = _encode(document).encode()
         return self.framed(b"event: end\ndata: %b\n\n" % line if self.as_events else line + b"\n")
 
     def framed(self, payload: bytes) -> bytes:
-        """Put a chunk's length around it."""
+        """Frame the payload as an HTTP chunk if the response is chunked."""
         return b"%x\r\n%b\r\n" % (len(payload), payload) if self.chunked and payload else payload
 
     def _document_of(self, change: Change) -> dict[str, object]:
@@ -98,6 +98,6 @@ class ChangeFormat(NamedTuple):
 
 
 def fields_of(found: KeyValue) -> dict[str, object]:
-    """Give a value and what is known of it, as fields of an object."""
+    """Return the JSON fields for a value, its metadata and its expiry."""
     value = named("value", "encoding", found.value)
     return {**value, **numbers_of(found), **described(found.ending)}

@@ -1,8 +1,9 @@
-"""Memory for large bodies: a limited amount, for which requests wait in line.
+"""A memory budget for large request and response bodies, with a FIFO queue.
 
-A large value costs a node milliseconds and several times its size: as it came, as a command, as
-part of an entry. So only so many are taken in at once. The others are not read yet, which costs
-next to nothing: their clients' own buffers hold them. Who waits for too long is refused.
+A large value costs the node milliseconds and several times its size: as a body, as a command and as
+part of a log entry. Only a limited number of bytes is therefore admitted at once. Waiting requests
+are not read yet, so their bodies stay in the clients' buffers. A request that waits too long is
+rejected.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class _Waiting(NamedTuple):
-    """A request in line; ``outcome`` is whether it may go on."""
+    """A queued request; ``outcome`` is True if it was admitted and False if it timed out."""
 
     size: int
     deadline: float
@@ -27,7 +28,7 @@ class _Waiting(NamedTuple):
 
 
 class Capacity:
-    """So many bytes for large bodies. ``clock`` gives seconds; call ``expire`` as they pass."""
+    """Limits the bytes in use. ``clock`` returns seconds; call ``expire`` periodically."""
 
     def __init__(self, limit_bytes: int, clock: Callable[[], float]) -> None:
         self._limit_bytes = limit_bytes
@@ -37,13 +38,13 @@ class Capacity:
 
     @property
     def is_contended(self) -> bool:
-        """Whether any request waits."""
+        """Whether any request is waiting."""
         return bool(self._line)
 
     def take(self, size: int, patience_seconds: float = 0.0) -> None:
-        """Take this much; raises a Problem if so much is not free in time.
+        """Reserve ``size`` bytes; raises Problem (503) if they are not free within the timeout.
 
-        What is larger than the limit gets all of it, alone.
+        A size above the limit is admitted when nothing else is reserved.
         """
         if not self._line and self._has(size):
             self._taken_bytes += size
@@ -52,16 +53,16 @@ class Capacity:
         if patience_seconds:
             self._line.append(waiting)
         if not patience_seconds or not waiting.outcome.get():
-            detail = "too many large values are under way here; nothing was done"
+            detail = "too many large values are in flight on this node; nothing was done"
             raise Problem(503, "overloaded", detail, retryable=True)
 
     def give_back(self, size: int) -> None:
-        """Take this much no more: those who wait get it, in their order."""
+        """Release ``size`` bytes and admit waiting requests in order."""
         self._taken_bytes -= size
         self._serve()
 
     def expire(self) -> None:
-        """Refuse those whose patience is at its end."""
+        """Reject the waiting requests whose timeout has passed."""
         now = self._clock()
         while self._line and self._line[0].deadline <= now:
             self._line.popleft().outcome.set(False)

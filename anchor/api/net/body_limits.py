@@ -1,4 +1,4 @@
-"""Limits and deadlines for bodies that Gunicorn's parser reads: it has none of its own."""
+"""Size limits and deadlines for requests read by Gunicorn's parser, which has none itself."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from anchor.api.net.streaming import Endless
 
 _DISCARD_BYTES = 64 << 10
-_TLS_BEGINS = b"\x16\x03"  # RFC 8446 §5.1: a handshake, of any version
-# A write with an Idempotency-Key that is too long for any header field.
+_TLS_BEGINS = b"\x16\x03"  # RFC 8446 §5.1: a handshake record of any TLS version
+# Matches a write whose Idempotency-Key exceeds the size limit of a header.
 _LONG_KEY = re.compile(
     rb"(?:PUT|POST|DELETE) [^\r\n]*\r\n(?:[^\r\n]+\r\n)*?(?i:idempotency-key):[^\r\n]{8000}"
 )
@@ -35,7 +35,7 @@ class _Stream(Protocol):
 
 
 class Source:
-    """What Gunicorn's parser reads from: a bounded head, and a turn for others at each read."""
+    """The socket that Gunicorn's parser reads: limits the head's size and yields on each read."""
 
     def __init__(self, connection: Connection, received: bytes) -> None:
         self._connection = connection
@@ -43,7 +43,7 @@ class Source:
         self.head_left: int | None = connection.connections.limits.max_head_bytes - len(received)
 
     def recv(self, size: int) -> bytes:
-        """Receive, as a socket does."""
+        """Receive up to ``size`` bytes, like ``socket.recv``."""
         give_way()
         received = self._connection.recv(size)
         if self.head_left is not None:
@@ -56,11 +56,11 @@ class Source:
 
 
 class GuardedBody:
-    """Stands between the application and Gunicorn's body reader.
+    """Wraps Gunicorn's body reader for the application.
 
-    It turns what goes wrong while reading into Problems, moves the connection's deadline as bytes
-    arrive, and sends ``100 Continue`` when the application first asks for the body, so that one
-    that is refused unread is not sent at all (RFC 9110 §10.1.1).
+    It converts read errors to Problems and extends the connection's deadline as bytes arrive. It
+    sends ``100 Continue`` only when the application first reads, so that the client does not send
+    the body of a rejected request (RFC 9110 §10.1.1).
     """
 
     def __init__(self, request: Request, connection: Connection) -> None:
@@ -69,19 +69,19 @@ class GuardedBody:
         self.connection = connection
         self._limits = connection.connections.limits
         self._expects_continue: bool = request._expected_100_continue  # noqa: SLF001
-        request._expected_100_continue = False  # noqa: SLF001 - or it is sent too early
-        self._waited = 0.0  # seconds, for the client
+        request._expected_100_continue = False  # noqa: SLF001 - Gunicorn would send it too early
+        self._waited = 0.0  # total time spent waiting for the client
         self._read_bytes = 0
         self._declared = _declared_bytes(request)
         self.ended = self._declared == 0
-        # What the answer begins with, and what goes on with the connection if it has no end.
+        # The response's status and headers, and the stream that takes over the connection, if any.
         self.head: tuple[str, list[tuple[str, str]]] = ("", [])
         self.taken_over: Endless | None = None
         self.user = connection.user
         self.is_encrypted = connection.is_encrypted
 
     def read(self, size: int = -1) -> bytes:
-        """Return up to ``size`` bytes, none at the end; raises a Problem."""
+        """Return up to ``size`` bytes, or b"" at the end; raises Problem."""
         if self.ended:
             return b""
         if self._read_bytes == 0:
@@ -96,7 +96,7 @@ class GuardedBody:
         )
         piece = self._read_piece(self._limits.max_value_bytes if size < 0 else size)
         self._waited += connections.now - began
-        self.connection.deadline = NEVER  # what happens to the piece is not the client's business
+        self.connection.deadline = NEVER  # processing time does not count against the client
         self._read_bytes += len(piece)
         if not piece or self._read_bytes == self._declared:
             self.ended = True
@@ -104,19 +104,19 @@ class GuardedBody:
         return piece
 
     def before_answer(self, *, close: bool) -> None:
-        """See that another request can follow the answer, or have it say that none can."""
+        """Drain the body so that the connection can be reused, or else mark it to be closed."""
         if not self.settle() or close:
             self._request.force_close()
         self.connection.allow_to_send(self._limits.max_value_bytes)
 
     def paced(self, pieces: Iterable[bytes]) -> Paced:
-        """Give the pieces of an answer, and the client so much time for each."""
+        """Wrap a streamed response so that the client has a deadline for each chunk."""
         return Paced(pieces, self.connection)
 
     def settle(self) -> bool:
-        """Get rid of what nobody read, before the answer; False if the connection must close."""
+        """Discard the unread part of the body. Return False if the connection must be closed."""
         if self._expects_continue or self._declared is None:
-            return self.ended  # where an unread body ends, and if it comes, nobody knows
+            return self.ended  # an unread body has no known end, and may never be sent
         if self._declared - self._read_bytes > _DISCARD_BYTES:
             return False
         try:
@@ -127,7 +127,7 @@ class GuardedBody:
         return True
 
     def _begin(self) -> None:
-        # Nobody holds more than a value of it at a time.
+        # No handler holds more than one value of the body at a time.
         most = self._limits.max_value_bytes
         self.connection.hold(most if self._declared is None else min(self._declared, most))
         self.connection.awaited = "the body"
@@ -145,7 +145,7 @@ class GuardedBody:
 
 
 def _declared_bytes(request: Request) -> int | None:
-    """Return the length a request declares: 0 without any, None for chunks."""
+    """Return the declared body length: 0 if there is none, None for a chunked body."""
     declared = 0
     for name, value in request.headers:
         if name == "TRANSFER-ENCODING":
@@ -156,10 +156,11 @@ def _declared_bytes(request: Request) -> int | None:
 
 
 def what_was_refused(error: Exception, buffer: bytes) -> Problem:
-    """Say for a client what Gunicorn's parser did not like."""
+    """Convert an error of Gunicorn's parser to a Problem."""
     detail = f"the request is malformed: {error}"
-    if buffer.startswith(_TLS_BEGINS):  # some clients know plain HTTP when they see it, and say so
-        detail = "this port speaks plain HTTP, and no TLS: begin the URL with http://"
+    # some TLS clients recognize a plain HTTP response and report it
+    if buffer.startswith(_TLS_BEGINS):
+        detail = "this port serves plain HTTP, not TLS: start the URL with http://"
     if isinstance(error, refused.LimitRequestLine):
         if KEY_PREFIX in buffer[:300]:
             return Problem(400, "key_too_large", "the key is too large")

@@ -1,4 +1,4 @@
-"""Answers that are made piece by piece while they are sent."""
+"""Responses that are generated chunk by chunk while they are sent."""
 
 from __future__ import annotations
 
@@ -16,13 +16,12 @@ _log = logging.getLogger("anchor.api")
 
 
 class Paced:
-    """The pieces of an answer; the client has so much time to take each of them.
+    """Iterates over the chunks of a response, with a send deadline for each.
 
-    Whatever goes wrong on the way breaks the connection off: the head has been sent, and an
-    answer without its end is the only way left to say so. Where the end of the answer is that of
-    the connection (HTTP/1.0, as many proxies speak it), an ordinary end would look like a whole
-    answer. So until the last piece was sent any end is a reset, that of this process included.
-    Gunicorn calls ``close`` in any case.
+    Any error aborts the connection: the head has been sent, so truncation is the only way to report
+    it. If the response ends when the connection does (HTTP/1.0, which many proxies use), a normal
+    close would look like a complete response. Until the last chunk is sent, any close is therefore
+    a TCP reset, even if this process dies. Gunicorn always calls ``close``.
     """
 
     def __init__(self, pieces: Iterable[bytes], connection: Connection) -> None:
@@ -30,22 +29,22 @@ class Paced:
         self._connection = connection
 
     def __iter__(self) -> Iterator[bytes]:
-        """Give each piece once the one before it was sent."""
+        """Yield each chunk after the previous one has been sent."""
         connection = self._connection
         connection.end_by_reset(True)
         try:
             for piece in self._pieces:
                 connection.allow_to_send(len(piece))
                 yield piece
-                connection.deadline = NEVER  # while the next is made, which is not the client's
-        except Exception as error:  # noqa: BLE001 - whatever it is, there is one way to say it
-            _log.error("an answer broke off: %s", error)
+                connection.deadline = NEVER  # generating the next chunk is not the client's time
+        except Exception as error:  # noqa: BLE001 - every error aborts the connection
+            _log.error("a streamed response was aborted: %s", error)
             raise ConnectionAbortedError from None
         connection.end_by_reset(False)
         connection.allow_to_send(0)
 
     def close(self) -> None:
-        """Let go of what the pieces are made of."""
+        """Release the source of the chunks."""
         close = getattr(self._pieces, "close", None)
         if close is not None:
             close()

@@ -1,13 +1,14 @@
-"""Connections and their deadlines.
+"""Client connections and their deadlines.
 
-A timer per request would cost more than the request. So a connection carries one deadline, moved
-by plain assignment, and one greenlet looks at all of them every :data:`SWEEP_SECONDS`.
+A timer per request would cost more than the request itself. Each connection therefore has one
+deadline, set by plain assignment, and one greenlet checks all deadlines every
+:data:`SWEEP_SECONDS`.
 
-The clock behind it advances by at most two sweeps at a time: what passed while this process was
-paused is not held against its clients, who could not have been heard.
+The clock for deadlines advances by at most two sweep intervals at a time, so that time during which
+this process was paused does not count against its clients.
 
-Small answers are sent together, at the end of a turn of the hub. To wake whoever they are for costs
-more than all else about sending, and a client that was woken for the first is awake for the next.
+Small responses are flushed together at the end of a loop iteration. Waking the client is the most
+expensive part of a send, and a client woken by the first response is still awake for the next.
 """
 
 from __future__ import annotations
@@ -47,37 +48,37 @@ LINGER_PAUSE_SECONDS = 0.005
 # A client that reads nothing for this long loses its large response to others.
 STALLED_SECONDS = 3.0
 NEVER = math.inf
-ENDED_A_TURN = 16  # connections whose time is up; others are heard in between
+ENDED_A_TURN = 16  # expired connections closed before yielding to other requests
 SMALL_BYTES = 64 << 10  # Bodies and responses up to this size need no reservation.
-_MOST_TOGETHER = 16  # answers: then their clients are busy while the next ones are made
-_READ = 1  # of the loop's events
+_MOST_TOGETHER = 16  # responses; clients process these while the next ones are built
+_READ = 1  # the event loop's flag for "readable"
 _PEER_CLOSED = getattr(select, "POLLRDHUP", 0)  # Only Linux has it.
-_LINGER = struct.Struct("ii")  # struct linger: whether, and for how many seconds
-_CROWDED_SHARE = 0.75  # of all places: who asks nothing then has to dial again soon
+_LINGER = struct.Struct("ii")  # struct linger: enabled, seconds
+_CROWDED_SHARE = 0.75  # of max_connections; above it, idle connections are closed sooner
 
 
 place: ContextVar[str] = ContextVar("place", default="")
-"""Where who asks now is: the address that its connection comes from."""
+"""The IP address of the client whose request is being served."""
 
 
 class TooSlow(Problem):
-    """The client did not send what it owes in time."""
+    """The client did not send its request in time."""
 
     def __init__(self, what: str) -> None:
         super().__init__(408, "request_timeout", f"{what} did not arrive in time")
 
 
 class Connections:
-    """All open connections, and the clock that their deadlines are read on."""
+    """All open connections, and the clock that their deadlines refer to."""
 
     def __init__(self, limits: Limits) -> None:
         self.limits = limits
         self.now = 0.0
-        self._looked = time.monotonic()  # at the system's clock
+        self._looked = time.monotonic()
         self.bodies = Capacity(limits.max_bodies_bytes, lambda: self.now)
         self.answers = Capacity(limits.max_answers_bytes, lambda: self.now)
         self._open: set[Connection] = set()
-        self._unflushed: list[Speaker] = []  # those whose answers are not sent yet
+        self._unflushed: list[Speaker] = []  # connections with a buffered response
 
     def __len__(self) -> int:
         return len(self._open)
@@ -91,9 +92,9 @@ class Connections:
         connection.release_response()
 
     def flush_soon(self, connection: Speaker) -> None:
-        """Send this connection's answer at the end of the hub's turn, together with others.
+        """Flush a connection at the end of this loop iteration, together with others.
 
-        Of a client that waited alone it is sent at once.
+        If the client was the only one waiting, its response is sent immediately.
         """
         if direct_switch.is_called_for():
             connection.flush()
@@ -110,11 +111,11 @@ class Connections:
             connection.flush()
 
     def any_serving(self) -> bool:
-        """Tell whether a request, or its answer, is under way on any of them."""
+        """Return whether any connection has a request or response in progress."""
         return any(connection.serving or connection.is_late for connection in self._open)
 
     def sweep(self, elapsed_seconds: float) -> None:
-        """Let time pass, and end the waits whose time is up."""
+        """Advance the clock, and expire overdue connections and budget waiters."""
         self._pass(elapsed_seconds)
         self._expire([each for each in self._open if each.deadline <= self.now])
         if len(self) > _CROWDED_SHARE * self.limits.max_connections:
@@ -127,25 +128,25 @@ class Connections:
             self.answers.expire()
 
     def _expire(self, due: list[Connection]) -> None:
-        """End these waits, a few at a time: who came with thousands ends with thousands."""
+        """Expire connections in small batches, because thousands may time out together."""
         deadlines = [each.deadline for each in due]
         for number, (connection, deadline) in enumerate(zip(due, deadlines, strict=True), 1):
-            if connection.deadline == deadline:  # else it has gone on meanwhile
+            if connection.deadline == deadline:  # otherwise it made progress while we yielded
                 connection.expire()
             if number % ENDED_A_TURN == 0:
                 give_way()
-                self._pass(self._since_looked())  # or the next thousands would be given more
+                self._pass(self._since_looked())  # or later deadlines would be extended
 
     def _pass(self, elapsed_seconds: float) -> None:
         self.now += min(elapsed_seconds, 2 * SWEEP_SECONDS)
 
     def _since_looked(self) -> float:
-        """Look at the system's clock; gives the seconds since the last look."""
+        """Return the real seconds since the previous call."""
         looked, self._looked = self._looked, time.monotonic()
         return self._looked - looked
 
     def sweep_for_ever(self) -> None:
-        """Sweep, on the greenlet that this is called on."""
+        """Sweep forever on the calling greenlet."""
         self._since_looked()
         while True:
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
@@ -153,7 +154,7 @@ class Connections:
 
 
 class Connection:
-    """One client's connection. ``serving``: a request has begun and is not yet answered."""
+    """One client connection. ``serving`` is True from the start of a request to its response."""
 
     __slots__ = (
         "_late",
@@ -186,33 +187,33 @@ class Connection:
     def __init__(self, sock: socket.socket, address: object, connections: Connections) -> None:
         self.sock = sock
         self.address = address
-        self.user = ""  # whom the client's certificate names
+        self.user = ""  # the user named in the client certificate
         self.connections = connections
         self.awaited = "the request"
         self.deadline = NEVER
         self.expired = False
         self.serving = False
         self.sending = False
-        self.held_bytes = 0  # of a body
-        self.reserved_bytes = 0  # for a large response
-        self.last_sent_at = NEVER  # when the client last took a part of a large response
-        self.served = self.served_before = 0  # the latter: when somebody last looked
+        self.held_bytes = 0  # reserved for a large request body
+        self.reserved_bytes = 0  # reserved for a large response
+        self.last_sent_at = NEVER  # when the client last accepted part of a large response
+        self.served = self.served_before = 0  # request count: now, and at the last sweep
         self.is_encrypted = False
-        self.is_taken = False  # what was asked is dealt with while the greenlet sleeps
+        self.is_taken = False  # a callback is serving the request while the greenlet sleeps
         self._take: Callable[[Connection, bytes], bool] | None = None
         self._listener: greenlet | None = None
         self._readable: Any = None
-        # gevent's socket would wait, which the hub cannot; below it is one that says so.
+        # gevent's socket blocks, which the hub must not; the underlying one is non-blocking.
         self.raw: socket.socket = getattr(sock, "_sock", sock)
-        self._unsent = b""  # an answer that is about to be sent with others
-        self._late: gevent.Greenlet[[bytes], bool] | None = None  # sends one that did not fit
-        self._resets = False  # any end is a reset
+        self._unsent = b""  # a response waiting for the next flush
+        self._late: gevent.Greenlet[[bytes], bool] | None = None  # sends the rest of it
+        self._resets = False  # whether closing sends a TCP reset
         self._sleeper: Waiter[bool] | None = None
         self._roused = False
 
     @property
     def host(self) -> str:
-        """Where the client is."""
+        """The client's IP address, or "" on a Unix socket."""
         return str(self.address[0]) if isinstance(self.address, tuple) else ""
 
     @property
@@ -233,8 +234,8 @@ class Connection:
         return bool(poll.poll(0))
 
     def encrypt(self, stream: TlsStream) -> None:
-        """Go on over this, which goes over the same connection."""
-        self.sock._sock = stream  # type: ignore[attr-defined]  # noqa: SLF001 - what gevent waits for
+        """Send and receive through this TLS stream from now on."""
+        self.sock._sock = stream  # type: ignore[attr-defined]  # noqa: SLF001 - gevent waits on it
         self.raw = cast("socket.socket", stream)
         self.is_encrypted = True
 
@@ -248,11 +249,11 @@ class Connection:
         self.sock.close()
 
     def recv_next(self, take: Callable[[Connection, bytes], bool] | None = None) -> bytes:
-        """Receive what the client says next, which it most likely has not said yet.
+        """Wait for the next request and return its first bytes.
 
-        To try first, as a socket does, costs a system call and an exception for nothing. ``take``
-        may deal with what was heard, on the hub, and see to its answer (``answer_taken``): then
-        this goes on to wait.
+        This waits before it reads, because a failed read costs a system call and an exception.
+        ``handler`` runs on the hub for each read. If it returns True, it has accepted the request
+        and will call ``finish_request``, and this method continues to wait.
         """
         hub, heard = get_hub(), None
         if self._readable is None:
@@ -261,24 +262,24 @@ class Connection:
             hub.wait(self._readable)
         else:
             heard = self._listen(take)
-        if self._unsent:  # with much to do, the hub looks for news before it has sent all answers
+        if self._unsent:  # under load, the hub polls for input before it has flushed everything
             self.flush()
         if self._late is not None:
             late, self._late = self._late, None
             if not late.get():
-                raise ConnectionAbortedError("the client did not take its answer")
-            self.sending = heard == b""  # it was the last one, which the client may still read
+                raise ConnectionAbortedError("the client did not read its response")
+            self.sending = heard == b""  # that was the last response; the client may still read it
         if heard is not None:
             return heard
         if not self.expired:
             try:
                 return self.raw.recv(RECEIVE_BYTES)
-            except BlockingIOError:  # half a record, say
+            except BlockingIOError:  # for example, after half a TLS record
                 pass
         return self.recv(RECEIVE_BYTES)
 
     def _listen(self, take: Callable[[Connection, bytes], bool]) -> bytes | None:
-        """Wait for what is not taken; None: there is something to receive."""
+        """Return the first bytes that the handler declines, or None if the caller should read."""
         self._take, self._listener = take, getcurrent()
         self._readable.start(self._on_readable)
         try:
@@ -290,7 +291,7 @@ class Connection:
             self.is_taken = False
 
     def _on_readable(self) -> None:
-        if self.is_taken:  # it gets its answer first
+        if self.is_taken:  # respond to the current request first
             self._readable.stop()
             return
         if self._unsent:
@@ -312,21 +313,21 @@ class Connection:
             self.go_on(heard)
 
     def _is_taken(self, heard: bytes) -> bool:
-        """Whether somebody deals with this here; if that fails, the greenlet finds out why."""
+        """Offer bytes to the handler. If it raises, the greenlet serves them and reports errors."""
         try:
             return self._take is not None and self._take(self, heard)
-        except Exception:  # noqa: BLE001 - on the hub nobody would hear of it
+        except Exception:  # noqa: BLE001 - nothing could report it on the hub
             return False
 
     def go_on(self, heard: bytes | None) -> None:
-        """End a wait of ``recv_next``, on the hub: with this, or (None) with what there is."""
+        """From the hub, make ``recv_next`` return these bytes, or read the socket if None."""
         if self._listener is not None:
             self._listener.switch(heard)
 
     def answer_taken(self, payload: bytes, *, close: bool) -> None:
-        """Send what was taken its answer, on the hub, and listen again, or end the connection."""
+        """From the hub, send the response to an accepted request, then listen again or close."""
         if self._listener is None or not self.is_taken:
-            return  # it has ended, or gone on
+            return  # the connection has closed, or its greenlet has taken over
         self.is_taken = self.serving = False
         self.deadline = self.connections.now + self.connections.limits.idle_timeout
         self.send_soon(payload)
@@ -337,7 +338,7 @@ class Connection:
             self._readable.start(self._on_readable)
 
     def rest(self) -> bool:
-        """Sleep until ``rouse``; False if the client has hung up. What it says is passed over."""
+        """Sleep until ``wake``, discarding any input. Return False if the client disconnects."""
         hub = get_hub()
         if self._readable is None:
             self._readable = hub.loop.io(self.sock.fileno(), _READ)
@@ -360,18 +361,18 @@ class Connection:
         return True
 
     def rouse(self) -> None:
-        """End the sleep, or the next one."""
+        """End the current ``sleep``, or the next one."""
         if not self._roused:
             self._roused = True
             if self._sleeper is not None:
                 get_hub().loop.run_callback(self._sleeper.switch, False)
 
     def allow(self, seconds: float) -> None:
-        """Give whatever is waited for next this long from now."""
+        """Set the deadline to this many seconds from now."""
         self.deadline = self.connections.now + seconds
 
     def recv(self, size: int) -> bytes:
-        """Receive, as a socket does; raises TooSlow once the deadline has passed."""
+        """Receive like ``socket.recv``; raises RequestTimeout after the deadline."""
         try:
             received = self.sock.recv(size)
         except OSError:
@@ -383,14 +384,14 @@ class Connection:
         return received
 
     def hold(self, size: int) -> None:
-        """Wait until a body of this size may be taken in; raises a Problem."""
+        """Wait for memory for a request body of this size; raises Problem."""
         if size > SMALL_BYTES:
             self.deadline = NEVER
             self.connections.bodies.take(size, self.connections.limits.request_timeout)
             self.held_bytes = size
 
     def let_go(self) -> None:
-        """Say that the body has been dealt with."""
+        """Release the memory reserved for the request body."""
         if self.held_bytes:
             self.connections.bodies.give_back(self.held_bytes)
             self.held_bytes = 0
@@ -408,7 +409,7 @@ class Connection:
             self.connections.answers.give_back(size)
 
     def send(self, payload: bytes) -> None:
-        """Send all of it; raises a Problem, with nothing sent, if too many large ones are."""
+        """Send a whole response. Raises Problem, with nothing sent, if the budget is exhausted."""
         size = len(payload)
         if size <= SMALL_BYTES:
             self._send(payload)
@@ -426,29 +427,29 @@ class Connection:
             self.release_response()
 
     def send_now(self, payload: bytes | memoryview) -> int:
-        """Send what the client takes at once; give how much that was. Never waits, nor raises."""
+        """Send without blocking and return the number of bytes sent. Never raises."""
         try:
             return self.raw.send(payload, socket.MSG_DONTWAIT)
-        except OSError:  # whoever rests finds out if the client is gone
+        except OSError:  # ``sleep`` detects a disconnected client
             return 0
 
     def send_patiently(self, payload: bytes | memoryview) -> None:
-        """Send all of it to a client that may take its time."""
+        """Send the whole payload, with the long timeout of a watch stream."""
         self.sending = True
         self.deadline = self.connections.now + self.connections.limits.stall_timeout
         self.sock.sendall(payload)
         self.deadline = NEVER
 
     def send_soon(self, payload: bytes) -> None:
-        """Send all of it, together with what others are sent; never raises, and does not wait.
+        """Queue a response for the next batched flush. Never blocks or raises.
 
-        Nothing may be sent after it before ``recv_next`` has returned.
+        Nothing else may be sent until ``recv_next`` has returned.
         """
         self._unsent = payload
         self.connections.flush_soon(self)
 
     def flush(self) -> None:
-        """Send what ``send_soon`` was given."""
+        """Send the response that ``send_soon`` queued."""
         payload, self._unsent = self._unsent, b""
         if not payload:
             return
@@ -457,17 +458,17 @@ class Connection:
         except BlockingIOError:
             sent = 0
         except OSError:
-            return  # the client is gone, as whoever reads from it will notice
+            return  # the client is gone, which the next read detects
         if sent < len(payload):
             self._late = gevent.spawn(self._send_late, payload[sent:])
 
     @property
     def is_late(self) -> bool:
-        """Whether some of what ``send_soon`` was given is not sent yet."""
+        """Whether part of the response queued by ``send_soon`` is still unsent."""
         return bool(self._unsent) or (self._late is not None and not self._late.dead)
 
     def _send_late(self, payload: bytes) -> bool:
-        """Do what ``flush`` could not; whether the client took it."""
+        """Send what ``flush`` could not; return whether the client accepted it."""
         try:
             self._send(payload)
         except OSError:
@@ -484,32 +485,32 @@ class Connection:
         self.deadline = NEVER
 
     def allow_to_send(self, size: int) -> None:
-        """Give the client the time it may take to receive this many bytes."""
+        """Set the deadline for sending this many bytes."""
         limits = self.connections.limits
         self.sending = True
         self.deadline = self.connections.now + limits.send_timeout
         if size > SMALL_BYTES:
             self.deadline += size / limits.min_bytes_per_second
 
-    def end_by_reset(self, resets: bool) -> None:  # noqa: FBT001 - one fact
-        """Whether the other side shall see a reset if the connection ends now, whoever ends it."""
+    def end_by_reset(self, resets: bool) -> None:  # noqa: FBT001 - a setter
+        """Set whether closing the connection, for any reason, sends a TCP reset."""
         self._resets = resets
         with contextlib.suppress(OSError):
             self.sock.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _LINGER.pack(resets, 0))
 
     def expire(self) -> None:
-        """End the wait that is under way. A read may be followed by one last answer."""
+        """Interrupt the current wait. After an interrupted read, one last response may be sent."""
         how = socket.SHUT_RDWR if self.expired or self.sending else socket.SHUT_RD
         self.expired = True
         self.allow(LINGER_SECONDS)
         with contextlib.suppress(OSError):
             if self._resets:
-                self.sock.close()  # to shut it down would be an ordinary end
+                self.sock.close()  # shutdown would look like a normal end
             else:
                 self.sock.shutdown(how)
 
     def is_idle_since(self, seconds: float) -> bool:
-        """Whether nothing has been asked or answered for so long."""
+        """Return whether there has been no request or response for this many seconds."""
         idle_timeout = self.connections.limits.idle_timeout
         return (
             not (self.serving or self.sending)
@@ -517,9 +518,9 @@ class Connection:
         )
 
     def linger(self) -> None:
-        """Let the client read its answer: closing on unread bytes would reset the connection.
+        """Let the client read its response; closing with unread input would reset the connection.
 
-        RFC 9112 §9.6: close the sending half, read on for a while, then close.
+        RFC 9112 §9.6: close the sending half, read for a while, then close.
         """
         self.serving = self.sending = False
         until = self.connections.now + LINGER_SECONDS
@@ -530,7 +531,7 @@ class Connection:
                 if not self.sock.recv(SMALL_BYTES):
                     if not self.expired:
                         return
-                    # The receiving half was shut, so the end does not show: look now and then.
+                    # After SHUT_RD the client's close is not visible, so poll.
                     gevent.sleep(SWEEP_SECONDS)
-                # Who sends and sends would never let anybody else have a turn, not even the clock.
+                # Yield, or a client that keeps sending would starve even the sweeper.
                 gevent.sleep(LINGER_PAUSE_SECONDS)

@@ -1,4 +1,4 @@
-"""A connection of one of etcd's clients: accepted, bounded and ended as all others are."""
+"""Adapts a client connection to the gRPC server, with the same limits as HTTP/1.1 connections."""
 
 from __future__ import annotations
 
@@ -11,17 +11,17 @@ from anchor.api.net.connections import NEVER
 if TYPE_CHECKING:
     from anchor.api.net.connections import Connection
 
-HTTP2_BEGINS = b"PRI *"  # RFC 9113 §3.4 and §11.6: no request of HTTP/1.1 does
+HTTP2_BEGINS = b"PRI *"  # RFC 9113 §3.4 and §11.6: no HTTP/1.1 request starts like this
 
-# Who follows changes may say nothing for days. One that is gone without a word is noticed in 90 s.
+# A watching client may be silent for days. These options detect a dead one within 90 s.
 _OPTIONS = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
 
 
 def notice_its_end(sock: socket.socket) -> None:
-    """Have the system ask now and then whether the other side is still there."""
+    """Enable TCP keepalive on a socket."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _OPTIONS.items():
-        if hasattr(socket, name):  # not every system has them all
+        if hasattr(socket, name):  # not every platform has all of them
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
@@ -36,18 +36,19 @@ class GrpcLine:
         self.socket = connection.raw
         self.user, self.host = connection.user, connection.host
         self.flush_soon = self._connections.flush_soon
-        if connection.sock.family != socket.AF_UNIX:  # else a front process talks to the client
+        # otherwise a frontend holds the TCP connection
+        if connection.sock.family != socket.AF_UNIX:
             notice_its_end(connection.sock)
         self.is_idle()
 
     def is_idle(self) -> None:
-        """Let it be closed when it is unused for long, or places are rare."""
+        """Start the idle timeout, which is shorter when connections are scarce."""
         connection = self._connection
         connection.serving = False
         connection.deadline = self._connections.now + self._connections.limits.idle_timeout
 
     def is_busy(self) -> None:
-        """Let it take its time: who does the call bounds it."""
+        """Clear the idle timeout; each call has its own deadline."""
         connection = self._connection
         connection.served += 1
         connection.serving = True
@@ -55,13 +56,13 @@ class GrpcLine:
             connection.deadline = NEVER
 
     def send(self, payload: bytes) -> None:
-        """Send all of it; the client has as long as for any answer. Raises OSError."""
+        """Send the whole payload within the usual send deadline; raises OSError."""
         connection = self._connection
         connection.allow_to_send(len(payload))
         try:
             connection.sock.sendall(payload)
         except OSError:
-            connection.end_by_reset(True)  # or the system would go on trying, and keep it all
+            connection.end_by_reset(True)  # or the kernel would keep the data and retry
             raise
         connection.sending = False
         if connection.serving:
@@ -70,7 +71,7 @@ class GrpcLine:
             self.is_idle()
 
     def take_in(self, size_bytes: int) -> bool:
-        """Wait in the line in which all large bodies wait."""
+        """Wait for the request body budget that is shared with HTTP; False on timeout."""
         try:
             self._connections.bodies.take(size_bytes, self._connections.limits.request_timeout)
         except Problem:

@@ -1,7 +1,6 @@
-"""Who has to change something before a cluster can do without its permissive phase.
+"""Warnings about clients that will be rejected once the cluster leaves permissive mode.
 
-As long as it lasts they are served, and nobody would notice them: so the log names each place that
-they come from, now and then.
+These clients are still served, so an operator would not otherwise notice them.
 """
 
 from __future__ import annotations
@@ -20,15 +19,15 @@ MOST_PLACES = 1000
 
 
 class Unready:
-    """Says it of all who lack the same thing."""
+    """Logs clients with one shortcoming, such as "sends no token", once an hour per address."""
 
     def __init__(self, lack: str, clock: Callable[[], float] = time.monotonic) -> None:
         self._lack = lack
         self._clock = clock
-        self._said: dict[str, float] = {}  # when, by place; the oldest first
+        self._said: dict[str, float] = {}  # by address, least recently warned first
 
     def note(self, place: str) -> None:
-        """Note that somebody came from there."""
+        """Log a warning about this address, unless one was logged in the last hour."""
         now = self._clock()
         if now < self._said.get(place, now):
             return
@@ -36,4 +35,4 @@ class Unready:
         self._said[place] = now + AGAIN_SECONDS
         if len(self._said) > MOST_PLACES:
             del self._said[next(iter(self._said))]
-        _log.warning("%s %s yet: refused once no node is permissive", place, self._lack)
+        _log.warning("%s %s yet: it will be rejected once no node is permissive", place, self._lack)

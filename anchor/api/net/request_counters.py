@@ -1,7 +1,7 @@
-"""Counts answers by route and status.
+"""Counts responses by route and status.
 
-Most are for single keys and take the short path: for them there is a list, and to count one costs
-less than 0.1 µs. So does each of etcd's calls over gRPC, which its door counts.
+Most requests are for single keys and take the fast path. They are counted in a list, which costs
+less than 0.1 µs each. The gRPC server counts its own calls just as cheaply.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ if TYPE_CHECKING:
     from anchor.api.net.watch_limit import Places
     from anchor.etcd.grpc import Door
 
-NO_ROUTE = "none"  # nothing is there, or not for this method, or the request made no sense
+NO_ROUTE = "none"  # unknown path, unsupported method or malformed request
 
 
 class Traffic:
-    """Counters of one worker; also Falcon's middleware, for what comes that way."""
+    """The counters of one worker. Also the Falcon middleware that counts Falcon's responses."""
 
     def __init__(self) -> None:
-        self.by_status: MutableSequence[int] = [0] * 600  # of single keys, on the short path
+        self.by_status: MutableSequence[int] = [0] * 600  # single-key fast path
         self._others: Counter[tuple[str, int]] = Counter()
         self.connections: Connections | None = None
         self.door: Door | None = None
         self.places: Places | None = None  # counts the watch streams of all APIs
-        self.board: Board | None = None  # where front processes count theirs
+        self.board: Board | None = None  # the counters of the frontends
 
     def answered(self, route: str, status: int) -> None:
         self._others[route, status] += 1
@@ -41,15 +41,15 @@ class Traffic:
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
     ) -> None:
-        """Count what Falcon answers."""
+        """Count a response from Falcon."""
         self.answered(req.uri_template or NO_ROUTE, resp.status_code)
 
     def answers(self) -> dict[tuple[str, int], int]:
-        """Give how many answers there were for each route and status.
+        """Return the number of responses by route and status.
 
-        The route of a call over gRPC is its name, and its status the one that it has in JSON.
+        For a gRPC call, the route is the method path and the status is that of the JSON gateway.
         """
-        from anchor.etcd.gateway import http_status  # noqa: PLC0415 - not for the parent process
+        from anchor.etcd.gateway import http_status  # noqa: PLC0415 - keeps the parent process small
 
         found = Counter({(KEY_ROUTE, i): count for i, count in enumerate(self.by_status) if count})
         for row in () if self.board is None else self.board.fronts:

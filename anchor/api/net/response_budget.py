@@ -74,7 +74,7 @@ def charged(body: list[bytes], connection: Connection) -> Iterable[bytes]:
 
 
 def _pieces(body: list[bytes], connection: Connection) -> Iterator[bytes]:
-    """Yield the body in pieces, so that the connection can tell a stalled client."""
+    """Yield the body in chunks, so that the connection can detect a stalled client."""
     for part in body:
         for start in range(0, len(part), _PIECE_BYTES):
             connection.last_sent_at = connection.connections.now

@@ -1,7 +1,7 @@
-"""Counters that all processes of a node see: so they add up whenever anybody looks.
+"""Counters in shared memory, so that any process of a node can read the totals.
 
-They are in memory that is shared by whoever was forked after it was made. Each process writes in a
-row of its own, and the next one in its place goes on with it.
+The memory is inherited by processes forked after it is created. Each process writes only its own
+row, and a replacement process continues with the row of its slot.
 """
 
 from __future__ import annotations
@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.net.connections import Connection
 
-_STATUSES = 600  # of HTTP: answers are counted by them
+_STATUSES = 600  # one counter per HTTP status code
 _CELLS = _STATUSES + 7
 _CELL_BYTES = 8
 
 
 class _Cell:
-    """One number of a row."""
+    """A descriptor for one counter in a row."""
 
     def __init__(self, place: int) -> None:
         self._place = _STATUSES + place
@@ -34,11 +34,11 @@ class _Cell:
 
 
 class Row:
-    """What one process counts.
+    """The counters of one process.
 
-    ``asking``: connections on which something was asked since the last look. ``encrypted``: those
-    of the owner that it cannot give back. ``serves``: whether clients may wait for the process; up
-    to date only while it stops.
+    ``active``: connections with a request since the last sweep. ``relayed_tls``: TLS connections of
+    the main process that it cannot hand back. ``busy``: whether clients may be waiting for the
+    process; this is current only during shutdown.
     """
 
     connections = _Cell(0)
@@ -47,30 +47,30 @@ class Row:
     failed_handshakes = _Cell(3)
     serves = _Cell(4)
     _cpu_us = _Cell(5)
-    _spent_us = _Cell(6)  # by those that were in this place before
+    _spent_us = _Cell(6)  # used by earlier processes in this slot
 
     def __init__(self, cells: memoryview) -> None:
         self.cells = cells
-        self.by_status = cells[:_STATUSES]  # answers about single keys
+        self.by_status = cells[:_STATUSES]  # single-key responses
 
     @property
     def cpu_seconds(self) -> float:
-        """Give the processor time of all that were in this place."""
+        """The CPU time of all processes that have had this slot."""
         return (self._spent_us + self._cpu_us) / 1e6
 
     def spend(self, cpu_seconds: float) -> None:
-        """Say how much processor time this process has taken."""
+        """Record the total CPU time of the current process."""
         self._cpu_us = int(cpu_seconds * 1e6)
 
     def vacate(self) -> None:
-        """Note that the process is gone, and with it its connections."""
+        """Reset the row after its process has exited, keeping the accumulated CPU time."""
         self.connections = self.asking = self.serves = 0
         self._spent_us += self._cpu_us
         self._cpu_us = 0
 
 
 class Board:
-    """A row for each front process, and one for the owner."""
+    """One row for each frontend and one for the main process."""
 
     def __init__(self, fronts: int) -> None:
         size = (fronts + 1) * _CELLS
@@ -80,26 +80,26 @@ class Board:
         self._rows = rows
 
     def count_connections(self) -> int:
-        """Give how many connections the node has."""
+        """Return the number of connections in all processes."""
         return sum([row.connections for row in self._rows])
 
     def count_asking(self) -> int:
-        """Give on how many of them something was asked lately."""
+        """Return the number of connections with a request since the last sweep."""
         return sum([row.asking for row in self._rows])
 
     def any_serves(self) -> bool:
-        """Tell whether clients may wait for any of the processes."""
+        """Return whether clients may be waiting for any process."""
         return any(row.serves for row in self._rows)
 
 
 class SharedConnections(Connections):
-    """The connections of one process, whose number is that of all processes."""
+    """The connections of one process. ``len`` counts those of all processes."""
 
     def __init__(self, limits: Limits, board: Board, row: Row) -> None:
         super().__init__(limits)
         self.board = board
         self.row = row
-        self.offered = 0  # to the owner, since the last sweep
+        self.offered = 0  # connections offered to the main process since the last sweep
         row.serves = True
 
     def __len__(self) -> int:
@@ -114,7 +114,7 @@ class SharedConnections(Connections):
         self.row.connections = len(self._open)
 
     def sweep(self, elapsed_seconds: float) -> None:
-        """Do so, and count those on which something was asked since the last time."""
+        """Sweep, and count the connections with a request since the previous sweep."""
         super().sweep(elapsed_seconds)
         asking = 0
         for each in self._open:
@@ -125,6 +125,6 @@ class SharedConnections(Connections):
         self.offered = 0
 
     def any_serving(self) -> bool:
-        """Tell whether a request is under way in any process: none stops before the others may."""
+        """Return whether any process has a request in progress, so that all stop together."""
         self.row.serves = super().any_serving()
         return self.board.any_serves()

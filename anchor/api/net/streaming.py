@@ -1,8 +1,8 @@
-"""Answers without an end: the connection is taken over from Gunicorn and Falcon.
+"""Streaming responses that take over the connection from Gunicorn and Falcon.
 
-They keep much in memory for as long as an answer is under way. So once they have settled what the
-answer begins with, they let go of the request, and what remains costs little more than a connection
-on which nothing is asked.
+Those libraries keep a lot of state for each response in progress. Once they have produced the
+status and headers, their request objects are released, and the stream costs little more than an
+idle connection.
 """
 
 from __future__ import annotations
@@ -16,36 +16,36 @@ if TYPE_CHECKING:
 
 
 class Endless(Protocol):
-    """What goes on after the head of the answer."""
+    """Sends the body of a streaming response."""
 
     chunked: bool
 
     def serve(self, connection: Connection) -> None:
-        """Send the rest, until there is nobody to send it to."""
+        """Send the body until the stream ends or the client disconnects."""
 
     def close(self) -> None:
-        """Let go of everything: called in any case."""
+        """Release all resources. Always called."""
 
 
 class TakenOver:
-    """What Falcon is given for a body, and nobody iterates over."""
+    """A placeholder body that carries a stream through Falcon; it is not meant to be iterated."""
 
     def __init__(self, endless: Endless) -> None:
         self.endless = endless
 
     def __iter__(self) -> Iterator[bytes]:
-        """Give nothing: a server that knows nothing of this sends an empty answer."""
+        """Yield nothing, so that another WSGI server sends an empty body."""
         return iter(())
 
     def close(self) -> None:
-        """Let go of it, as nobody took it over."""
+        """Close the stream, which no server has taken over."""
         self.endless.close()
 
 
 def head_of(
     status: str, headers: list[tuple[str, str]], date_line: bytes, *, chunked: bool
 ) -> bytes:
-    """Write the head of such an answer."""
+    """Serialize the status line and headers of a streaming response."""
     framing = b"Transfer-Encoding: chunked\r\n" if chunked else b""
     lines = "".join(f"{name}: {value}\r\n" for name, value in headers).encode("latin-1")
     return b"HTTP/1.1 %b\r\n%b%b%bConnection: close\r\n\r\n" % (

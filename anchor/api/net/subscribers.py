@@ -1,7 +1,7 @@
-"""Clients that wait for events: how many there may be, and whether they are still there.
+"""Limits the clients that wait for events, and detects when they disconnect.
 
-A server finds out that a client has hung up only if it looks. Without that, whoever asks and leaves
-would keep a place until the time is up.
+The server sees a disconnect only if it checks. Without the check, a client that has gone would keep
+its slot until its timeout.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     from anchor.node.events import Event, Events
 
 MAX_LISTENERS = 1000
-LOOK_SECONDS = 2.0  # how often it is looked whether a client is still there
+LOOK_SECONDS = 2.0  # how often to check whether a client is still connected
 
 
 class Listeners:
-    """All who wait for the events of a node."""
+    """Counts the clients that wait for a node's events."""
 
     def __init__(self, events: Events) -> None:
         self.events = events
@@ -33,11 +33,11 @@ class Listeners:
 
 
 class Listener:
-    """One client that waits, until ``close``. Raises a Problem if there are too many."""
+    """Holds a slot for one waiting client until ``close``. Raises Problem if none is free."""
 
     def __init__(self, listeners: Listeners, environ: Mapping[str, Any]) -> None:
         if listeners.count >= MAX_LISTENERS:
-            raise Problem(503, "overloaded", "too many wait for events here", retryable=True)
+            raise Problem(503, "overloaded", "too many clients wait for events", retryable=True)
         listeners.count += 1
         self._listeners = listeners
         self._closed = False
@@ -50,13 +50,13 @@ class Listener:
         self.close()
 
     def close(self) -> None:
-        """Wait no more, and make room for another."""
+        """Release the slot."""
         if not self._closed:
             self._closed = True
             self._listeners.count -= 1
 
     def await_after(self, since: int, seconds: float) -> list[Event]:
-        """Give what came after an event, once there is something; nothing if time is up before."""
+        """Wait for the events after number ``since``. Return an empty list on timeout."""
         deadline = time.monotonic() + seconds
         while True:
             remaining = deadline - time.monotonic()
@@ -66,12 +66,12 @@ class Listener:
 
     @property
     def is_done(self) -> bool:
-        """Whether nothing will come any more, or nobody is there to hear it."""
+        """Whether the event log has ended or the client has disconnected."""
         return self._listeners.events.has_ended or has_hung_up(self._sock)
 
 
 def has_hung_up(sock: socket.socket | None) -> bool:
-    """Look, and leave what the client may have sent meanwhile to be read."""
+    """Return whether the client has disconnected, without consuming any pipelined request."""
     if sock is None:
         return False
     poll = get_original("select", "poll")()

@@ -1,7 +1,7 @@
-"""How a client's connection begins where it is encrypted.
+"""The server side of the TLS handshake on client connections.
 
-Its first byte tells whether it is: a handshake begins with one that no request does. So one port
-can take both, for as long as a cluster is on its way from the one to the other.
+The first byte distinguishes a handshake from an HTTP request, so one port can accept both while a
+cluster migrates to TLS.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ _log = logging.getLogger("anchor.api")
 
 
 class Entrance:
-    """Lets clients in; ``address`` is where they should have gone."""
+    """Accepts client connections. ``address`` is named in the error sent to plain HTTP clients."""
 
     def __init__(self, credentials: Credentials, address: str, *, is_permissive: bool) -> None:
         self._credentials = credentials
         self._is_permissive = is_permissive
-        self._plain = Unready("does not encrypt")
-        line = f"this port speaks TLS: https://{address}\n".encode()
+        self._plain = Unready("does not use TLS")
+        line = f"this port requires TLS: https://{address}\n".encode()
         self._refusal = (
             b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n"
             b"Connection: close\r\n\r\n%b" % (len(line), line)
@@ -40,21 +40,24 @@ class Entrance:
 
     @property
     def failed_handshakes(self) -> dict[str, int]:
-        """How many have failed, by who was expected there."""
+        """The number of failed handshakes, by the kind of peer expected."""
         return self._credentials.failed_handshakes
 
     def keep_looking(self) -> None:
-        """Take new certificates once they are there, for ever."""
+        """Reload the certificates whenever their files change. Runs forever."""
         while True:
             gevent.sleep(LOOK_SECONDS)
             self._credentials.look()
 
     def admit(self, connection: Connection) -> bytes | None:
-        """Begin; gives what the client has said already, or None if that is all. Raises OSError."""
-        if self._is_permissive:  # it may be one that rests, as without encryption
+        """Do the handshake; return the request bytes read so far, or None to close.
+
+        Raises OSError.
+        """
+        if self._is_permissive:  # a plain client may stay idle before its first request
             connection.allow(connection.connections.limits.idle_timeout)
         else:
-            connection.sending = True  # when its time is up, all of it ends
+            connection.sending = True  # so that a timeout closes both directions
             connection.allow(SECONDS)
         heard = connection.sock.recv(RECORD_BYTES)
         if not heard:
@@ -85,9 +88,11 @@ class Entrance:
             )
         except OSError as error:
             self._credentials.failed_handshakes["client"] += 1
-            if not isinstance(error, ssl.SSLError):  # its time was up, or it has gone
+            if not isinstance(error, ssl.SSLError):  # a timeout or a disconnect
                 raise
-            _log.debug("no handshake with %s: %s", connection.address, error.reason or error)
+            _log.debug(
+                "TLS handshake with %s failed: %s", connection.address, error.reason or error
+            )
             return None
         stream, heard = secured.over(connection.raw)
         connection.encrypt(stream)

@@ -1,4 +1,4 @@
-"""How many may follow changes, in whatever way: some places are for who reads and writes."""
+"""Limits concurrent watches across all APIs, leaving connections for reads and writes."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from anchor.api.http.responses import Problem
 
 
 class Places:
-    """A number of places. Use ``with`` to take one; it raises a Problem if all are taken."""
+    """Counts watches. ``with`` takes a slot, and raises Problem if none is free."""
 
     def __init__(self, most: int) -> None:
         self.limit = most
         self.taken = 0
 
     def check(self) -> None:
-        """Raise a Problem if all are taken."""
+        """Raise Problem if no slot is free."""
         if self.taken >= self.limit:
-            detail = f"{self.limit} follow changes here already"
+            detail = f"this node already serves {self.limit} watches"
             raise Problem(503, "overloaded", detail, retryable=True)
 
     def __enter__(self) -> None:
