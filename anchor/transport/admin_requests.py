@@ -1,6 +1,7 @@
-"""Orders: what the leader is asked for beside letting members in and out.
+"""Admin requests to the leader, other than joins and removals.
 
-They come from operators, and from members whose address has changed.
+Operators send them, and so does a member whose address has changed. The class names ``Promote``,
+``Transfer`` and ``Replace`` and their fields are part of the legacy JSON wire format.
 """
 
 from __future__ import annotations
@@ -10,7 +11,10 @@ from anchor.frozen import frozen
 
 @frozen
 class TargetMember:
-    """A member as it shall be. An empty ``http_address``: as it is, or as the node itself says."""
+    """The desired state of a member.
+
+    An empty ``http_address`` keeps the current one, or uses the one that the node reports.
+    """
 
     id: str
     address: str
@@ -20,21 +24,21 @@ class TargetMember:
 
 @frozen
 class Promote:
-    """Give a learner a vote, once it has caught up."""
+    """Promote a learner to a voter once it has caught up."""
 
     member_id: str
 
 
 @frozen
 class Transfer:
-    """Let this voter lead; empty: any other."""
+    """Transfer leadership to this voter, or to any other voter if the ID is empty."""
 
     member_id: str = ""
 
 
 @frozen
 class Replace:
-    """Make these the members."""
+    """Replace the membership with ``targets``."""
 
     targets: tuple[TargetMember, ...]
     force: bool = False
@@ -42,7 +46,7 @@ class Replace:
 
 @frozen
 class Move:
-    """The member on this disk is here now; what the configuration says of it is out of date."""
+    """Update the addresses of the member that has this incarnation."""
 
     member_id: str
     incarnation: int
@@ -55,7 +59,7 @@ Order = Promote | Transfer | Replace | Move
 
 @frozen
 class OrderRequest:
-    """Have this carried out. ``forwarded`` as in a JoinRequest."""
+    """An operation for the leader to execute. See ``JoinRequest`` for ``forwarded``."""
 
     order: Order
     forwarded: bool = False
@@ -63,7 +67,7 @@ class OrderRequest:
 
 @frozen
 class OrderResponse:
-    """``error_code`` is empty when it is done."""
+    """The result of an admin request. ``error_code`` is empty on success."""
 
     error_code: str = ""
     error_detail: str = ""

@@ -1,13 +1,13 @@
-"""The appends that wait for a member's stream: cut, joined, and spared what need not travel.
+"""Send queue of an AppendEntries stream, which splits, merges and deduplicates messages.
 
-The core sends ahead, in messages that suit a fast link. On a slow one they wait here and leave in
-:class:`Portions`: a follower takes two halves of an append as well as the whole, and acknowledges
-each. What is of no use any more does not leave at all: messages of a replication epoch that is
-over, and entries that were said in this one already. (Once a probe has succeeded the core sends
-them again. Had they not arrived, the follower would refuse what follows, and a new epoch begin.)
+The core pipelines messages that are sized for a fast link. On a slow link they queue here and are
+resized by :class:`ChunkSizer`; a follower accepts and acknowledges each part of a split append.
+Messages of an old replication epoch are dropped. So are entries already queued in this epoch, which
+the core resends after a successful probe: had they been lost, the follower would reject the next
+append and a new epoch would begin.
 
-A stream whose first append is large begins with the same without its entries: then the member knows
-at once who speaks, and that there is a leader, however long the rest takes.
+If the first append of a stream is large, a copy without entries precedes it. The follower then
+learns at once who the sender is and that there is a leader.
 """
 
 from __future__ import annotations
@@ -27,19 +27,19 @@ if TYPE_CHECKING:
 
 
 class Appends(Outbox[AppendEntries]):
-    """The outbox of one stream of appends."""
+    """The outbox of one AppendEntries stream."""
 
     def __init__(self, options: TransportOptions) -> None:
         super().__init__(options.max_queued_messages, options.max_queued_bytes)
         self._portions = Portions(options.max_merged_append_bytes, options.round_seconds)
-        self._newest: AppendEntries | None = None  # the last to say anything new in its epoch
+        self._newest: AppendEntries | None = None  # the last message with new entries in its epoch
         self._is_new = True
 
     def append(self, message: AppendEntries) -> bool:
-        """Add what is news of it to the end; False once closed."""
+        """Queue the message without entries that were queued before. Return False once closed."""
         newest = self._newest
         if newest is None or message.epoch != newest.epoch or message.term != newest.term:
-            self.clear()  # that belongs to an epoch which is over
+            self.clear()  # the queued messages belong to an old epoch
             self._newest = message
         elif message.entries:
             said = newest.entries
@@ -55,7 +55,7 @@ class Appends(Outbox[AppendEntries]):
         return self.put(message, size_bytes)
 
     def pop(self) -> AppendEntries | None:
-        """Take the next portion, the one before having left; None if there is nothing."""
+        """Return the next message, or None. Call this only after the previous one was sent."""
         portions, items = self._portions, self._items
         if portions.under_way_bytes:
             portions.ended()
@@ -82,7 +82,7 @@ class Appends(Outbox[AppendEntries]):
         return message
 
     def _cut(self, message: AppendEntries, size_bytes: int) -> tuple[AppendEntries, int]:
-        """Give as much of it as is to leave at once, an entry at least; the rest stays first."""
+        """Return the part that fits one chunk (at least one entry), and requeue the rest."""
         entries = tuple(first_that_fit(message.entries, self._portions.size_bytes))
         if len(entries) == len(message.entries):
             return message, size_bytes
@@ -94,15 +94,15 @@ class Appends(Outbox[AppendEntries]):
 
 
 def append_size_bytes(message: AppendEntries) -> int:
-    """About how many bytes this is on the wire."""
+    """Estimate the encoded size of the message."""
     return 64 + size_of(message.entries) + 4 * len(message.entries)
 
 
 def join_appends(older: AppendEntries, newer: AppendEntries) -> AppendEntries | None:
-    """Two appends as one, if the newer goes on exactly where the older ends.
+    """Merge two appends, or return None unless the newer continues where the older ends.
 
-    A follower does the same with the one as with the two, and its one answer acknowledges both.
-    So it is with a heartbeat that asks for the very place where the older begins.
+    The merged message has the same effect on a follower, and its response acknowledges both. A
+    heartbeat with the same ``prev_log_index`` as the older append is merged too.
     """
     entries = older.entries
     if newer.epoch != older.epoch or newer.term != older.term:
@@ -128,10 +128,11 @@ def join_appends(older: AppendEntries, newer: AppendEntries) -> AppendEntries | 
 def overtaking(
     heartbeat: AppendEntries, last_answer: AppendEntriesResponse | None
 ) -> AppendEntries | None:
-    """Give a heartbeat as the member may hear it before all that is on its stream, if it may.
+    """Return a heartbeat that is safe to deliver ahead of the stream, or None.
 
-    It asks about no entry then, since those may still be on their way: any log matches. For the
-    core that is an answer once it knows where the logs meet, by a first success in its epoch.
+    Its ``prev_log_index`` is 0, which matches any log, because entries may still be in flight. The
+    core can use the response only after a successful append in this epoch has established the match
+    index.
     """
     if (
         last_answer is None
@@ -143,15 +144,15 @@ def overtaking(
 
 
 def _end_of(message: AppendEntries) -> int:
-    """The last index it speaks of."""
+    """Return the last index that the message covers."""
     return message.prev_log_index + len(message.entries)
 
 
 def _without_entries_of(older: AppendEntries, newer: AppendEntries) -> AppendEntries:
-    """Let the newer go on where the older ends."""
+    """Remove the entries of the older message from the newer one."""
     return _from(older.entries[-1], newer, newer.entries[_end_of(older) - newer.prev_log_index :])
 
 
 def _from(last: Entry, message: AppendEntries, entries: tuple[Entry, ...]) -> AppendEntries:
-    """The same message with these entries, which follow the last one."""
+    """Return a copy of the message with ``entries``, which follow the entry ``last``."""
     return replace(message, prev_log_index=last.index, prev_log_term=last.term, entries=entries)

@@ -1,6 +1,6 @@
-"""Our client side: the methods there are, the options both sides share, and channels.
+"""Client side of the peer RPCs: method paths, channels and streams.
 
-Messages are bytes here; what waits in an outbox is encoded only when it leaves.
+Messages are bytes at this level. An item in an outbox is encoded only when it is sent.
 """
 
 from __future__ import annotations
@@ -40,9 +40,9 @@ FORWARD_STREAM = f"/{FORWARD}/Forward"
 
 
 class Stream(Generic[T]):
-    """A bidirectional stream of ours: what the outbox has goes out, messages come back.
+    """An outgoing bidirectional stream that sends the items of an outbox.
 
-    ``on_message`` is called on the hub and must not wait long; what it raises ends the stream.
+    ``on_message`` runs on the hub and must not block. An exception from it ends the stream.
     """
 
     def __init__(
@@ -62,15 +62,15 @@ class Stream(Generic[T]):
 
     @property
     def is_clear(self) -> bool:
-        """Whether all that was said on it has left."""
+        """Whether all messages have been written to the socket."""
         return self._call.is_clear
 
     def wait(self) -> None:
-        """Sleep until it ends; raises CallFailed at a bad end, or what ``on_message`` raised."""
+        """Block until the stream ends. Raises CallFailed, or what ``on_message`` raised."""
         self._end.get()
 
     def cancel(self) -> None:
-        """End it now. Idempotent."""
+        """Cancel the stream. This is idempotent."""
         self._call.cancel()
 
     def _hear(self, wire: bytes) -> None:
@@ -78,12 +78,12 @@ class Stream(Generic[T]):
             return
         try:
             self._on_message(wire)
-        except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - raised where it is waited for
+        except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - ``wait`` raises it
             self._end.set_exception(error)
             self._call.cancel()
 
     def _finish(self) -> None:
-        """Nothing more will be put into the outbox."""
+        """Half-close the stream, because the outbox is closed and empty."""
         self._call.close_sending()
 
     def _ended(self, failure: CallFailed | None) -> None:
@@ -96,7 +96,7 @@ class Stream(Generic[T]):
 
 
 class Upload:
-    """A stream of ours that gets one answer. Its messages may take their time to be made."""
+    """A client-streaming call with one response. Producing a request may block."""
 
     def __init__(self, connection: Connection, path: str, requests: Iterator[bytes]) -> None:
         self._requests = requests
@@ -108,20 +108,20 @@ class Upload:
         self._sender = gevent.spawn(self._send_all)
 
     def result(self) -> bytes:
-        """Wait for the answer; raises CallFailed, or what making the messages raised."""
+        """Wait for the response. Raises CallFailed, or what the request iterator raised."""
         try:
             failure = self._end.get()
         finally:
-            self._sender.kill(block=False)  # it may still wait for something to send
+            self._sender.kill(block=False)  # it may be blocked in the request iterator
             self._call.cancel()
         if failure is not None:
             raise failure
         if self._answer is None:
-            raise CallFailed(Status.UNKNOWN, "it ended without an answer")
+            raise CallFailed(Status.UNKNOWN, "the call ended without a response")
         return self._answer
 
     def cancel(self) -> None:
-        """End it now. Idempotent."""
+        """Cancel the call. This is idempotent."""
         self._call.cancel()
 
     def _send_all(self) -> None:
@@ -133,7 +133,7 @@ class Upload:
                     self._clear.wait()
                 if self._call.over:
                     return
-        except Exception as error:  # noqa: BLE001 - raised again where the answer is waited for
+        except Exception as error:  # noqa: BLE001 - ``result`` raises it
             self._end.set_exception(error)
             self._call.cancel()
         else:
@@ -148,10 +148,9 @@ class Upload:
 
 
 class Channel:
-    """The way to one address, connected again whenever there is a call to make and it broke.
+    """A gRPC channel to one address, which reconnects on the next call after a failure.
 
-    Nothing waits between two attempts: back-off is for who calls. Raises ValueError for what cannot
-    be an address.
+    Backoff is the caller's job. Raises ValueError for an invalid address.
     """
 
     def __init__(
@@ -166,7 +165,7 @@ class Channel:
         self._connection = Connection(address, max_message_bytes, encryption, expected, met_at)
 
     def call(self, path: str, wire: bytes, timeout_seconds: float) -> bytes:
-        """Ask and wait; raises CallFailed."""
+        """Make a unary call and wait for the response. Raises CallFailed."""
         outcome: AsyncResult[bytes | CallFailed] = AsyncResult()
         self.call_later(path, wire, timeout_seconds, outcome.set)
         answer = outcome.get()
@@ -181,7 +180,10 @@ class Channel:
         timeout_seconds: float,
         done: Callable[[bytes | CallFailed], None],
     ) -> None:
-        """Ask; ``done`` gets the answer or the failure, on the hub. Raises CallFailed."""
+        """Start a unary call; ``callback`` gets the response or the error, on the hub.
+
+        Raises CallFailed if the channel is closed.
+        """
         ask(self._connection, path, wire, timeout_seconds, done)
 
     def stream(
@@ -191,31 +193,31 @@ class Channel:
         encode: Callable[[T], bytes],
         on_message: Callable[[bytes], None],
     ) -> Stream[T]:
-        """Open a stream; whether it gets through shows at its end. Raises CallFailed."""
+        """Open a stream. Raises CallFailed if closed; ``wait`` reports connection errors."""
         return Stream(self._connection, path, outbox, encode, on_message)
 
     def upload(self, path: str, requests: Iterator[bytes]) -> Upload:
-        """Stream these, made in a greenlet, and get one answer. Raises CallFailed."""
+        """Stream ``requests`` from a new greenlet. Raises CallFailed if the channel is closed."""
         return Upload(self._connection, path, requests)
 
     @property
     def is_idle(self) -> bool:
-        """Whether no call is under way."""
+        """Whether no call is in progress."""
         return self._connection.is_idle
 
     def last_sign_of_life(self, now: float) -> float:
-        """When the other side was last seen to live; ask now and then."""
+        """Return when the peer last showed activity. The caller must poll this regularly."""
         return self._connection.last_sign_of_life(now)
 
     def close(self) -> None:
-        """End it, and every call on it."""
+        """Close the channel and fail all its calls."""
         self._connection.close()
 
 
 def translated(error: CallFailed, address: str) -> TransportError:
-    """Give the error for callers outside this package."""
+    """Convert an RPC error to the exception that callers of this package expect."""
     if error.status is Status.UNAVAILABLE:
         return Unreachable(f"{address}: {error.why}")
     if error.status in {Status.DEADLINE_EXCEEDED, Status.CANCELLED}:
-        return CallTimeout(f"{address}: no answer in time")
+        return CallTimeout(f"{address}: timed out")
     return CallRefused(error.status.name.lower(), error.detail)

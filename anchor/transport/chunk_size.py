@@ -1,29 +1,29 @@
-"""How much to say at once: no more than leaves soon, however slow the link is.
+"""Adapts the size of messages to the throughput of a link.
 
-What is under way when a connection breaks is lost, and whoever waits for it hears nothing else
-meanwhile. So each portion is measured, and the next one is as large as would have left in time.
+A message in flight is lost if the connection breaks, and it delays everything behind it. So the
+send time of each chunk is measured, and the next chunk is sized to be sent within a target time.
 """
 
 from __future__ import annotations
 
 import time
 
-FIRST_BYTES = 64 << 10  # the system takes that much at once, so little is learnt before the second
+FIRST_BYTES = 64 << 10  # the kernel accepts this much at once, so the first sample says little
 LEAST_BYTES = 16 << 10
 WORTH_MEASURING_BYTES = LEAST_BYTES // 2
 
 
 class Portions:
-    """How large the next portion of one stream may be.
+    """The size of the next chunk of one stream.
 
-    Call ``begins`` when one is sent, ``ended`` when it has left. Small ones tell nothing: leave
-    them out.
+    Call ``on_send_start`` and ``on_send_end`` around each chunk. Skip chunks below
+    ``MIN_SAMPLE_BYTES``, whose timing is meaningless.
     """
 
     __slots__ = ("_began", "_most_bytes", "_seconds", "size_bytes", "under_way_bytes")
 
     def __init__(self, most_bytes: int, seconds: float) -> None:
-        """``seconds``: how long one may take to leave."""
+        """``target_seconds`` is how long sending one chunk should take."""
         self.size_bytes = min(FIRST_BYTES, most_bytes)
         self._most_bytes = most_bytes
         self._seconds = seconds
@@ -31,12 +31,12 @@ class Portions:
         self._began = 0.0
 
     def begins(self, size_bytes: int) -> None:
-        """A portion of this size is sent now."""
+        """Record that a chunk of this size is being sent."""
         self.under_way_bytes = size_bytes
         self._began = time.monotonic()
 
     def ended(self) -> None:
-        """It has left. Sizes grow in steps, since some of it may only have come to the system."""
+        """Update the size. It at most doubles, because the chunk may only be in a kernel buffer."""
         took_seconds = max(time.monotonic() - self._began, 1e-6)
         bearable_bytes = int(self.under_way_bytes * self._seconds / took_seconds)
         most_bytes = min(2 * self.size_bytes, self._most_bytes)

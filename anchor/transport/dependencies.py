@@ -1,4 +1,4 @@
-"""What all pieces of one transport share."""
+"""The objects that all components of a transport share."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Parts:
-    """What all objects of one transport share."""
+    """Constructor arguments that the transport passes to each of its components."""
 
     admission: Admission
     handler: TransportHandler

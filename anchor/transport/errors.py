@@ -1,4 +1,4 @@
-"""What can go wrong between members, each as one line for whoever reads it."""
+"""Exceptions of the peer transport. Each message is one line, suitable for an operator."""
 
 from __future__ import annotations
 
@@ -7,24 +7,24 @@ class TransportError(Exception):
     """Any failure of the transport."""
 
 
-class BindFailed(TransportError):  # noqa: N818 - named for what it is
-    """The address to listen on cannot be had."""
+class BindFailed(TransportError):  # noqa: N818 - reads as a condition
+    """The listen address cannot be bound."""
 
 
 class PortInUse(BindFailed):
-    """Somebody else listens there already."""
+    """Another process already listens on the address."""
 
 
-class Unreachable(TransportError):  # noqa: N818 - named for what it is
-    """Nobody answers at that address, or the member is not known."""
+class Unreachable(TransportError):  # noqa: N818 - reads as a condition
+    """The address cannot be reached, or the member is unknown."""
 
 
-class CallTimeout(TransportError):  # noqa: N818 - named for what it is
-    """No answer in time; whether the question arrived is unknown."""
+class CallTimeout(TransportError):  # noqa: N818 - reads as a condition
+    """No response arrived in time. The request may or may not have been received."""
 
 
-class CallRefused(TransportError):  # noqa: N818 - named for what it is
-    """The other side was reached and said no; ``code`` is gRPC's name for it, in lower case."""
+class CallRefused(TransportError):  # noqa: N818 - reads as a condition
+    """The peer responded with an error. ``code`` is the gRPC status name in lower case."""
 
     def __init__(self, code: str, detail: str) -> None:
         super().__init__(f"{code}: {detail}")
@@ -32,9 +32,9 @@ class CallRefused(TransportError):  # noqa: N818 - named for what it is
         self.detail = detail
 
 
-class ForwardClosed(TransportError):  # noqa: N818 - named for what it is
-    """The forward stream is gone, or holds as much unsent as it may: nothing was sent."""
+class ForwardClosed(TransportError):  # noqa: N818 - reads as a condition
+    """The forwarding stream is closed or its queue is full. Nothing was sent."""
 
 
-class SnapshotRefused(TransportError):  # noqa: N818 - named for what it is
-    """The receiver will not have this snapshot; the text says why."""
+class SnapshotRefused(TransportError):  # noqa: N818 - reads as a condition
+    """The receiver rejected the snapshot. The message gives the reason."""

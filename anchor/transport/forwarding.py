@@ -1,4 +1,4 @@
-"""Our end of the stream to the leader: questions go out, answers and its end come back."""
+"""The follower's end of the stream that forwards proposals and reads to the leader."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ if TYPE_CHECKING:
     from anchor.transport.peer import Peer
 
 _LOGGER = logging.getLogger("anchor.transport")
-_GREETING = 0  # the number of a question whose answer does not matter
+_GREETING = 0  # marks the request that only identifies the sender; its response is ignored
 
 
 class ForwardStream:
-    """One stream of questions to a leader. Numbers are the caller's, from 1 on, rising."""
+    """A stream of requests to one leader. The caller assigns increasing request IDs from 1."""
 
     def __init__(self, peer: Peer, parts: Parts) -> None:
         self.leader_id = peer.id
@@ -36,37 +36,40 @@ class ForwardStream:
         self._header = peer.link.header()
         self._outbox: Outbox[bytes] = Outbox(options.max_queued_messages, options.max_queued_bytes)
         self._is_new = True
-        self._done = False  # closed, or broken and said so: no more callbacks
+        self._done = False  # closed, or reported as broken: no more callbacks
         self._cut_off = False
         self._call: Stream[bytes] | None = None
 
     @property
     def closed(self) -> bool:
-        """Whether it broke or was closed."""
+        """Whether the stream broke or was closed."""
         return self._done
 
     def propose(self, number: int, batches: Sequence[bytes], judged_by: int = 0) -> None:
-        """Ask for these to be proposed, in order, each a log entry. Never blocks.
+        """Propose the batches in order, each as one log entry. Never blocks; raises ForwardClosed.
 
-        ``judged_by`` is the version of the access records by which their writes were judged.
-        Raises ForwardClosed. Answered only when refused.
+        ``auth_version`` is the version of the auth records under which the writes were authorized.
+        The leader responds only if it rejects the proposal.
         """
         self._put(codec.encode_proposal(self._header, number, batches, judged_by))
 
     def renew(self, number: int, batch: bytes, judged_by: int) -> None:
-        """Propose a batch of renewals. Never blocks; raises ForwardClosed; always answered."""
+        """Like ``propose``, for a batch of session renewals. The leader always responds."""
         self._put(codec.encode_proposal(self._header, number, [batch], judged_by, renewals=True))
 
     def read_index(self, number: int, *, lease: bool = False) -> None:
-        """Ask for a read index. Never blocks; raises ForwardClosed; always answered."""
+        """Request a read index, which always gets a response.
+
+        Never blocks; raises ForwardClosed.
+        """
         self._put(codec.encode_read_index(self._header, number, lease=lease))
 
     def close(self) -> None:
-        """End it without ``on_forward_broken``. Idempotent."""
+        """Close the stream without calling ``on_forward_broken``. This is idempotent."""
         self._finish()
 
     def run(self) -> None:
-        """Wait for its end. The whole life of its greenlet."""
+        """Open the stream and wait until it ends. Run this in its own greenlet."""
         on_lost = self._peer.link.on_lost
         on_lost.append(self._cut)
         try:
@@ -76,9 +79,9 @@ class ForwardStream:
                 )
                 self._call.wait()
         except (CallFailed, Malformed):
-            pass  # whatever it was: it is broken, which is said below
+            pass  # reported below as a broken stream
         except Exception:
-            _LOGGER.exception("failed to handle an answer of %s", self.leader_id)
+            _LOGGER.exception("failed to handle a response from %s", self.leader_id)
         finally:
             on_lost.remove(self._cut)
             if self._finish():
@@ -87,14 +90,14 @@ class ForwardStream:
     def _hear(self, wire: bytes) -> None:
         header, response = codec.decode_forward_response(wire)
         if header.sender != self.leader_id:
-            raise Malformed("the answer is not the leader's")
+            raise Malformed("the response is not from the leader")
         if not self._done and response.number != _GREETING:
             self._handler.on_forward_response(self.leader_id, response)
 
     def _cut(self) -> None:
-        """The leader is lost: end the call, which ``run`` then finds broken.
+        """Cancel the call because the leader is lost.
 
-        The caller may be inside the node: the handler is called from ``run`` alone.
+        The node may be on the call stack, so only ``run`` notifies the handler.
         """
         self._cut_off = True
         self._outbox.close(discard=True)
@@ -104,14 +107,15 @@ class ForwardStream:
     def _put(self, wire: bytes) -> None:
         gone = self._done or self._peer.link.is_closed
         if self._is_new and len(wire) >= WORTH_MEASURING_BYTES:
-            # However long that takes: the leader must soon hear who speaks, or it hangs up.
+            # Send a small request first: the leader closes streams that do not identify their
+            # sender in time.
             self._outbox.offer(codec.encode_read_index(self._header, _GREETING, lease=True))
         self._is_new = False
         if gone or not self._outbox.offer(wire, len(wire)):
             raise ForwardClosed(f"the stream to {self.leader_id} is closed or full")
 
     def _finish(self) -> bool:
-        """End it once; False if it was ended before."""
+        """Close the stream. Return False if it was already closed."""
         if self._done:
             return False
         self._done = True

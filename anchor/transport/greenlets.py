@@ -1,4 +1,4 @@
-"""Greenlets of the transport, by name."""
+"""Tracks the transport's greenlets by name."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Greenlets:
-    """Starts greenlets and waits for their end."""
+    """Spawns named greenlets and waits for them to exit."""
 
     def __init__(self) -> None:
         self._names: dict[Greenlet[..., None], str] = {}
@@ -21,17 +21,17 @@ class Greenlets:
 
     @property
     def running(self) -> list[str]:
-        """The names of those that run."""
+        """The names of the greenlets that are still running."""
         return list(self._names.values())
 
     def spawn(self, name: str, run: Callable[[], None]) -> Greenlet[..., None]:
-        """Start one, without letting it or another run first."""
+        """Spawn a greenlet without yielding."""
         greenlet = self._group.spawn(run)
         self._names[greenlet] = name
         greenlet.link(self._names.pop)
         return greenlet
 
     def join(self, timeout_seconds: float) -> bool:
-        """Wait for all of them; False if some still run."""
+        """Wait for all greenlets. Return False if some are still running at the timeout."""
         self._group.join(timeout_seconds)
         return not self._names

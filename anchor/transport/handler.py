@@ -1,4 +1,4 @@
-"""What the node implements for the transport to call."""
+"""The callbacks that the node implements for the transport."""
 
 from __future__ import annotations
 
@@ -22,38 +22,38 @@ if TYPE_CHECKING:
 
 
 class TransportHandler(Protocol):
-    """The node's side. See the manual in :mod:`anchor.transport` for when each is called."""
+    """The node's callbacks. :mod:`anchor.transport` says when and where each one runs."""
 
     def on_message(self, message: Message) -> None:
-        """Take in a message. Return at once; may raise ``anchor.raft.InvalidMessage``."""
+        """Accept a Raft message without blocking. May raise ``anchor.raft.InvalidMessage``."""
 
     def on_disconnected(self, member_id: str) -> None:
         """The stream to this member broke."""
 
     def on_forward(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
-        """A member asks its leader. ``reply`` never blocks, works from any greenlet, also later.
+        """Handle a request that a follower forwarded to this node.
 
-        Call it at most once; never for a proposal that was accepted. Once the asker is gone it
-        does nothing.
+        ``reply`` never blocks and may be called later, from any greenlet. Call it at most once, and
+        not for an accepted proposal. It does nothing once the follower's stream has ended.
         """
 
     def on_forward_response(self, leader_id: str, response: ForwardResponse) -> None:
-        """The leader answered what was asked through ``Transport.forward``."""
+        """Handle the leader's response to a request sent through ``Transport.forward``."""
 
     def on_forward_broken(self, leader_id: str) -> None:
-        """The forward stream to this leader is gone; what was unanswered is in doubt."""
+        """The stream to this leader broke. The outcome of pending requests is unknown."""
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
-        """Add a node to the cluster. May block up to the timeout, after which nobody waits."""
+        """Add a node to the cluster. May block until the timeout, when the caller gives up."""
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
-        """Remove a member. May block up to the timeout, after which nobody waits."""
+        """Remove a member. May block until the timeout, when the caller gives up."""
 
     def on_order(self, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
-        """Carry it out, or have the leader do so. May block up to the timeout, likewise."""
+        """Execute the request or forward it to the leader. May block until the timeout."""
 
     def on_identify(self, incarnation: int) -> Identification:
-        """Say who this node is, and what it remembers of the disk of this incarnation."""
+        """Describe this node and what it remembers of the caller, which has this incarnation."""
 
     def on_compare_digest(self, question: CompareDigest) -> bytes | None:
-        """Our digest at that index, or None: not applied yet, or too long ago."""
+        """Return the state digest at the index, or None if that is not applied or too old."""

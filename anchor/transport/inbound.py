@@ -1,4 +1,4 @@
-"""Streams and votes that others opened to us."""
+"""Incoming streams, and incoming vote requests that wait for the core's response."""
 
 from __future__ import annotations
 
@@ -30,19 +30,19 @@ R = TypeVar("R", AppendEntriesResponse, ForwardResponse)
 
 
 def malformed(error: Exception) -> Rejection:
-    """The status for a sender of nonsense."""
+    """Return the rejection for an invalid message."""
     return Rejection(Status.INVALID_ARGUMENT, "malformed", str(error)[:300])
 
 
 def too_many(what: str) -> Rejection:
-    """The status for a call over the limit."""
+    """Return the rejection for a call that exceeds a limit."""
     return Rejection(Status.RESOURCE_EXHAUSTED, "too_many", f"too many {what}")
 
 
 class InboundStream(Generic[R]):
-    """A stream that somebody opened to us. ``sender`` is empty until its first message.
+    """A stream that a peer opened. ``sender`` is empty until the first message is authenticated.
 
-    Messages are handled one after the other, in ``on_wire``; whatever that raises ends the stream.
+    ``on_message`` handles the messages in order. An exception from it ends the stream.
     """
 
     is_of_a_leader = False
@@ -64,7 +64,7 @@ class InboundStream(Generic[R]):
         self._ended = False
         self._accepted: codec.Header | None = None
         self._generation = -1
-        self._header = codec.Header()  # of answers; nobody gets one who was not admitted
+        self._header = codec.Header()  # for responses; set once the sender is authenticated
         self._sending: Sending[R] = Sending(call, self.outbox, self._encoded, self._finish)
         call.on_gone = self.end
 
@@ -74,14 +74,14 @@ class InboundStream(Generic[R]):
 
     @property
     def arriving_seconds(self) -> float:
-        """How long the part of a message that is here may have taken."""
+        """The time allowed for the part of a message that has arrived so far."""
         return self._call.arriving_seconds
 
     def _hear(self, wire: bytes | None) -> None:
         if self._ended:
             return
         if wire is None:
-            self.outbox.close()  # what is still to be said goes out
+            self.outbox.close()  # queued responses are still sent
             self._end()
             return
         self._call.receive(self._hear)
@@ -92,14 +92,17 @@ class InboundStream(Generic[R]):
         except Rejection as rejection:
             self.end(rejection)
         except (Exception, gevent.Timeout):
-            _LOGGER.exception("failed to handle a message of %r", self.sender)
+            _LOGGER.exception("failed to handle a message from %r", self.sender)
             self.end(Rejection(Status.INTERNAL, "internal", "internal error"))
 
     def _new_outbox(self) -> Outbox[R]:
         return Outbox(_MAX_RESPONSES, 64 << 20)
 
     def admit(self, header: codec.Header) -> bool:
-        """Check a message's header. True if it is the stream's first; raises Rejection."""
+        """Check a message's header and return whether it is the stream's first.
+
+        Raises Rejection.
+        """
         if header == self._accepted and self._generation == self._admission.generation:
             return False
         check_certificate(self._call.nodes, header.sender)
@@ -122,9 +125,9 @@ class InboundStream(Generic[R]):
         return first
 
     def end(self, rejection: Rejection | None = None) -> None:
-        """End the call, with a status if there is something to say. Idempotent."""
+        """End the call, with an error status if there is a rejection. This is idempotent."""
         if not self._ended:
-            self._ended = True  # first: what follows may come back here
+            self._ended = True  # set first, because the calls below may re-enter this method
             self.rejection = rejection
             self._call.is_ending()
             self.outbox.close(discard=True)
@@ -157,10 +160,10 @@ class InboundAppends(InboundStream[AppendEntriesResponse]):
 
 
 class InboundForward(InboundStream[ForwardResponse]):
-    """A member's stream of questions to us as its leader."""
+    """A follower's stream of forwarded requests."""
 
     def reply(self, response: ForwardResponse) -> None:
-        """Send this answer, if the asker is still there."""
+        """Queue a response, unless the stream has ended."""
         self.outbox.put(response, 64)
 
     def _encoded(self, response: ForwardResponse) -> bytes:
@@ -168,7 +171,7 @@ class InboundForward(InboundStream[ForwardResponse]):
 
 
 class _Ballot:
-    """A vote that a candidate waits for."""
+    """A RequestVote RPC that waits for the core's response."""
 
     def __init__(self, request: RequestVote) -> None:
         self.request = request
@@ -176,22 +179,22 @@ class _Ballot:
 
 
 class Ballots:
-    """Votes that were asked for and not answered yet.
+    """Matches the core's vote responses to the RequestVote RPCs that wait for them.
 
-    An answer belongs to the question of the same candidate, kind and term; a refusal carries the
-    voter's own term, so without an exact match it goes to the oldest of that candidate and kind.
-    Should that be the wrong one it does no harm: the answer says all there is to know.
+    A response matches the request with the same candidate, kind (vote or pre-vote) and term. A
+    denial carries the voter's own term, so without an exact match it goes to the oldest request of
+    that candidate and kind. A mismatch is harmless, because responses are self-contained.
     """
 
     _MAX_PER_CANDIDATE = 4
-    _MAX_CANDIDATES = 16  # and kinds: strangers may ask too, see Admission
+    _MAX_CANDIDATES = 16  # counted per kind; nodes outside the configuration may request votes too
 
     def __init__(self, handler: TransportHandler) -> None:
         self._handler = handler
         self._open: dict[tuple[str, bool], list[_Ballot]] = {}
 
     def ask(self, request: RequestVote, timeout: float) -> RequestVoteResponse | None:
-        """Hand the question to the core and wait for its answer; None if it gives none."""
+        """Pass the request to the core and wait for its response. Return None on timeout."""
         key = (request.sender, request.pre_vote)
         if len(self._open) >= self._MAX_CANDIDATES and key not in self._open:
             raise too_many("candidates at once")
@@ -212,7 +215,7 @@ class Ballots:
                 del self._open[key]
 
     def answer(self, response: RequestVoteResponse) -> None:
-        """Give the core's answer to who waits for it, if anybody still does."""
+        """Complete the RPC that waits for this response, if there still is one."""
         ballots = self._open.get((response.recipient, response.pre_vote))
         if not ballots:
             return
@@ -222,7 +225,7 @@ class Ballots:
         ballot.decided.set(response)
 
     def close(self) -> None:
-        """Let everybody who waits go."""
+        """Wake all waiting RPCs without a response."""
         for ballots in self._open.values():
             for ballot in ballots:
                 ballot.decided.set(None)

@@ -1,12 +1,12 @@
-"""The way to one member: its channels, and whether the member lives.
+"""The channels to one member, and the failure detector for that member.
 
-States: ``unknown`` → ``connected`` ⇄ ``lost``; ``LinkLog`` says so. Answers count: what comes on
-our stream, to our votes, to our pings. What the member says by itself counts as long as none of
-our attempts failed; after that it is a sign that trying again at once is worth while.
+A link goes from unknown to connected and then alternates between lost and connected; ``LinkLog``
+logs the changes. Any response (to an append, a vote or a ping) marks it connected. A request from
+the member does so only if no attempt has failed; otherwise it ends the backoff.
 
-Over a slow link an answer may take longer than any timeout, behind much else. So while there is a
-stream, everything counts that its connections hear, and that a full pipe moves: silence is when
-nothing does. And what is large goes by :class:`Lane`, or a ping would wait behind it.
+On a slow link a response may queue for longer than any timeout. While a stream is open, any
+received byte and any progress of a full send buffer therefore count as activity. Large messages use
+their own connections (:class:`TrafficClass`), so that pings do not wait behind them.
 """
 
 from __future__ import annotations
@@ -34,43 +34,43 @@ if TYPE_CHECKING:
     from anchor.raft.configuration import Member
     from anchor.transport.dependencies import Parts
 
-_KICK_SECONDS = 0.25  # how often a sign of life may cut a back-off short
-_REFUSED_BACKOFF_SECONDS = 0.25  # who refuses us is up, and may soon know better
-_FRESH_SECONDS = 10.0  # for so long a measured time is news
-_SURVEY_SECONDS = 10.0  # how often who is not pinged anyway is asked, and how long that may take
-_FIRST_SURVEY_SECONDS = 1.0  # the same, until that is done
+_KICK_SECONDS = 0.25  # minimum interval between backoffs that a member's request ends early
+_REFUSED_BACKOFF_SECONDS = 0.25  # a member that rejects the stream is up and may soon accept it
+_FRESH_SECONDS = 10.0  # how long a round-trip sample is reported
+_SURVEY_SECONDS = 10.0  # interval and timeout of the probes that measure round-trip time
+_FIRST_SURVEY_SECONDS = 1.0  # the interval until there are enough samples
 _MEASUREMENTS_MIN = 3
-_MEASUREMENTS = 8  # of which the shortest tells the distance: others waited for something
-_RENEW_AFTER = 2  # failures in a row on one channel
-MISSED_ROUNDS = 3  # of looking round, and this process was paused
+_MEASUREMENTS = 8  # the smallest sample is the base round-trip time; the others include queueing
+_RENEW_AFTER = 2  # consecutive failures after which all connections are replaced
+MISSED_ROUNDS = 3  # this many missed polls mean that this process was paused
 
 
 class Lane(Enum):
-    """The kinds of traffic that have a connection each, so that none waits for another."""
+    """Each class has its own connection, which avoids head-of-line blocking."""
 
-    CALLS = "calls"  # small ones, such as votes and pings
-    LOG = "log"  # appends, or what is forwarded to a leader
+    CALLS = "calls"  # small RPCs, such as votes and pings
+    LOG = "log"  # appends, or requests forwarded to the leader
     SNAPSHOT = "snapshot"
 
 
 class Link:
-    """The connections to one member, and whether it lives."""
+    """The channels to one member, and whether the member is reachable."""
 
     def __init__(self, member: Member, parts: Parts) -> None:
         self.member = member
         self.connected = False
-        self.refused = False  # it answers, but will not have our stream
-        self.retry = Event()  # set: wait no longer before the next attempt
+        self.refused = False  # the member is reachable but rejects the stream
+        self.retry = Event()  # set to end the backoff early
         self.last_heard = time.monotonic()
         self.last_answer = 0.0
-        self.last_met: float | None = None  # when it spoke itself: it, and not who is at its place
-        self._speaks_from = ""  # the host that its own connections come from
-        self._round_trip_seconds = 0.0  # of the last ping that was answered
+        self.last_met: float | None = None  # last authenticated contact with the member itself
+        self._speaks_from = ""  # the source host of the member's own connections
+        self._round_trip_seconds = 0.0  # of the last successful ping
         self._round_trips: deque[float] = deque(maxlen=_MEASUREMENTS)
         self._next_survey = 0.0
-        self.election_timeout_ms = 0  # the member's own; 0: it has not said
+        self.election_timeout_ms = 0  # the member's setting; 0 if it has not reported one
         self._was_heard = False
-        self.on_lost: list[Callable[[], None]] = []  # what else to end when it is lost
+        self.on_lost: list[Callable[[], None]] = []  # callbacks that cancel streams
         self._admission = parts.admission
         self._options = parts.options
         self._encryption = parts.encryption
@@ -79,26 +79,26 @@ class Link:
         self._log = LinkLog(member.id, member.address)
         self._failures = 0
         self._channels: dict[Lane, Channel] = {}
-        self._retired: list[Channel] = []  # each until its last call has ended
+        self._retired: list[Channel] = []  # replaced channels, kept until their last call ends
         self._channel_failures = 0
         self._last_kick = 0.0
-        self._pinging: Channel | None = None  # over which a ping is under way
+        self._pinging: Channel | None = None  # the channel with a ping in flight
         self._pinged_at = 0.0
         self._next_ping = 0.0
         self._looked_round = self.last_heard
         self._forgiven = 0.0
 
-    # --- the channels ------------------------------------------------------------------------
+    # --- Channels ---
 
     def header(self) -> codec.Header:
-        """Build the header for messages to it; the cluster id may have become known."""
+        """Build the header for messages to the member, with the current cluster ID."""
         local, member = self._admission, self.member
         return codec.header(
             local.cluster_id, local.member_id, local.incarnation, member.id, member.incarnation
         )
 
     def is_from_it(self, header: codec.Header) -> bool:
-        """Whether an answer comes from this member and is for us."""
+        """Return whether a response is from this member and addressed to this node."""
         local = self._admission
         return (
             header.sender == self.member.id
@@ -109,10 +109,10 @@ class Link:
         )
 
     def channel(self, lane: Lane = Lane.CALLS) -> Channel:
-        """Give the channel for this; all are new after two failures in a row.
+        """Return the channel for a traffic class. Two consecutive failures replace all channels.
 
-        After a partition the old connections sit in TCP's own back-off. What was asked over them
-        may still be answered.
+        After a partition, the old connections are stuck in TCP's retransmission backoff. They stay
+        open because their calls may still complete.
         """
         if self._closed:
             raise closed()
@@ -133,35 +133,35 @@ class Link:
         return channel
 
     def _met_at(self) -> str:
-        """Give the host that it speaks from, if it does so now.
+        """Return the member's source host as an alternative to dial, or "" if it is not recent.
 
-        Who was started at another address has the same name, and for some seconds that leads to
-        the old one. If it had to wait for that, it could be the one that a new leader needs.
+        After a member restarts at a new address, DNS returns the old one for some seconds, during
+        which a new leader may need that member for its quorum.
 
-        Each fourth time its name alone has to do: what lies between two networks has one address
-        for all behind it, and may answer there itself.
+        Every fourth attempt uses only the name, because the source host may be a NAT gateway that
+        accepts connections on this port itself.
         """
         patience_ms = self._options.silence_timeout_ms + self._options.ping_interval_ms
         speaks = self.last_met is not None and time.monotonic() - self.last_met < patience_ms / 1000
         return self._speaks_from if speaks and self._failures % 4 != 3 else ""
 
     def _close_retired(self) -> None:
-        """Close those on which nothing is under way any more."""
+        """Close the replaced channels that have no calls left."""
         for channel in [each for each in self._retired if each.is_idle]:
             self._retired.remove(channel)
             channel.close()
 
     @property
     def is_closed(self) -> bool:
-        """Whether the member was taken off the list, or the transport stops."""
+        """Whether the member was removed or the transport is stopping."""
         return self._closed
 
     def retire(self) -> None:
-        """Log and call nothing any more, and open nothing; ``close`` follows. Never switches."""
+        """Stop logging and opening channels, ahead of ``close``. Never yields."""
         self._closed = True
 
     def close(self) -> None:
-        """End the channel and all that goes over it."""
+        """Close all channels and cancel their streams."""
         self._closed = True
         self.retry.set()
         self._end_dependents()
@@ -169,28 +169,28 @@ class Link:
             channel.close()
 
     def quiet_seconds(self) -> float | None:
-        """For how long nothing was heard of it; None if nothing ever was."""
+        """Return the time since the last activity, or None if the link was never connected."""
         return time.monotonic() - self.last_heard if self._was_heard else None
 
     def round_trip_seconds(self) -> float | None:
-        """How long the answer to a ping took; None if there was none of late."""
+        """Return the round-trip time of the last ping, or None if there is no recent one."""
         is_fresh = time.monotonic() - self._pinged_at < _FRESH_SECONDS
         return self._round_trip_seconds if is_fresh and self._round_trip_seconds else None
 
     @property
     def distance_seconds(self) -> float:
-        """How long it takes there and back if nothing is in the way; 0 if that is not known."""
+        """The smallest recent round-trip time, or 0 if there is no sample."""
         return min(self._round_trips, default=0.0)
 
     @property
     def is_surveyed(self) -> bool:
-        """Whether it was measured often enough to tell a distance from a moment's delay."""
+        """Whether there are enough samples to tell network latency from a passing delay."""
         return len(self._round_trips) >= _MEASUREMENTS_MIN
 
-    # --- what happened -----------------------------------------------------------------------
+    # --- Events ---
 
     def answered(self) -> None:
-        """Note that it answered."""
+        """Record a response from the member."""
         self.last_met = self.last_heard = self.last_answer = time.monotonic()
         if self._failures or not self.connected:
             self._failures = self._channel_failures = 0
@@ -198,9 +198,9 @@ class Link:
             self.retry.set()
 
     def spoke(self, host: str = "") -> None:
-        """Note that it sent something by itself: it lives, so the next attempt need not wait.
+        """Record a request from the member. It is alive, so a pending backoff ends.
 
-        ``host`` is where from, if that may be news.
+        ``host`` is the source host, or empty if that is unchanged.
         """
         self._speaks_from = host or self._speaks_from
         now = self.last_met = self.last_heard = time.monotonic()
@@ -214,7 +214,7 @@ class Link:
             self.retry.set()
 
     def failed(self, reason: str) -> None:
-        """Note a failed attempt or a broken stream: it is lost."""
+        """Record a failed attempt or a broken stream, and mark the member as lost."""
         self._failures += 1
         self._channel_failures += 1
         if self._closed:
@@ -224,14 +224,14 @@ class Link:
         self._end_dependents()
 
     def back_off(self) -> None:
-        """Wait before the next attempt: capped exponential, full jitter; none after success."""
+        """Wait before the next attempt if the last one failed: capped exponential, full jitter."""
         if self._failures and not self._closed:
             cap = self._backoff_cap_seconds()
             self.retry.wait(self._rng.uniform(0.0, cap))
         self.retry.clear()
 
     def look_round(self, now: float) -> None:
-        """Start judging anew if nobody looked round for long: it was we who did not listen."""
+        """Update the activity times. If this process was paused, do not count that as silence."""
         if self._overslept(now):
             self.last_heard = self.last_answer = self._forgiven = now
         self._looked_round = now
@@ -239,7 +239,7 @@ class Link:
         self._close_retired()
 
     def _look_for_signs(self, now: float) -> None:
-        """See whether its connections have heard or moved anything: slow is not silent."""
+        """Count received or acknowledged bytes as activity, so that a slow link is not lost."""
         for channel in self._channels.values():
             self.last_answer = max(self.last_answer, channel.last_sign_of_life(now))
         self.last_heard = max(self.last_heard, self.last_answer)
@@ -262,13 +262,13 @@ class Link:
         for end in list(self.on_lost):
             end()
 
-    # --- the ping ----------------------------------------------------------------------------
+    # --- Pings ---
 
     def ping(self, now: float, timeout_seconds: float) -> None:
-        """Ask whether it lives, unless that was asked already or is not due again."""
+        """Ping the member, unless a ping is in flight or the next one is not due."""
         if now < self._next_ping:
             return
-        with suppress(CallFailed):  # we were closed a moment ago
+        with suppress(CallFailed):  # the link was just closed
             channel = self.channel()
             if channel is self._pinging:
                 return
@@ -278,7 +278,7 @@ class Link:
 
     def _pinged(self, channel: Channel, outcome: bytes | CallFailed) -> None:
         if channel is not self._pinging:
-            return  # it is retired, and another one was asked
+            return  # the channel was replaced, and a newer ping is in flight
         self._pinging = None
         if self._closed or (isinstance(outcome, CallFailed) and outcome.is_cancelled):
             return
@@ -286,7 +286,7 @@ class Link:
         if isinstance(outcome, CallFailed) and outcome.why == TOO_LATE:
             self._look_for_signs(now)
             if self._slept_meanwhile(now) or self.last_answer > self._pinged_at:
-                return  # that says nothing about it: the next round asks again
+                return  # the timeout is inconclusive; the next poll pings again
         reason = self._learn_from(outcome, now - self._pinged_at)
         if reason:
             self.failed(reason)
@@ -302,15 +302,15 @@ class Link:
         return self._overslept(now) or self._forgiven > self._pinged_at
 
     def survey(self, now: float) -> None:
-        """Learn now and then what a ping would tell, however long the answer takes.
+        """Measure the round-trip time periodically, with a long timeout.
 
-        Whoever answers on a stream all the time is not pinged, and whoever is further away than we
-        wait for a ping would never tell how far.
+        Pings are not enough: a member with a busy stream is never pinged, and a ping to a distant
+        member times out before it yields a sample.
         """
         if now < self._next_survey:
             return
         self._next_survey = now + _FIRST_SURVEY_SECONDS
-        with suppress(CallFailed):  # we were closed a moment ago
+        with suppress(CallFailed):  # the link was just closed
             self.channel().call_later(
                 channels.IDENTIFY,
                 self._question(),
@@ -327,7 +327,7 @@ class Link:
         return codec.encode_identify(local.cluster_id, local.member_id, local.incarnation)
 
     def _learn_from(self, outcome: bytes | CallFailed, seconds: float) -> str:
-        """Check an answer to a ping: empty if it is from the member we mean, else what is wrong."""
+        """Validate a ping response and record its sample. Return an error message, or ""."""
         if isinstance(outcome, CallFailed):
             return outcome.why
         try:
@@ -335,9 +335,9 @@ class Link:
         except Malformed as error:
             return str(error)
         if it.member_id != self.member.id:
-            return f"{it.member_id[:64]!r} answers there"
+            return f"{it.member_id[:64]!r} responds at this address"
         if self.member.incarnation not in {0, it.incarnation}:
-            return "its data directory was made anew: remove it and let it join again"
+            return "its data directory was recreated: remove the member and join it again"
         # During the bootstrap, a node knows the members a moment before it has the cluster id.
         if self._admission.cluster_id and it.cluster_id not in {"", self._admission.cluster_id}:
             return f"it belongs to another cluster, {it.cluster_id[:64]!r}"

@@ -1,8 +1,7 @@
-"""What the log says about the connection to one member: a line a change, and no more.
+"""Logs the state changes of a link, one line per change.
 
-Trouble that comes back under the same reason is not said again before it is over, also when two
-reasons take turns. Two reasons are normal for a while: a member that stops says so, and one that
-joins is in no cluster yet.
+Each failure reason is logged once per outage, even if two reasons alternate. Two reasons are
+expected for a while and are not warnings: the member is stopping, or it is still joining.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 _LOGGER = logging.getLogger("anchor.transport")
-_QUIET_SECONDS = 10.0  # between two lines about what keeps it lost
+_QUIET_SECONDS = 10.0  # minimum interval between lines about the same outage
 _MAX_REASONS = 16
 _NO_DIGITS = {ord(digit): None for digit in "0123456789"}
 
@@ -32,8 +31,8 @@ class LinkLog:
         self._id = member_id
         self._where = f"{member_id} at {address}"
         self._clock = clock
-        self._stands = False  # who reads the log believes that there is a connection
-        self._said: set[str] = set()  # reasons since then, without the numbers in them
+        self._stands = False  # according to the last line logged
+        self._said: set[str] = set()  # reasons logged in this outage, without their digits
         self._said_last = 0.0
         self._joining_since: float | None = None
 
@@ -45,7 +44,7 @@ class LinkLog:
         self._joining_since = None
 
     def failed(self, reason: str) -> None:
-        """An attempt failed, or the connection broke."""
+        """Record a failed attempt or a broken connection."""
         now = self._clock()
         overdue = False
         if not reason.endswith(NO_CLUSTER):
@@ -59,7 +58,7 @@ class LinkLog:
             self._say(now, reason, level, "cannot reach %s: %s")
 
     def _is_overdue(self, now: float) -> bool:
-        """Whether it has been joining for longer than that takes."""
+        """Return whether the member has been joining for unusually long."""
         if self._joining_since is None:
             self._joining_since = now
             _LOGGER.debug("%s is %s", self._where, NO_CLUSTER)

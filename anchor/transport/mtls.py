@@ -1,11 +1,11 @@
-"""Nodes prove to each other who they are.
+"""Mutual TLS between nodes.
 
-Each side shows a certificate with the ids of nodes in it, and the id counts, not the name that was
-dialled: whoever dials a member refuses another, and what comes under a name that the certificate
-does not have is refused by :class:`Admission`. A user's certificate has no such id.
+Each side presents a certificate that lists node IDs, and these are verified instead of the host
+name. The dialing side rejects a certificate without the expected ID, and :class:`PeerAuthenticator`
+rejects messages whose sender the certificate does not cover. User certificates contain no node ID.
 
-A cluster that becomes secure, or stops being so, has nodes of both kinds for a while. Those that
-are permissive take what comes, and dial once more without encryption whoever does not know it.
+While TLS is being enabled or disabled, a cluster has nodes of both kinds. A permissive node accepts
+plaintext connections, and redials in plaintext if a peer does not support TLS.
 """
 
 from __future__ import annotations
@@ -36,31 +36,30 @@ _log = logging.getLogger("anchor.transport")
 
 _READS_SECONDS = 1.0
 _PAUSE_SECONDS = 0.01
-_PLAIN_SECONDS = 10.0  # for so long it is remembered who knows no encryption
-_NO_TLS = "WRONG_VERSION_NUMBER"  # what OpenSSL makes of an answer in plain text
+_PLAIN_SECONDS = 10.0  # how long to remember that an address does not support TLS
+_NO_TLS = "WRONG_VERSION_NUMBER"  # OpenSSL's error for a plaintext response
 _FOR_OTHERS = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
-    b"this port speaks TLS, between nodes that have certificates.\n"
+    b"this port is for cluster nodes and requires mutual TLS.\n"
 )
 _FOR_NODES = (
-    "it takes encrypted connections alone; start this node with --secure, which needs a version "
-    "that has it, or that one with --secure-mode permissive"
+    "the peer requires TLS; start this node with --secure, which needs a version that supports "
+    "it, or the peer with --secure-mode permissive"
 )
 
 
 class Encryption:
-    """Begins connections.
+    """Performs the TLS handshakes of peer connections.
 
-    ``on_refused`` is told of whom we refuse: a host, and why; ``on_refusal`` of who has dialled
-    this node and refuses it.
-
-    ``say`` lets people know of all who are refused, here or later.
+    ``on_rejected`` is called with the host and the reason when this node rejects a peer, and
+    ``on_rejected_by_peer`` when a peer that dialed this node rejects it. ``warn`` reports all
+    rejected peers to the operator, including those rejected after the handshake.
     """
 
     def __init__(self, credentials: Credentials, *, is_permissive: bool) -> None:
         self._credentials = credentials
         self._is_permissive = is_permissive
-        self._plain: dict[object, float] = {}  # addresses, and until when nothing else is tried
+        self._plain: dict[object, float] = {}  # address -> until when to dial it in plaintext
         self.on_refused: Callable[[str, str], None] = lambda _host, _why: None
         self.on_refusal: Callable[[str, str], None] = lambda _host, _why: None
         self.say: Callable[[str], None] = _log.warning
@@ -69,10 +68,10 @@ class Encryption:
         self._credentials.failed_handshakes["node"] += 1
         self.on_refused(host, why)
 
-    # ----------------------------------------------------------------- who comes to us
+    # --- Incoming connections ---
 
     def accept(self, sock: socket.socket, host: str) -> Met | None:
-        """Meet whoever has connected to us; None if that is to be closed."""
+        """Perform the server's handshake. Return None if the socket should be closed."""
         try:
             with gevent.Timeout(SECONDS, TimeoutError()):
                 return self._accept(sock, host)
@@ -80,7 +79,7 @@ class Encryption:
             self._refuse(host, why(error))
             _let_read(sock)
         except OSError:
-            pass  # it is gone
+            pass  # the peer disconnected
         return None
 
     def _accept(self, sock: socket.socket, host: str) -> Met | None:
@@ -97,21 +96,21 @@ class Encryption:
             return None
         secured = shake_hands(sock, self._credentials.current.for_nodes, heard)
         nodes = nodes_in(secured.uris)
-        refusal = "" if nodes else f"the certificate is {_shown(secured.uris)}'s, who is no node"
+        refusal = "" if nodes else f"not a node certificate: it is for {_shown(secured.uris)}"
         if refusal:
             self._refuse(host, refusal)
         return Met(secured, nodes=nodes, refusal=refusal)
 
-    # ----------------------------------------------------------------- whom we dial
+    # --- Outgoing connections ---
 
     def is_plain(self, where: tuple[str, int]) -> bool:
-        """Whether to dial it without encryption, as it was found to know none a moment ago."""
+        """Return whether to dial in plaintext, because the address recently did not support TLS."""
         return self._is_permissive and self._plain.get(where, 0.0) > time.monotonic()
 
     def meet(self, sock: socket.socket, where: tuple[str, int], expected: str) -> Met | None:
-        """Meet whom we have dialled: any node, or the one ``expected``.
+        """Perform the client's handshake with ``expected_id``, or with any node if that is empty.
 
-        None if it has to be dialled again, as it does not encrypt. Raises CallFailed.
+        Return None if the address must be redialed in plaintext. Raises CallFailed.
         """
         try:
             with gevent.Timeout(SECONDS, TimeoutError(TOO_LATE)):
@@ -125,18 +124,19 @@ class Encryption:
         refusal = ""
         if not nodes or (expected and not holds_for(nodes, expected)):
             refusal = (
-                f"{expected or 'a node'} should be at {where[0]}:{where[1]}, and the certificate "
-                f"there is {_shown(secured.uris)}'s; see the --advertise and --port of both"
+                f"expected {expected or 'a node'} at {where[0]}:{where[1]}, but its certificate "
+                f"is for {_shown(secured.uris)}; check --advertise and --port on both nodes"
             )
         return Met(secured, nodes=nodes, refusal=refusal)
 
 
 def _let_read(sock: socket.socket) -> None:
-    """Let it read why: who closes on what the other one has said resets the connection."""
+    """Let the peer read the TLS alert: closing a socket with unread data would reset it."""
     with suppress(OSError), gevent.Timeout(_READS_SECONDS, TimeoutError()):
         sock.shutdown(SHUT_WR)
         while sock.recv(RECORD_BYTES):
-            gevent.sleep(_PAUSE_SECONDS)  # who sends and sends would never let it end
+            # yield, so that the timeout also stops a peer that keeps sending
+            gevent.sleep(_PAUSE_SECONDS)
 
 
 def _shown(uris: list[str]) -> str:

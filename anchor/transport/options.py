@@ -1,4 +1,4 @@
-"""Who we are, and the limits of the transport."""
+"""This node's identity, and the limits and timeouts of the transport."""
 
 from __future__ import annotations
 
@@ -12,10 +12,7 @@ if TYPE_CHECKING:
 
 @frozen
 class LocalMember:
-    """This node, as others must address it. ``cluster_id`` is empty until it is known.
-
-    With ``encryption`` it proves who it is, and has others do so.
-    """
+    """This node's identity. ``cluster_id`` is empty until known; ``tls`` enables mutual TLS."""
 
     member_id: str
     incarnation: int
@@ -25,21 +22,21 @@ class LocalMember:
 
 @frozen
 class TransportOptions:
-    """Limits and times. The defaults fit an election timeout of one second."""
+    """Limits and timeouts. The defaults suit an election timeout of one second."""
 
-    max_message_bytes: int = 4 << 20  # a larger one is refused before it is read
-    max_merged_append_bytes: int = 1 << 20  # appends that wait are joined up to this
-    max_queued_messages: int = 1024  # for one member; the oldest is dropped
-    max_queued_bytes: int = 32 << 20  # the same, by size
-    max_concurrent_calls: int = 128  # a stream is one call for as long as it is open
-    silence_timeout_ms: int = 1000  # unheard for this long: lost
-    ping_interval_ms: int = 1000  # how often an idle member is asked whether it lives
-    vote_timeout_ms: int = 1000  # how long a vote may take to be answered
-    first_message_timeout_ms: int = 2000  # a stream must say who it is by then
+    max_message_bytes: int = 4 << 20  # a larger message is rejected before it is read
+    max_merged_append_bytes: int = 1 << 20  # queued appends are merged up to this size
+    max_queued_messages: int = 1024  # per member; beyond this the oldest is dropped
+    max_queued_bytes: int = 32 << 20  # likewise
+    max_concurrent_calls: int = 128  # an open stream counts as one call
+    silence_timeout_ms: int = 1000  # a member that is silent for this long is lost
+    ping_interval_ms: int = 1000  # how often an idle member is pinged
+    vote_timeout_ms: int = 1000  # timeout of a RequestVote RPC
+    first_message_timeout_ms: int = 2000  # a new stream must identify its sender by then
     backoff_min_ms: int = 50
     backoff_max_ms: int = 2000
 
     @property
     def round_seconds(self) -> float:
-        """How often silence is judged, everybody's: five times in each silence timeout."""
+        """The interval of the failure detector: a fifth of the silence timeout."""
         return self.silence_timeout_ms / 5_000

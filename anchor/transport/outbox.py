@@ -1,8 +1,7 @@
-"""What waits to be sent: many put, one takes, nobody who puts ever waits.
+"""The send queue of a stream: many producers that never block, and one consumer.
 
-Bounded by number and size; past either bound the oldest is dropped, since the newest says most.
-Neighbours may be joined while they wait, so that whatever gathered since the last send goes as
-one message.
+The queue is bounded in items and bytes. Beyond either bound it drops the oldest item, because newer
+ones supersede it. Adjacent items can be merged, so that a backlog is sent as one message.
 """
 
 from __future__ import annotations
@@ -21,10 +20,10 @@ T = TypeVar("T")
 
 
 class Outbox(Generic[T]):
-    """A queue with one consumer. ``join(older, newer)`` gives both as one, or None.
+    """A bounded queue. ``merge(older, newer)`` combines two items, or returns None.
 
-    The consumer either pops whenever its ``listener`` is called (something was put, or the outbox
-    was closed), or waits.
+    The consumer either blocks in ``wait`` or sets ``listener``, which is called after each ``put``
+    and on ``close``.
     """
 
     def __init__(
@@ -50,7 +49,7 @@ class Outbox(Generic[T]):
         return len(self._items)
 
     def put(self, item: T, size_bytes: int = 0) -> bool:
-        """Add to the end; False once closed."""
+        """Append an item, dropping old ones if necessary. Return False once closed."""
         if self.closed:
             return False
         self._items.append((item, size_bytes))
@@ -64,19 +63,19 @@ class Outbox(Generic[T]):
         return True
 
     def pass_on(self, item: T, size_bytes: int = 0) -> bool:
-        """Have it sent at once if nothing is before it and the way is free; else ``put`` it."""
+        """Send the item now if the queue is empty and the stream is writable, or else ``put`` it."""
         if not self._items and not self.closed and self.send_at_once(item):
             return True
         return self.put(item, size_bytes)
 
     def offer(self, item: T, size_bytes: int = 0) -> bool:
-        """Add to the end unless that would pass a bound or it is closed: then False."""
+        """Append an item. Return False instead if the queue is full or closed."""
         if len(self._items) >= self._max_items or self._bytes + size_bytes > self._max_bytes:
             return False
         return self.put(item, size_bytes)
 
     def pop(self) -> T | None:
-        """Take the oldest, joined with what can be joined; None if there is nothing."""
+        """Remove the oldest item and merge its successors into it. Return None if empty."""
         items = self._items
         if not items:
             return None
@@ -94,7 +93,7 @@ class Outbox(Generic[T]):
         return item
 
     def wait(self) -> bool:
-        """Sleep until there is something, or return False once closed (and empty)."""
+        """Block until there is an item. Return False once the queue is closed and empty."""
         while not self._items:
             if self.closed:
                 return False
@@ -103,12 +102,12 @@ class Outbox(Generic[T]):
         return True
 
     def take(self) -> T | None:
-        """Sleep for the oldest, joined with what can be joined; None once closed and empty."""
+        """Block and ``pop``. Return None once the queue is closed and empty."""
         self.wait()
         return self.pop()
 
     def close(self, *, discard: bool = False) -> None:
-        """Accept nothing more; what is in it may still be taken unless ``discard``."""
+        """Accept no more items. Queued items remain available unless ``discard`` is set."""
         self.closed = True
         if discard:
             self.clear()
@@ -126,7 +125,7 @@ def _nobody_takes(_item: object) -> bool:
 def join_append_responses(
     older: AppendEntriesResponse, newer: AppendEntriesResponse
 ) -> AppendEntriesResponse | None:
-    """Two successes of one epoch as one: the highest match and the newest read round."""
+    """Merge two successes of one epoch, keeping the highest match index and read round."""
     if (
         not older.success
         or not newer.success

@@ -1,21 +1,21 @@
-"""One member, seen from here: the stream of appends to it, and the votes asked of it.
+"""Sends Raft messages to one member: the AppendEntries stream, and vote requests.
 
 Theory of operation
 ===================
 
-The *runner* greenlet owns the stream: it waits until there is something to append, opens a stream,
-waits until it breaks, backs off, and starts anew. Messages do not pass by it: what is put into the
-stream's outbox is sent at once, or as soon as the one before has left. A stream's outbox
-dies with it: what it held belongs to a replication epoch that is over.
+The *runner* greenlet owns the stream. It waits for an append, opens a stream, waits until that
+breaks, backs off, and repeats. Messages do not pass through it: an item in the outbox is sent by
+whoever adds it, or when the stream becomes writable. Each stream has its own outbox, because the
+messages of a broken stream belong to an old replication epoch.
 
-Over a slow link one entry may take longer than an election timeout, and nothing on its stream can
-overtake it. Heartbeats do, by a connection that has no large messages: so the member knows all the
-time that there is a leader, and the leader that it is heard.
+On a slow link one entry may block the stream for longer than an election timeout. Heartbeats are
+then also sent out of band, on the connection for small RPCs, which prevents the follower from
+campaigning and the leader from stepping down.
 
-The *monitor* (one for all peers, in the transport) calls :meth:`Peer.check` now and then, the only
-place that judges silence. An open stream is judged by the answers we get, and a ping asks before
-it is cut off: acknowledgements wait for the member's disk, the ping does not. Without a stream
-whatever was heard counts, and a ping asks who was quiet.
+The transport's *monitor* greenlet calls :meth:`Peer.check` periodically, which is the only place
+that detects silence. With an open stream only responses count, and the member is pinged before the
+stream is cancelled, because acknowledgements wait for its disk and pings do not. Without a stream
+any activity counts, and an idle member is pinged.
 """
 
 from __future__ import annotations
@@ -46,11 +46,11 @@ if TYPE_CHECKING:
     from anchor.transport.dependencies import Parts
 
 _LOGGER = logging.getLogger("anchor.transport")
-_IDLE_SECONDS = 10.0  # a stream with nothing to say is closed: its leader is none any more
+_IDLE_SECONDS = 10.0  # a stream without appends is closed: this node is no longer the leader
 
 
 class Peer:
-    """Sends one member all that the core has for it."""
+    """Sends the core's messages to one member."""
 
     def __init__(
         self,
@@ -66,32 +66,33 @@ class Peer:
         self._outbox = Appends(self._options)
         self._stream: Stream[AppendEntries] | None = None
         self._stream_since = 0.0
-        self._cut_off = False  # we ended the stream: its end is no news
-        self._accepted: codec.Header | None = None  # of this stream's answers
-        self._answer: AppendEntriesResponse | None = None  # the last one
-        self._answered_at = 0.0  # what the stream carried: not what has overtaken it
+        self._cut_off = False  # this node cancelled the stream, so its end is not a new failure
+        # the validated header of this stream's responses
+        self._accepted: codec.Header | None = None
+        self._answer: AppendEntriesResponse | None = None
+        self._answered_at = 0.0  # excludes responses to out-of-band heartbeats
         self._late_seconds = parts.options.silence_timeout_ms / 3000
-        self._takes_heartbeats = True  # beside its stream
+        self._takes_heartbeats = True  # the member supports the Heartbeat RPC
         self._last_append = time.monotonic()
         self.link.on_lost.append(self._cut)
 
-    # --- sending -----------------------------------------------------------------------------
+    # --- Sending ---
 
     def append(self, message: AppendEntries) -> None:
-        """Put it on the stream, which the runner opens if need be."""
+        """Queue an append. The runner opens a stream if there is none."""
         self._last_append = time.monotonic()
-        if not self._outbox.append(message):  # being closed: it goes on the next stream
+        if not self._outbox.append(message):  # the stream is closing: use the next one
             self._replace(self._outbox).append(message)
         if not message.entries and self._last_append - self._answered_at > self._late_seconds:
             self._overtake(message)
 
     def _overtake(self, heartbeat: AppendEntries) -> None:
-        """Send a heartbeat past what is on the stream, if the member may get it first."""
+        """Send a heartbeat outside the stream, if it is safe to deliver it early."""
         message = overtaking(heartbeat, self._answer)
         if message is not None and self._takes_heartbeats:
             wire = codec.encode_append(self.link.header(), message)
             timeout = self._options.vote_timeout_ms / 1000
-            with suppress(CallFailed):  # its channel was closed a moment ago
+            with suppress(CallFailed):  # the channel was just closed
                 self.link.channel().call_later(channels.HEARTBEAT, wire, timeout, self._overtook)
 
     def _overtook(self, outcome: bytes | CallFailed) -> None:
@@ -99,13 +100,13 @@ class Peer:
             self._takes_heartbeats = False  # an older version
 
     def vote(self, message: RequestVote) -> None:
-        """Ask for a vote; the answer goes to the handler."""
+        """Request a vote. The response goes to the handler."""
         wire = codec.encode_vote(self.link.header(), message)
         timeout = self._options.vote_timeout_ms / 1000 + self.link.distance_seconds
         self.link.channel().call_later(channels.REQUEST_VOTE, wire, timeout, self._voted)
 
     def timeout_now(self, message: TimeoutNow) -> None:
-        """Tell it to campaign."""
+        """Tell the member to start an election."""
         wire = codec.encode_timeout_now(self.link.header(), message)
         timeout = self._options.vote_timeout_ms / 1000
         self.link.channel().call_later(channels.TIMEOUT_NOW, wire, timeout, lambda _outcome: None)
@@ -119,12 +120,12 @@ class Peer:
                 self.link.answered()
                 self._handler.on_message(message)
         except (Malformed, InvalidMessage) as error:
-            _LOGGER.warning("%s answered a vote with nonsense: %s", self.id, error)
+            _LOGGER.warning("invalid vote response from %s: %s", self.id, error)
 
-    # --- the stream --------------------------------------------------------------------------
+    # --- The AppendEntries stream ---
 
     def run(self) -> None:
-        """Keep a stream open while there is something to append. The runner's whole life."""
+        """Keep a stream open while there are appends, until closed. This is the runner greenlet."""
         self.link.ping(time.monotonic(), self._options.silence_timeout_ms / 1000)
         while not self._is_closed():
             outbox = self._outbox
@@ -140,7 +141,7 @@ class Peer:
         return self._closed
 
     def _run_stream(self, outbox: Appends) -> None:
-        """Open a stream and read it until it ends."""
+        """Open a stream and wait until it ends."""
         self.link.retry.clear()
         self._cut_off = False
         self._stream_since = time.monotonic()
@@ -151,7 +152,7 @@ class Peer:
             channel = self.link.channel(Lane.LOG)
             self._stream = channel.stream(channels.APPEND_ENTRIES, outbox, encode, self._hear)
             self._wait_for_its_end(self._stream, outbox)
-        except CallFailed as error:  # somebody closed the channel at this moment
+        except CallFailed as error:  # the channel was just closed
             self.link.failed(error.why)
         finally:
             self._stream = None
@@ -163,22 +164,24 @@ class Peer:
         except CallFailed as error:
             if not self._cut_off:
                 self.link.refused = not error.is_breakdown
-                self.link.failed(f"it refuses: {error.why}" if self.link.refused else error.why)
+                self.link.failed(
+                    f"stream rejected: {error.why}" if self.link.refused else error.why
+                )
         except (Malformed, InvalidMessage) as error:
-            self.link.failed(f"it answered with nonsense: {error}")
+            self.link.failed(f"invalid response: {error}")
         except Exception:  # the handler failed; the next stream must still be opened
-            _LOGGER.exception("failed to handle an answer of %s", self.id)
-            self.link.failed("its answer could not be handled")
+            _LOGGER.exception("failed to handle a response from %s", self.id)
+            self.link.failed("its response could not be handled")
         else:
             if not outbox.closed:
                 self.link.failed("it closed the stream")
 
     def _hear(self, wire: bytes) -> None:
-        """Give an answer to the handler. Called by the stream."""
+        """Validate a response from the stream and pass it to the handler."""
         header, message = codec.decode_append_response(wire)
         if header != self._accepted:
             if not self.link.is_from_it(header):
-                raise Malformed("the answer is not from it, or not for us")
+                raise Malformed("the response has the wrong sender or recipient")
             self._accepted = header
             self.link.refused = False
         if not self._closed:
@@ -189,7 +192,7 @@ class Peer:
             self._handler.on_message(message)
 
     def _replace(self, outbox: Appends) -> Appends:
-        """Start a new outbox if this is still the present one; its messages are lost."""
+        """Discard this outbox, replace it if it is the current one, and return the current one."""
         outbox.close(discard=True)
         if self._outbox is outbox and not self._closed:
             self._outbox = Appends(self._options)
@@ -197,13 +200,13 @@ class Peer:
 
     @property
     def is_held_up(self) -> bool:
-        """Whether something for it is still on its way through a full pipe."""
+        """Whether the stream is blocked by flow control or a full socket."""
         return self._stream is not None and not self._stream.is_clear
 
-    # --- does it live? -----------------------------------------------------------------------
+    # --- Failure detection ---
 
     def check(self, now: float) -> None:
-        """Judge silence: ping who is quiet, cut off who stays so. Called by the monitor."""
+        """Ping the member if it is silent, and mark it as lost if it stays so."""
         self.link.survey(now)
         if self._stream is not None:
             self._check_stream(now)
@@ -213,8 +216,8 @@ class Peer:
     def _check_stream(self, now: float) -> None:
         silence, distance = self._options.silence_timeout_ms / 1000, self.link.distance_seconds
         quiet = now - max(self.link.last_answer, self._stream_since)
-        if quiet >= silence + 2 * distance:  # what was asked, and the ping
-            self.link.failed(f"nothing heard for {quiet:.1f} s")
+        if quiet >= silence + 2 * distance:  # one round trip for the append and one for the ping
+            self.link.failed(f"no response for {quiet:.1f} s")
         elif now - self._last_append > _IDLE_SECONDS:
             self._outbox.close()
         elif quiet >= silence / 3 + distance:
@@ -225,24 +228,24 @@ class Peer:
         interval = self._options.ping_interval_ms / 1000
         quiet = now - self.link.last_heard
         if self.link.connected and quiet >= interval + silence:
-            self.link.failed(f"nothing heard for {quiet:.1f} s")
+            self.link.failed(f"no response for {quiet:.1f} s")
         if quiet >= interval or not self.link.connected:
             self.link.ping(now, silence)
 
     def _cut(self) -> None:
-        """End the stream: it is lost, or we end."""
+        """Cancel the stream, because the member is lost or the transport is stopping."""
         stream = self._stream
         if stream is not None:
             self._cut_off = True
             stream.cancel()
 
     def retire(self) -> None:
-        """Log and call nothing any more; ``close`` follows. Does not switch greenlets."""
+        """Stop logging and calling the handler, ahead of ``close``. Never yields."""
         self._closed = True
         self.link.retire()
 
     def close(self) -> None:
-        """End the stream, the channel and the runner."""
+        """Close the stream and the channels, which ends the runner."""
         self.retire()
         self._outbox.close(discard=True)
         self.link.close()

@@ -1,4 +1,4 @@
-"""Who may speak: the checks of every header, and one log line about those who may not."""
+"""Authenticates peers by their message headers, and logs rejections with a rate limit."""
 
 from __future__ import annotations
 
@@ -22,35 +22,36 @@ _QUIET_SECONDS = 10.0
 _MAX_REMEMBERED = 256
 
 NO_CLUSTER = "not in a cluster yet"
-JOIN_SECONDS = 5.0  # for this long it is normal that a node that joins says so
+JOIN_SECONDS = 5.0  # a joining node may normally report NO_CLUSTER for this long
 
 
-class Rejection(Exception):  # noqa: N818 - named for what it is
-    """This caller is refused. ``reason`` is a short stable word, for telling lines apart."""
+class Rejection(Exception):  # noqa: N818 - reads as a result
+    """A call is rejected. ``reason`` is a short stable key for rate-limiting log lines."""
 
     def __init__(self, status: Status, reason: str, detail: str) -> None:
         super().__init__(detail)
         self.status = status
         self.reason = reason
         self.detail = detail
-        self.sender = ""  # who it says it is, if that is a member's name
+        self.sender = ""  # the claimed sender, if that is a member's ID
 
 
 def check_certificate(nodes: frozenset[str] | None, sender: str) -> None:
-    """Raise Rejection if a connection's certificate, where there is one, is not the sender's."""
+    """Raise Rejection if the connection has a certificate that does not cover the sender."""
     if nodes is not None and not holds_for(nodes, sender):
         shown = ", ".join(sorted(nodes))[:200]
         raise Rejection(
             Status.PERMISSION_DENIED,
             "certificate",
-            f"the certificate is {shown}'s, and it says that it is {sender[:64]!r}",
+            f"the certificate is for {shown}, but the sender claims to be {sender[:64]!r}",
         )
 
 
 class Claim(NamedTuple):
-    """A member of a cluster that is not ours took us for one of its own.
+    """A message from a member of another cluster that was addressed to this node.
 
-    ``incarnation`` is that of the disk which it expects here; ``at`` is of the admission's clock.
+    ``incarnation`` is the one that the sender expected; ``received_at`` is on the authenticator's
+    clock.
     """
 
     cluster_id: str
@@ -60,10 +61,10 @@ class Claim(NamedTuple):
 
 
 class Admission:
-    """Knows who we are and who the members are; refuses everybody else.
+    """Checks message headers against this node's identity and the list of members.
 
-    ``generation`` rises with each change, so that a stream's verdict can be remembered. ``claim``
-    is the newest one, if there ever was any.
+    ``generation`` increases with every change, so that streams can cache a successful check.
+    ``claim`` is the most recent :class:`Claim`, if any.
     """
 
     def __init__(self, local: LocalMember, clock: Callable[[], float] = time.monotonic) -> None:
@@ -76,7 +77,7 @@ class Admission:
         self.generation = 0
 
     def set_cluster_id(self, cluster_id: str) -> None:
-        """We are a node of this cluster."""
+        """Set the ID of this node's cluster."""
         self.cluster_id = cluster_id
         self.generation += 1
 
@@ -86,10 +87,11 @@ class Admission:
         self.generation += 1
 
     def check(self, envelope: Envelope, *, leads: bool = False) -> None:
-        """Raise Rejection unless this may be heard; ``leads``: it leads, or asks to be elected.
+        """Raise Rejection unless the message is acceptable.
 
-        Whoever does knows a configuration, which may be newer than ours. There, another disk may
-        have taken the place of the one that we know under that id, and nobody else could tell us.
+        ``is_leader`` means that the sender is a leader or candidate. Its configuration may be newer
+        than this node's and give its ID a new incarnation, which this node cannot learn in any
+        other way.
         """
         try:
             self.check_own_cluster(envelope)
@@ -101,7 +103,7 @@ class Admission:
             raise
 
     def _note_claim(self, envelope: Envelope) -> None:
-        """Remember who of another cluster means us, and not only whoever is at this address."""
+        """Record a message from another cluster that names this node as its recipient."""
         cluster_id = envelope.cluster_id
         if cluster_id not in {"", self.cluster_id} and envelope.recipient == self.member_id:
             self.claim = Claim(
@@ -109,23 +111,23 @@ class Admission:
             )
 
     def check_protocol(self, envelope: Envelope) -> None:
-        """The part that holds for strangers too: a protocol we speak, and no other cluster."""
+        """Raise Rejection for an unsupported protocol or another cluster's ID. Allow non-members."""
         if not OLDEST_PROTOCOL <= envelope.protocol_version <= NEWEST_PROTOCOL:
             raise Rejection(
                 Status.FAILED_PRECONDITION,
                 "protocol_version",
                 f"protocol version {envelope.protocol_version}, "
-                f"here it is {OLDEST_PROTOCOL} to {NEWEST_PROTOCOL}",
+                f"but this node supports {OLDEST_PROTOCOL} to {NEWEST_PROTOCOL}",
             )
         if envelope.cluster_id and self.cluster_id and envelope.cluster_id != self.cluster_id:
             raise Rejection(
                 Status.FAILED_PRECONDITION,
                 "cluster",
-                f"cluster {envelope.cluster_id[:64]!r}, here it is {self.cluster_id!r}",
+                f"cluster {envelope.cluster_id[:64]!r}, but this node is in {self.cluster_id!r}",
             )
 
     def check_own_cluster(self, envelope: Envelope) -> None:
-        """Raise Rejection unless the caller names our cluster; who it is does not matter."""
+        """Raise Rejection unless the message has this cluster's ID. Allow non-members."""
         self.check_protocol(envelope)
         if not self.cluster_id:
             raise Rejection(Status.FAILED_PRECONDITION, "no_cluster", NO_CLUSTER)
@@ -147,8 +149,8 @@ class Admission:
             )
 
     def _check_sender(self, envelope: Envelope, *, leads: bool) -> None:
-        # Our configuration may be older than theirs, or empty while we join. Who names our
-        # incarnation has it from a configuration of this cluster.
+        # This node's configuration may be outdated, or empty while it joins. A sender that knows
+        # this node's incarnation got it from a configuration of this cluster.
         names_us = envelope.recipient_incarnation == self.incarnation
         if envelope.sender not in self.members:
             if not envelope.sender or envelope.sender == self.member_id or not names_us:
@@ -164,20 +166,20 @@ class Admission:
                 Status.PERMISSION_DENIED,
                 "sender_incarnation",
                 f"this is not the {envelope.sender!r} that is a member: "
-                "its data directory was made anew; remove it and join again",
+                "its data directory was recreated; remove the member and join it again",
             )
 
     def is_member(self, member_id: str, incarnation: int) -> bool:
-        """Whether this is a member we know, in the incarnation we know."""
+        """Return whether this is a known member with its known incarnation."""
         known = self.members.get(member_id)
         return known is not None and known.incarnation in {0, incarnation}
 
 
 class RefusalLog:
-    """One line a caller and reason in ten seconds, however many are refused.
+    """Logs at most one line per caller and reason in 10 seconds.
 
-    A caller is a member's name, or else the host it calls from: names can be made up at will.
-    That we are in no cluster yet is normal while we join: said only once that takes too long.
+    A caller is identified by its member ID, or else by its host, because anyone can invent IDs.
+    Rejections because this node has no cluster yet are logged only if joining takes too long.
     """
 
     def __init__(
@@ -193,15 +195,15 @@ class RefusalLog:
         self._joining_said = False
 
     def refused(self, who: str, reason: str, detail: str) -> None:
-        """Note a refusal; maybe log it."""
+        """Record that this node rejected a caller."""
         if reason == "no_cluster":
             self._joining(self._clock(), who, detail)
         else:
-            self._note(who, reason, f"refused {who[:64]!r}: {detail}")
+            self._note(who, reason, f"rejected {who[:64]!r}: {detail}")
 
     def refused_by(self, who: str, detail: str) -> None:
-        """Note that somebody has dialled this node, and wants nothing from it."""
-        self._note(who, "refused by", f"{who[:64]!r} refuses this node: {detail}")
+        """Record that a peer dialed this node and then rejected it."""
+        self._note(who, "refused by", f"{who[:64]!r} rejected this node: {detail}")
 
     def _note(self, who: str, reason: str, line: str) -> None:
         now = self._clock()
@@ -210,19 +212,19 @@ class RefusalLog:
         if now - last < _QUIET_SECONDS:
             self._last[key] = (last, silent + 1)
             return
-        more = f" ({silent} more before)" if silent else ""
+        more = f" ({silent} similar messages suppressed)" if silent else ""
         self._say(f"{line}{more}")
         self._last[key] = (now, 0)
         if len(self._last) > _MAX_REMEMBERED:
             del self._last[next(iter(self._last))]
 
     def _joining(self, now: float, who: str, detail: str) -> None:
-        """Note that we had to say that we are in no cluster, to whomever."""
-        if now - self._joining_last >= _QUIET_SECONDS:  # the last time we joined is over
+        """Record a rejection because this node is not in a cluster yet."""
+        if now - self._joining_last >= _QUIET_SECONDS:  # this is a new attempt to join
             self._joining_since, self._joining_said = now, False
-            _LOGGER.debug("refused %r: %s", who[:64], detail)
+            _LOGGER.debug("rejected %r: %s", who[:64], detail)
         self._joining_last = now
         if now - self._joining_since > JOIN_SECONDS and not self._joining_said:
             self._joining_said = True
             seconds = now - self._joining_since
-            _LOGGER.warning("refused %r for %.0f s: %s", who[:64], seconds, detail)
+            _LOGGER.warning("rejected %r for %.0f s: %s", who[:64], seconds, detail)

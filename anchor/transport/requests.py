@@ -1,4 +1,4 @@
-"""What nodes ask each other beside the core's own messages."""
+"""Peer requests and responses other than Raft messages."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from anchor.raft.peer_acks import NOTHING, Remembered
 
 @frozen
 class Identification:
-    """Who answers at an address. ``cluster_id`` is empty while it is in no cluster.
+    """A node's response to Identify. ``cluster_id`` is empty while it is not in a cluster.
 
-    It speaks all protocols from the oldest to the newest.
+    The node supports every protocol version from ``oldest_protocol`` to ``newest_protocol``.
     """
 
     member_id: str
@@ -21,24 +21,24 @@ class Identification:
     version: str
     oldest_protocol: int = 1
     newest_protocol: int = 1
-    # What it goes by: the encoded configuration in force, or empty bytes.
+    # The node's active configuration, encoded; empty if it has none.
     configuration: bytes = b""
     configuration_index: int = 0
     configuration_committed: bool = False
-    founders: tuple[str, ...] = ()  # while it is in no cluster: with whom it would found one
-    remembered: Remembered = NOTHING  # of the disk of whoever asks
-    election_timeout_ms: int = 0  # 0: it does not say
-    # Whom it has heard since it was started, and how many ms ago; older versions do not say.
+    founders: tuple[str, ...] = ()  # before bootstrap: its intended initial members
+    remembered: Remembered = NOTHING  # what the node remembers of the caller's log
+    election_timeout_ms: int = 0  # 0 if not reported
+    # (member ID, ms since the last contact) since the node started; older versions omit this.
     heard: tuple[tuple[str, int], ...] = ()
 
 
 @frozen
 class JoinRequest:
-    """Let this member in. ``incarnation`` 0: the leader learns it by dialing ``address``.
+    """Add a member. If ``incarnation`` is 0, the leader dials ``address`` to learn it.
 
-    ``forwarded`` marks one that was passed on to the leader already: it goes no further.
-    ``replace`` lets it take the place of a member of its id whose data directory is gone;
-    ``replace_lost`` does so only where nothing can be lost by it.
+    ``forwarded`` marks a request that was already forwarded to the leader and is not forwarded
+    again. ``replace`` allows replacing a member with the same ID whose data directory is gone;
+    ``replace_lost`` allows that only if no data can be lost.
     """
 
     member_id: str
@@ -53,9 +53,9 @@ class JoinRequest:
 
 @frozen
 class JoinResponse:
-    """``error_code`` is empty when the joiner is in the configuration.
+    """The result of a join. ``error_code`` is empty once the node is in the configuration.
 
-    ``promoted``: it is what it asked to be, a voter or a learner for good.
+    ``promoted`` means that it has its requested final role: voter or permanent learner.
     """
 
     error_code: str = ""
@@ -68,7 +68,7 @@ class JoinResponse:
 
 @frozen
 class RemoveRequest:
-    """Remove this member. ``forwarded`` as in a JoinRequest."""
+    """Remove a member. See ``JoinRequest`` for ``forwarded``."""
 
     member_id: str
     forwarded: bool = False
@@ -76,7 +76,7 @@ class RemoveRequest:
 
 @frozen
 class RemoveResponse:
-    """``error_code`` is empty when the member is out."""
+    """The result of a removal. ``error_code`` is empty on success."""
 
     error_code: str = ""
     error_detail: str = ""
@@ -84,9 +84,9 @@ class RemoveResponse:
 
 @frozen
 class CompareDigest:
-    """What is your digest at this applied index? The second round tells the majority's.
+    """Requests the state digest at an applied index. A second round carries the majority's digest.
 
-    ``held_by`` are the incarnations of disks that have that entry, the sender's among them.
+    ``held_by`` lists the incarnations whose logs contain that entry, including the sender's.
     """
 
     sender: str
@@ -97,20 +97,20 @@ class CompareDigest:
 
 @frozen
 class ForwardRequest:
-    """A member's question to the leader: batches to propose, or else a read index."""
+    """A follower's request to the leader: batches to propose, or a ReadIndex request."""
 
     sender: str
     number: int
     batches: tuple[bytes, ...] = ()
-    judged_by: int = 0  # the version of the access records, as the sender knew them
+    judged_by: int = 0  # the sender's version of the auth records
     read_index: bool = False
-    lease: bool = False  # with read_index: answer from the lease, without a round
+    lease: bool = False  # with read_index: use the leader lease instead of a heartbeat round
     renewals: bool = False  # with one batch of KeepAlive commands: respond with their TTLs
 
 
 @frozen
 class ForwardResponse:
-    """``error_code`` is empty when done; otherwise nothing was proposed, or no index is known."""
+    """The leader's response. With an ``error_code``, nothing was proposed and there is no index."""
 
     number: int
     error_code: str = ""

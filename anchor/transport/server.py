@@ -1,4 +1,4 @@
-"""Our gRPC server: each method checks who calls, reads what is said, and passes it on."""
+"""The peer gRPC service. Each method authenticates and decodes a request for the handler."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ if TYPE_CHECKING:
     from anchor.transport.snapshots import SnapshotReceiver
 
 _LOGGER = logging.getLogger("anchor.transport")
-_MAX_STRANGERS = 16  # streams that have not said who they are; calls anybody may make
+_MAX_STRANGERS = 16  # per kind: unidentified streams, non-member streams, membership calls
 _LONGEST_CALL_SECONDS = 60.0
-# Why somebody is not let in, where people have to look at both sides.
+# Join errors that are logged here too, because the operator has to inspect both nodes.
 _NOT_WHO_IT_SAYS = frozenset({"incarnation_conflict", "membership_conflict", "wrong_node"})
 
 S = TypeVar("S", InboundAppends, InboundForward)
@@ -52,7 +52,7 @@ Unary = Callable[[bytes, ServerCall], bytes]
 
 
 class Server:
-    """Listens, and keeps the newest stream of each kind of each member."""
+    """Serves the peer RPCs and keeps each member's newest stream of each kind."""
 
     def __init__(
         self,
@@ -81,7 +81,7 @@ class Server:
         self._server: RpcServer | None = None
         self.port = 0
 
-    # --- life --------------------------------------------------------------------------------
+    # --- Lifecycle ---
 
     def start(self) -> None:
         """Bind and serve; raises PortInUse or BindFailed."""
@@ -99,10 +99,10 @@ class Server:
         self.port, self._server = server.port, server
 
     def stop(self, grace_seconds: float) -> None:
-        """Refuse what is new, end streams, give calls the grace."""
+        """Reject new calls, end the streams, and give unary calls the grace period."""
         if self._server is None:
             return
-        self._server.refuse_new()  # or who is told that we stop would be back at once
+        self._server.refuse_new()  # first, or peers would reconnect as soon as their streams end
         gone = Rejection(Status.UNAVAILABLE, "stopping", STOPPING)
         for stream in [*self._appends.values(), *self._forwards.values(), *self._nameless]:
             stream.end(gone)
@@ -112,49 +112,49 @@ class Server:
         self._server.stop(grace_seconds)
 
     def check(self, now: float) -> None:
-        """End streams that say nothing. Called by the monitor."""
+        """End streams that are silent for too long. The monitor calls this."""
         if self._snapshots is not None:
             self._snapshots.check(now)
         patience = self._options.first_message_timeout_ms / 1000
         for stream, since in list(self._nameless.items()):
             if now - since > patience + stream.arriving_seconds:
-                stream.end(Rejection(Status.DEADLINE_EXCEEDED, "silent", "said nothing in time"))
+                stream.end(Rejection(Status.DEADLINE_EXCEEDED, "silent", "no message in time"))
         if self._server is not None:
             self._server.check(now, patience)
 
-    # --- what the node sends as answers --------------------------------------------------------
+    # --- Responses from the node ---
 
     def answer_append(self, response: AppendEntriesResponse) -> None:
-        """Send it back over the newest stream of that leader, if there is one."""
+        """Send the response on the leader's newest stream, if there is one."""
         stream = self._appends.get(response.recipient)
         if stream is not None:
             stream.outbox.pass_on(response, 64)
 
     def answer_vote(self, response: RequestVoteResponse) -> None:
-        """Give it to the call that waits for it."""
+        """Complete the RequestVote RPC that waits for this response."""
         self._ballots.answer(response)
 
     def answer_snapshot(self, response: InstallSnapshotResponse) -> None:
-        """Give it to the call that waits for it."""
+        """Complete the InstallSnapshot RPC that waits for this response."""
         if self._snapshots is not None:
             self._snapshots.answer(response)
 
     def refuse(self, member_id: str, reason: str) -> None:
-        """End a member's streams because the core found it spoke nonsense."""
+        """End a member's streams because the core found one of its messages invalid."""
         rejection = malformed(ValueError(reason))
         self._refusals.refused(member_id, rejection.reason, rejection.detail)
         for stream in (self._appends.get(member_id), self._forwards.get(member_id)):
             if stream is not None:
                 stream.end(rejection)
 
-    # --- streams -------------------------------------------------------------------------------
+    # --- Streams ---
 
     def _append_entries(self, call: ServerCall) -> None:
         def on_wire(wire: bytes) -> None:
             header, message = codec.decode_append(wire)
             if stream.admit(header):
                 self._adopt(self._appends, stream, header, call.host)
-            self._handler.on_message(message)  # first: a quorum may wait for it
+            self._handler.on_message(message)  # first, because a commit may be waiting for it
             self._on_spoke(stream.sender, header.sender_incarnation)
 
         stream = InboundAppends(
@@ -182,7 +182,7 @@ class Server:
 
     def _begin(self, stream: InboundAppends | InboundForward) -> None:
         if len(self._nameless) >= _MAX_STRANGERS:
-            stream.end(too_many("streams that said nothing yet"))
+            stream.end(too_many("unidentified streams"))
             return
         self._nameless[stream] = time.monotonic()
         stream.start()
@@ -197,10 +197,10 @@ class Server:
             self._rejected(call.host, why, stream.sender)
 
     def _adopt(self, table: dict[str, S], stream: S, header: codec.Header, host: str) -> None:
-        """The stream said who it is: it replaces an older one of the same member."""
+        """Register a newly authenticated stream, replacing the member's older one."""
         older = table.get(stream.sender)
         if older is None and self._is_crowded(table, stream.sender):
-            raise too_many("streams of strangers")
+            raise too_many("streams from non-members")
         self._nameless.pop(stream, None)
         table[stream.sender] = stream
         if older is not None:
@@ -212,10 +212,10 @@ class Server:
         strangers = sum(1 for sender in table if sender not in members)
         return newcomer not in members and strangers >= _MAX_STRANGERS
 
-    # --- calls -----------------------------------------------------------------------------------
+    # --- Unary calls ---
 
     def _heartbeat(self, wire: bytes, call: ServerCall) -> bytes:
-        """Take a heartbeat that overtook its leader's stream; the answer goes back over that."""
+        """Handle an out-of-band heartbeat. Its Raft response returns on the leader's stream."""
         header, message = codec.decode_append(wire)
         envelope = envelope_of(header, call)
         self._admission.check(envelope, leads=True)
@@ -233,7 +233,7 @@ class Server:
         timeout = min(_time_left(call), self._options.vote_timeout_ms / 1000)
         response = self._ballots.ask(message, timeout)
         if response is None:
-            raise Rejection(Status.DEADLINE_EXCEEDED, "", "no answer in time")
+            raise Rejection(Status.DEADLINE_EXCEEDED, "", "timed out")
         return codec.encode_vote_response(self._header_to(envelope), response)
 
     def _timeout_now(self, wire: bytes, call: ServerCall) -> bytes:
@@ -265,7 +265,7 @@ class Server:
             response = self._handler.on_join(request, _time_left(call))
         if response.error_code in _NOT_WHO_IT_SAYS:
             who, why = request.member_id, response.error_detail
-            self._refusals.refused(who, response.error_code, f"it is not let in: {why}")
+            self._refusals.refused(who, response.error_code, f"join denied: {why}")
         return codec.encode_join_response(response)
 
     def _remove(self, wire: bytes, call: ServerCall) -> bytes:
@@ -285,7 +285,7 @@ class Server:
             response = self._handler.on_order(request, _time_left(call))
         return codec.encode_order_response(response)
 
-    # --- around them -----------------------------------------------------------------------------
+    # --- Dispatch and error handling ---
 
     def _methods(self) -> dict[str, Method]:
         unary: dict[str, Unary] = {
@@ -318,7 +318,7 @@ class Server:
             self._guarded(partial(behaviour, wire), call)
 
     def _guarded(self, behaviour: Callable[[ServerCall], bytes], call: ServerCall) -> None:
-        """Answer, or turn what went wrong into a status for the caller and a line here."""
+        """Send the handler's response, or log its error and send that as a gRPC status."""
         try:
             answer = behaviour(call)
         except Rejection as error:
@@ -326,7 +326,7 @@ class Server:
         except (Malformed, InvalidMessage) as error:
             rejection = malformed(error)
         except (Exception, gevent.Timeout):
-            _LOGGER.exception("failed to answer a call")
+            _LOGGER.exception("failed to handle a peer RPC")
             rejection = Rejection(Status.INTERNAL, "", "internal error")
         else:
             call.answer(answer)
@@ -339,14 +339,14 @@ class Server:
         self._refusals.refused(host, "encryption", why)
 
     def _rejected(self, host: str, rejection: Rejection, sender: str = "") -> None:
-        """Log it; ``host`` is where the caller is."""
+        """Log a rejection of a caller at ``host``, unless it is routine."""
         if rejection.reason not in {"", "replaced", "stopping"}:
             who = sender or rejection.sender or host
             self._refusals.refused(who, rejection.reason, rejection.detail)
 
     @contextmanager
     def _stranger(self) -> Iterator[None]:
-        """Hold one of the few places for calls that anybody may make."""
+        """Hold one of the slots for membership calls, which non-members may make too."""
         if self._strangers >= _MAX_STRANGERS:
             raise too_many("calls at once")
         self._strangers += 1
@@ -367,19 +367,19 @@ class Server:
 
 
 def envelope_of(header: codec.Header, call: ServerCall) -> codec.Envelope:
-    """Read who speaks to whom; raises Rejection if it is not who the connection is with."""
+    """Decode a header. Raises Rejection if the connection's certificate is not the sender's."""
     check_certificate(call.nodes, header.sender)
     return codec.envelope(header)
 
 
 def _time_left(call: ServerCall) -> float:
-    """How long the caller will wait."""
+    """Return the seconds until the caller's deadline, up to a maximum."""
     left = call.seconds_left
     return _LONGEST_CALL_SECONDS if left is None else min(left, _LONGEST_CALL_SECONDS)
 
 
 def _bind_error(address: str, error: OSError | ValueError) -> BindFailed:
-    """Say why the address cannot be had."""
+    """Convert a bind error to an exception with a message for the operator."""
     if isinstance(error, ValueError):
         return BindFailed(f"cannot listen on {address!r}: {error}")
     if error.errno == errno.EADDRINUSE:

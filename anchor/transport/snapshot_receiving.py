@@ -1,7 +1,7 @@
-"""Snapshots that others send us: one at a time, the newest transfer wins.
+"""Receives snapshots, one at a time. A new transfer cancels the current one.
 
-A transfer fills a sink chunk by chunk. Once the sink has verified the whole, the core is told
-(``on_message``), and its answer, which comes by ``Transport.send``, ends the call.
+A transfer writes chunks to a sink. Once the sink has verified all files, the message goes to the
+core through ``on_message``, and the core's response, passed to ``Transport.send``, ends the call.
 """
 
 from __future__ import annotations
@@ -29,13 +29,13 @@ if TYPE_CHECKING:
     from anchor.transport.rpc import ServerCall
     from anchor.transport.snapshots import SnapshotManifest, SnapshotReceiver, SnapshotSink
 
-_SILENCE_SECONDS = 30.0  # between two chunks: the sender's disk may be slow
-_TAKEOVER_SECONDS = 5.0  # for an older transfer to let go
-_CORE_SECONDS = 60.0  # for the core to judge it, and for its installation
+_SILENCE_SECONDS = 30.0  # between two chunks; the sender's disk may be slow
+_TAKEOVER_SECONDS = 5.0  # for a cancelled transfer to release the sink
+_CORE_SECONDS = 60.0  # for the core to accept and install the snapshot
 
 
 class _Transfer:
-    """One call that brings a snapshot."""
+    """One InstallSnapshot call."""
 
     def __init__(self, call: ServerCall) -> None:
         self._call = call
@@ -43,16 +43,16 @@ class _Transfer:
         self.replaced = False
 
     def quiet_seconds(self, now: float) -> float:
-        """For how long nothing came, as far as the next chunk does not explain it."""
+        """Return the time since the last chunk, less the allowance for a partly received one."""
         return now - self.heard_at - self._call.arriving_seconds
 
     def cancel(self) -> None:
-        """End the call, from any greenlet."""
+        """Cancel the call. Any greenlet may do this."""
         self._call.cancel()
 
 
 class SnapshotReceiving:
-    """Our side of the InstallSnapshot call."""
+    """The server side of the InstallSnapshot RPC."""
 
     def __init__(self, parts: Parts, receiver: SnapshotReceiver) -> None:
         self._admission = parts.admission
@@ -91,19 +91,19 @@ class SnapshotReceiving:
         )
 
     def answer(self, response: InstallSnapshotResponse) -> None:
-        """Give the core's answer to the call that waits for it."""
+        """Complete the call that waits for this response."""
         waiting = self._waiting.get((response.recipient, response.epoch))
         if waiting is not None:
             waiting.set(response)
 
     def check(self, now: float) -> None:
-        """End a transfer whose sender fell silent. Called by the monitor."""
+        """Cancel a transfer whose sender is silent. The monitor calls this."""
         transfer = self._present
         if transfer is not None and transfer.quiet_seconds(now) > _SILENCE_SECONDS:
             transfer.cancel()
 
     def close(self) -> None:
-        """End the transfer, and let nobody wait for the core any more."""
+        """Cancel the transfer and wake the calls that wait for the core."""
         self._closed = True
         for waiting in self._waiting.values():
             waiting.set(None)
@@ -111,7 +111,7 @@ class SnapshotReceiving:
         if transfer is not None:
             transfer.cancel()
 
-    # --- one at a time -------------------------------------------------------------------------
+    # --- Mutual exclusion ---
 
     def _take_over(self, transfer: _Transfer) -> None:
         older, self._present = self._present, transfer
@@ -121,7 +121,7 @@ class SnapshotReceiving:
         if not self._free.acquire(timeout=_TAKEOVER_SECONDS):
             raise too_many("snapshots at once")
 
-    # --- the transfer --------------------------------------------------------------------------
+    # --- The transfer ---
 
     def _receive(
         self,
@@ -150,26 +150,26 @@ class SnapshotReceiving:
         manifest: SnapshotManifest,
         requests: Iterator[bytes],
     ) -> SnapshotPosition:
-        """Write chunk after chunk to where the sink stands; where that is in the end."""
+        """Write the chunks, starting at the sink's position, and return the final position."""
         position = manifest.settled(sink.position)
         for wire in requests:
             if transfer.replaced:
-                raise Rejection(Status.ABORTED, "replaced", "a newer snapshot came")
+                raise Rejection(Status.ABORTED, "replaced", "a newer snapshot replaced this one")
             transfer.heard_at = time.monotonic()
             where, content = codec.decode_snapshot_chunk(wire)
             if manifest.is_complete(position) or where != position:
-                raise Malformed(f"a chunk of file {where.file} at {where.offset} out of turn")
+                raise Malformed(f"a chunk of file {where.file} at {where.offset} is out of order")
             end = position.offset + len(content)
             if end > manifest.files[position.file].size_bytes:
                 raise Malformed(f"file {position.file} is longer than its manifest says")
             sink.write(position, content)
             position = manifest.settled(SnapshotPosition(position.file, end))
-        if transfer.replaced or self._closed:  # whose end looks like a good one
-            raise Rejection(Status.ABORTED, "replaced", "it was cut off")
+        if transfer.replaced or self._closed:  # a cancelled call looks like a complete one here
+            raise Rejection(Status.ABORTED, "replaced", "the transfer was cancelled")
         return position
 
     def _judgement(self, message: InstallSnapshot) -> InstallSnapshotResponse:
-        """Hand it to the core and wait for its answer."""
+        """Pass the message to the core and wait for its response."""
         key = (message.sender, message.epoch)
         answer: AsyncResult[InstallSnapshotResponse | None] = AsyncResult()
         self._waiting[key] = answer
@@ -181,7 +181,7 @@ class SnapshotReceiving:
         finally:
             self._waiting.pop(key, None)
         if response is None:
-            raise Rejection(Status.UNAVAILABLE, "", "the core gave no answer in time")
+            raise Rejection(Status.UNAVAILABLE, "", "installing the snapshot timed out")
         return response
 
 

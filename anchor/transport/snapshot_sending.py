@@ -1,4 +1,4 @@
-"""One snapshot to one member: ask where to go on, send from there, begin again after a break."""
+"""Sends a snapshot to one member, resuming at the receiver's position after each failure."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ if TYPE_CHECKING:
     from anchor.transport.link import Link
     from anchor.transport.snapshots import SnapshotSource
 
-_MAX_BREAKS = 6  # in a row, none of which brought it any further
+_MAX_BREAKS = 6  # consecutive failures without progress
 _FIRST_PAUSE_SECONDS = 0.1
-_CHUNK_SECONDS = 0.5  # what is lost when the connection breaks
+_CHUNK_SECONDS = 0.5  # target send time of a chunk, which is lost if the connection breaks
 
 
 class SnapshotSending:
-    """A transfer. ``run`` blocks until the member's core has judged the snapshot."""
+    """One transfer. ``run`` blocks until the member's Raft core has responded."""
 
     def __init__(self, link: Link, message: InstallSnapshot, source: SnapshotSource) -> None:
         self._link = link
@@ -42,8 +42,8 @@ class SnapshotSending:
         self._portions = Portions(MAX_CHUNK_BYTES, _CHUNK_SECONDS)
 
     def run(self) -> InstallSnapshotResponse:
-        """Send it all; raises TransportError, or whatever the source raised."""
-        position: SnapshotPosition | None = None  # not asked yet
+        """Send the snapshot. Raises TransportError, or what the source raised."""
+        position: SnapshotPosition | None = None  # unknown until the receiver reports it
         farthest = SnapshotPosition()
         breaks = 0
         while True:
@@ -62,15 +62,15 @@ class SnapshotSending:
                 if position > farthest:
                     farthest, breaks = position, 0
             if self._closed.is_set():
-                raise Unreachable(f"{self._link.member.id}: the transport stops")
+                raise Unreachable(f"{self._link.member.id}: the transport is stopping")
 
     def close(self) -> None:
-        """End it: ``run`` raises."""
+        """Cancel the transfer, which makes ``run`` raise."""
         self._closed.set()
         self._cut()
 
     def _attempt(self, position: SnapshotPosition | None) -> SnapshotAnswer:
-        """Make one stream of the manifest and what comes at this position; None only asks."""
+        """Send the manifest and the chunks from ``position``. None only queries the position."""
         link = self._link
         channel = link.channel(Lane.SNAPSHOT)
         self._upload = channel.upload(channels.INSTALL_SNAPSHOT, self._stream(position))
@@ -86,11 +86,11 @@ class SnapshotSending:
         except Malformed as error:
             raise CallRefused("malformed", str(error)) from None
         if not link.is_from_it(header):
-            raise CallRefused("malformed", "the answer is not from it, or not for us")
+            raise CallRefused("malformed", "the response has the wrong sender or recipient")
         return answer
 
     def _stream(self, position: SnapshotPosition | None) -> Iterator[bytes]:
-        """Yield what one stream says. Runs in the upload's greenlet."""
+        """Yield the messages of one attempt. This runs in the upload's greenlet."""
         yield codec.encode_snapshot_manifest(self._link.header(), self._message, self._manifest)
         if position is None:
             return
@@ -100,7 +100,7 @@ class SnapshotSending:
             left = manifest.files[position.file].size_bytes - position.offset
             try:
                 content = self._source.read(position, min(left, self._portions.size_bytes))
-            except Exception as error:  # noqa: BLE001 - raised again where it belongs, in run
+            except Exception as error:  # noqa: BLE001 - ``run`` raises it
                 self._unreadable = error
                 return
             self._portions.begins(len(content))
@@ -118,4 +118,4 @@ class SnapshotSending:
     def _given_up(self, error: CallFailed) -> TransportError:
         if error.is_breakdown:
             return Unreachable(f"{self._link.member.id}: {error.why}")
-        return SnapshotRefused(f"{self._link.member.id} refuses the snapshot: {error.why}")
+        return SnapshotRefused(f"{self._link.member.id} rejected the snapshot: {error.why}")

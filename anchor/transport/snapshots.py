@@ -1,9 +1,8 @@
-"""Snapshots on their way: what is sent, where it comes from, where it goes.
+"""The data types and interfaces of a snapshot transfer.
 
-A snapshot is a few files and a manifest that lists them. They travel in one order, file by file,
-in chunks of at most ``MAX_CHUNK_BYTES``; a *position* says where the next byte goes. Whoever keeps
-the files (storage, through the node) implements a source on one side, a receiver and its sinks on
-the other.
+A snapshot is a set of files and a manifest that lists them. The files are sent in manifest order,
+in chunks of at most ``MAX_CHUNK_BYTES``. The node implements the source on the sending side, and
+the receiver and its sinks on the receiving side.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ MAX_CHUNK_BYTES = 1 << 20
 
 @frozen
 class SnapshotFile:
-    """A file by its plain name, without any directory; ``sha256`` of the whole, 32 bytes."""
+    """A file of a snapshot. ``name`` has no directory; ``sha256`` is its 32-byte digest."""
 
     name: str
     size_bytes: int
@@ -30,7 +29,7 @@ class SnapshotFile:
 
 @dataclass(frozen=True, slots=True, order=True)
 class SnapshotPosition:
-    """Where the next byte goes: the place of a file in the manifest, and an offset in it."""
+    """The position of the next byte: an index into the manifest's files, and an offset."""
 
     file: int = 0
     offset: int = 0
@@ -38,53 +37,53 @@ class SnapshotPosition:
 
 @frozen
 class SnapshotManifest:
-    """All files, in the order in which they travel."""
+    """The files of a snapshot, in the order in which they are sent."""
 
     format_version: int
     files: tuple[SnapshotFile, ...]
 
     def settled(self, position: SnapshotPosition) -> SnapshotPosition:
-        """Move past files that are complete, empty ones among them."""
+        """Advance a position past complete files, including empty ones."""
         file, offset = position.file, position.offset
         while file < len(self.files) and offset >= self.files[file].size_bytes:
             file, offset = file + 1, 0
         return SnapshotPosition(file, offset)
 
     def is_complete(self, position: SnapshotPosition) -> bool:
-        """Whether nothing is missing any more."""
+        """Return whether the position is at the end of the last file."""
         return self.settled(position).file >= len(self.files)
 
 
 class SnapshotSource(Protocol):
-    """The sender's files. They stay as they are until the transfer has ended."""
+    """The sender's files, which must not change during the transfer."""
 
     @property
     def manifest(self) -> SnapshotManifest:
-        """What will be sent."""
+        """The files to send."""
 
     def read(self, position: SnapshotPosition, size_bytes: int) -> bytes:
-        """Exactly this much of one file. May block this greenlet, not the hub."""
+        """Read exactly this many bytes of one file. May block this greenlet, but not the hub."""
 
 
 class SnapshotSink(Protocol):
-    """The receiver's side of one transfer. Any method may raise SnapshotRefused."""
+    """The receiver's side of one transfer. Any method may raise ``SnapshotRejected``."""
 
     @property
     def position(self) -> SnapshotPosition:
-        """Where to go on; not the beginning if part of this very snapshot is here already."""
+        """Where to resume. It is past the start if part of this snapshot was received before."""
 
     def write(self, position: SnapshotPosition, content: bytes) -> None:
-        """Keep this; positions follow each other without a gap. May block this greenlet."""
+        """Store a chunk. Positions are contiguous. May block this greenlet."""
 
     def finish(self) -> None:
-        """All is here: verify every checksum, make it durable. The core decides about it next."""
+        """Verify all checksums and make the files durable, before the core gets the message."""
 
     def suspend(self) -> None:
-        """The transfer broke: keep what may be of use when it goes on."""
+        """Keep the received data of an interrupted transfer, so that it can be resumed."""
 
 
 class SnapshotReceiver(Protocol):
-    """Makes a sink for each snapshot that arrives. There is one transfer at a time."""
+    """Creates a sink for each incoming snapshot. There is one transfer at a time."""
 
     def receive(self, message: InstallSnapshot, manifest: SnapshotManifest) -> SnapshotSink:
-        """Begin, or go on. Raises SnapshotRefused: too large, a format not known here …."""
+        """Start or resume a transfer. Raises ``SnapshotRejected``, e.g. for its size or format."""

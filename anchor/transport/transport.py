@@ -1,4 +1,4 @@
-"""The transport itself: see the manual in :mod:`anchor.transport`."""
+"""The transport's public API. :mod:`anchor.transport` explains how to use it."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ _LOGGER = logging.getLogger("anchor.transport")
 
 
 class Transport:
-    """Carries everything between this member and the others."""
+    """Carries all traffic between this node and its peers."""
 
     def __init__(
         self,
@@ -77,7 +77,7 @@ class Transport:
             handler,
             self._options,
             self._greenlets,
-            random.Random(),  # noqa: S311 - jitter, no secret
+            random.Random(),  # noqa: S311 - only for jitter
             local.encryption,
         )
         self._server = Server(bind_address, self._parts, self._spoke, snapshot_receiver)
@@ -89,7 +89,7 @@ class Transport:
 
     @property
     def port(self) -> int:
-        """The port listened on, once started (``bind_address`` may end in ``:0``)."""
+        """The bound port, once started. ``bind_address`` may end in ``:0``."""
         return self._server.port
 
     def start(self) -> None:
@@ -98,14 +98,14 @@ class Transport:
         self._monitoring = self._greenlets.spawn("monitor", self._monitor)
 
     def stop(self, grace_seconds: float = 1.0) -> None:
-        """End everything within the grace; calls under way get that long. Idempotent."""
+        """Shut down, giving calls in progress the grace period. This is idempotent."""
         if self._stopped:
             return
         self._stopped = True
         if self._monitoring is not None:
             self._monitoring.kill(block=False)
         until = time.monotonic() + grace_seconds
-        for peer in self._peers.values():  # all of them first: nothing is said about any of them
+        for peer in self._peers.values():  # retire all first, so that none is logged as lost
             peer.retire()
         for stream in list(self._forwards.values()):
             stream.close()
@@ -116,19 +116,19 @@ class Transport:
         self._server.stop(grace_seconds)
         self._greenlets.join(max(0.1, until - time.monotonic()))
 
-    # --- who is who --------------------------------------------------------------------------
+    # --- Membership and link state ---
 
     def set_cluster_id(self, cluster_id: str) -> None:
-        """From now on speak, and be spoken to, as a node of this cluster."""
+        """Use this cluster ID in outgoing messages and require it in incoming ones."""
         self._admission.set_cluster_id(cluster_id)
 
     @property
     def claim(self) -> Claim | None:
-        """The last member of another cluster that took this node for one of its own."""
+        """The last message from another cluster that was addressed to this node."""
         return self._admission.claim
 
     def set_members(self, members: Iterable[Member]) -> None:
-        """Replace the members, oneself among them or not. Cheap, and never switches greenlets."""
+        """Replace the list of members, which may include this node. Cheap, and never yields."""
         wanted = {m.id: m for m in members if m.id != self._admission.member_id}
         if wanted == self._admission.members or self._stopped:
             return
@@ -144,24 +144,25 @@ class Transport:
                 self._greenlets.spawn(f"peer-{member_id}", peer.run)
 
     def connected(self, member_id: str) -> bool:
-        """Whether this member was heard of late, by whatever way."""
+        """Return whether the failure detector considers this member reachable."""
         peer = self._peers.get(member_id)
         return peer is not None and peer.link.connected
 
     def is_held_up(self, member_id: str) -> bool:
-        """Whether appends for this member are still leaving, as fast as its link takes them."""
+        """Return whether appends to this member are waiting for a slow link."""
         peer = self._peers.get(member_id)
         return peer is not None and peer.is_held_up
 
     def quiet_seconds(self, member_id: str) -> float | None:
-        """For how long nothing was heard of this member; None if nothing ever was."""
+        """Return the time since any activity on the member's link, or None if it had none."""
         peer = self._peers.get(member_id)
         return None if peer is None else peer.link.quiet_seconds()
 
     def unmet_seconds(self, member_id: str) -> float | None:
-        """For how long this member itself has said nothing; None if it never did.
+        """Return the time since the last authenticated contact, or None if there was none.
 
-        Whoever else is at its address by now, or has its name and another disk, does not count.
+        Another node at the member's address, or one with its ID and another incarnation, does not
+        count.
         """
         peer = self._peers.get(member_id)
         if peer is None or peer.link.last_met is None:
@@ -169,25 +170,25 @@ class Transport:
         return time.monotonic() - peer.link.last_met
 
     def round_trip_seconds(self, member_id: str) -> float | None:
-        """How long it took to answer a ping; None if there was none of late.
+        """Return the round-trip time of the last ping, or None if there is no recent one.
 
-        Nobody is pinged who speaks anyway, such as a leader to its followers.
+        Members that send messages anyway, such as the leader, are not pinged.
         """
         peer = self._peers.get(member_id)
         return None if peer is None else peer.link.round_trip_seconds()
 
     def distance_seconds(self, member_id: str) -> float:
-        """How long it takes to this member and back at best, of late; 0 if that is not sure."""
+        """Return the smallest recent round-trip time, or 0 if there are too few samples."""
         peer = self._peers.get(member_id)
         return peer.link.distance_seconds if peer is not None and peer.link.is_surveyed else 0.0
 
     def election_timeout_ms(self, member_id: str) -> int:
-        """What this member goes by; 0 if it has not said."""
+        """Return the member's election timeout, or 0 if it has not reported one."""
         peer = self._peers.get(member_id)
         return 0 if peer is None else peer.link.election_timeout_ms
 
     def refuse(self, member_id: str, reason: str) -> None:
-        """End a member's streams, and log why: the core found what it said to be nonsense."""
+        """End a member's streams and log the reason. Call this if it sent an invalid message."""
         self._server.refuse(member_id, reason)
 
     def _spoke(self, member_id: str, incarnation: int, host: str = "") -> None:
@@ -195,10 +196,10 @@ class Transport:
         if peer is not None and peer.member.incarnation in {0, incarnation}:
             peer.link.spoke(host)
 
-    # --- messages ----------------------------------------------------------------------------
+    # --- Raft messages ---
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Pass these on to their recipients. Never blocks, never raises; may drop."""
+        """Send the messages to their recipients. Never blocks or raises, but may drop them."""
         for message in messages:
             kind = type(message)
             if kind is AppendEntries:
@@ -214,21 +215,21 @@ class Transport:
             elif isinstance(message, InstallSnapshotResponse):
                 self._server.answer_snapshot(message)
             else:
-                _LOGGER.error("no way to send a %s", kind.__name__)
+                _LOGGER.error("cannot send a message of type %s", kind.__name__)
 
     def _ask(self, message: RequestVote | TimeoutNow) -> None:
-        """Make the call that a vote or a handover is."""
+        """Start the unary RPC for a vote request or a leadership transfer."""
         peer = self._peers.get(message.recipient)
         if peer is None:
             return
-        with suppress(CallFailed):  # its channel was closed a moment ago
+        with suppress(CallFailed):  # the channel was just closed
             if isinstance(message, RequestVote):
                 peer.vote(message)
             else:
                 peer.timeout_now(message)
 
     def _monitor(self) -> None:
-        """Judge silence, everybody's, until killed: to wait with a timeout takes an exception."""
+        """Run the failure detectors until killed. Sleeping is cheaper than a timed wait."""
         while True:
             gevent.sleep(aligned_timers.until(self._options.round_seconds))
             now = time.monotonic()
@@ -237,20 +238,20 @@ class Transport:
                 peer.link.look_round(now)
                 try:
                     peer.check(now)
-                except Exception:  # one that cannot be judged must not hide the others
-                    _LOGGER.exception("failed to look after %s", peer.id)
+                except Exception:  # an error in one check must not skip the other peers
+                    _LOGGER.exception("failed to check the link to %s", peer.id)
 
     def send_snapshot(self, message: InstallSnapshot, source: SnapshotSource) -> None:
-        """Send a snapshot's files and then the message itself; blocks until it is judged.
+        """Send a snapshot's files and then the message. Blocks until the member responds.
 
-        The answer comes to ``on_message``, before this returns. Raises Unreachable when the
-        transfer broke for good, SnapshotRefused, CallRefused for an answer that is nonsense, and
-        whatever the source raised; then no answer comes. Give it a greenlet of its own, and report
-        ``snapshot_sent`` to the core after it.
+        The response goes to ``on_message`` before this returns. Instead of that, it raises
+        Unreachable if the transfer keeps failing, ``SnapshotRejected``, ``CallRejected`` for an
+        invalid response, or what the source raised. Run it in its own greenlet, and report
+        ``snapshot_sent`` to the core afterwards.
         """
         peer = self._peers.get(message.recipient)
         if peer is None or self._stopped:
-            raise Unreachable(f"{message.recipient} is not a member we know")
+            raise Unreachable(f"{message.recipient} is not a known member")
         sending = SnapshotSending(peer.link, message, source)
         self._sendings.add(sending)
         try:
@@ -262,17 +263,17 @@ class Transport:
         except InvalidMessage as error:
             raise CallRefused("malformed", f"{message.recipient}: {error}") from None
 
-    # --- forwarding --------------------------------------------------------------------------
+    # --- Forwarding ---
 
     def forward(self, leader_id: str) -> ForwardStream:
-        """Open a stream of questions to this member. Raises Unreachable if it is not known.
+        """Open a forwarding stream to this member. Raises Unreachable if the member is unknown.
 
-        Open it when there is something to ask: a stream on which nothing was said for
-        ``first_message_timeout_ms`` is ended by the other side.
+        Open it only when there is a request: the leader closes a stream that sends nothing within
+        ``first_message_timeout_ms``.
         """
         peer = self._peers.get(leader_id)
         if peer is None or self._stopped:
-            raise Unreachable(f"{leader_id} is not a member we know")
+            raise Unreachable(f"{leader_id} is not a known member")
         older = self._forwards.get(leader_id)
         if older is not None:
             older.close()
@@ -281,17 +282,17 @@ class Transport:
         self._greenlets.spawn(f"forward-{leader_id}", stream.run)
         return stream
 
-    # --- calls -------------------------------------------------------------------------------
+    # --- Unary calls ---
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
-        """Ask who answers at ``host:port``. Waits as long as for silence, if that is longer."""
+        """Identify the node at ``host:port``. The timeout is at least the silence timeout."""
         local = self._admission
         wire = codec.encode_identify(local.cluster_id, local.member_id, local.incarnation)
         answer = self._call(address, channels.IDENTIFY, wire, self._at_least(timeout_seconds))
         return _read(codec.decode_identification, answer, address)
 
     def join(self, address: str, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
-        """Ask the node at ``host:port`` to let a member in."""
+        """Ask the node at ``host:port`` to add a member."""
         wire = codec.encode_join(self._header_to_anybody(), request)
         answer = self._call(address, channels.JOIN, wire, timeout_seconds)
         return _read(codec.decode_join_response, answer, address)
@@ -299,13 +300,13 @@ class Transport:
     def remove(
         self, address: str, request: RemoveRequest, timeout_seconds: float
     ) -> RemoveResponse:
-        """Ask the node at ``host:port`` to let a member go."""
+        """Ask the node at ``host:port`` to remove a member."""
         wire = codec.encode_remove(self._header_to_anybody(), request)
         answer = self._call(address, channels.REMOVE, wire, timeout_seconds)
         return _read(codec.decode_remove_response, answer, address)
 
     def order(self, address: str, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
-        """Ask the node at ``host:port`` to carry this out, or to have the leader do so."""
+        """Ask the node at ``host:port`` to execute the request or forward it to the leader."""
         header = self._header_to_anybody()
         wire = codec.encode_order(header, request)
         try:
@@ -325,27 +326,27 @@ class Transport:
         held_by: Sequence[int],
         timeout_seconds: float,
     ) -> bytes | None:
-        """Ask a member for its digest at an index; None: it does not know.
+        """Request a member's state digest at an index. Return None if it does not have that.
 
-        ``held_by`` are the incarnations of other disks that have that entry. Waits as long as for
-        silence, if that is longer.
+        ``held_by`` lists other incarnations whose logs contain that entry. The timeout is at least
+        the silence timeout.
         """
         peer = self._peers.get(member_id)
         if peer is None:
-            raise Unreachable(f"{member_id} is not a member we know")
+            raise Unreachable(f"{member_id} is not a known member")
         wire = codec.encode_compare_digest(
             peer.link.header(), applied_index, majority_digest, held_by
         )
         address = peer.member.address
         try:
             channel = peer.link.channel()
-        except CallFailed:  # closed a moment ago
-            raise Unreachable(f"{member_id} is no member any more, or we stop") from None
+        except CallFailed:  # the link was just closed
+            raise Unreachable(f"{member_id} was removed, or this node is stopping") from None
         answer = _ask(channel, channels.COMPARE_DIGEST, wire, self._at_least(timeout_seconds))
         return _read(codec.decode_digest, answer, address)[1]
 
     def _at_least(self, timeout_seconds: float) -> float:
-        """Lengthen a timeout where members are far from each other, and silence takes long."""
+        """Raise a timeout to the silence timeout, which is longer on high-latency networks."""
         return max(timeout_seconds, self._options.silence_timeout_ms / 1000)
 
     def _header_to_anybody(self) -> codec.Header:
@@ -356,8 +357,8 @@ class Transport:
         try:
             encryption = self._parts.encryption
             channel = Channel(address, self._options.max_message_bytes, encryption)
-        except ValueError as error:  # it cannot even be encoded
-            raise Unreachable(f"{address!a}: no address ({error})") from None
+        except ValueError as error:
+            raise Unreachable(f"{address!a}: invalid address ({error})") from None
         try:
             return _ask(channel, path, wire, timeout_seconds)
         finally:

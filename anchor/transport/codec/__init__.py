@@ -1,9 +1,9 @@
-"""The core's messages and the nodes' questions as bytes, and back.
+"""Protobuf encoding of Raft messages and peer requests.
 
-The only package that knows the generated protobuf classes. Decoding judges what can be judged
-without state, and raises :class:`Malformed` for anything the core must never see: what is no
-protobuf message of that kind, a term of zero or above 2⁶³, indexes past 2⁶³, entries that cannot
-be read, whose terms fall or pass that of their message.
+Only this package uses the generated classes. Decoders do all validation that needs no state and
+raise :class:`Malformed` for what must never reach the core: invalid protobuf, a term of 0, a term
+or index of 2⁶³ or more, undecodable entries, and entry terms that decrease or exceed the message's
+term.
 """
 
 from __future__ import annotations

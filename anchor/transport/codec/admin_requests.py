@@ -1,7 +1,7 @@
-"""Orders as bytes, and back.
+"""Encoding of admin requests, which the wire protocol calls ``OrderRequest``.
 
-The first releases know no such message. They write and read an order as JSON, in a JoinRequest that
-has nothing else in it.
+The first releases lack this message. They send the operation as JSON in an otherwise empty
+``JoinRequest``.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _Wire = raft_pb2.OrderRequest
 
 
 def encode_order(header: Header, request: OrderRequest) -> bytes:
-    """Write an OrderRequest."""
+    """Encode an admin request."""
     wire = _Wire(header=header, forwarded=request.forwarded)
     match request.order:
         case Promote(member_id):
@@ -55,7 +55,7 @@ def encode_order(header: Header, request: OrderRequest) -> bytes:
 
 
 def decode_order(wire: bytes) -> tuple[Header, OrderRequest]:
-    """Read an OrderRequest; raises Malformed."""
+    """Decode an admin request. Raises Malformed."""
     try:
         request = _Wire.FromString(wire)
     except DecodeError:
@@ -76,18 +76,18 @@ def _order_in(request: raft_pb2.OrderRequest) -> Order:
         case "move":
             move = request.move
             return Move(move.id, move.incarnation, move.address, move.http_address)
-    raise Malformed("an order that is not known here")
+    raise Malformed("unknown admin operation")
 
 
 def encode_order_response(response: OrderResponse) -> bytes:
-    """Write an OrderResponse."""
+    """Encode the response to an admin request."""
     return raft_pb2.OrderResponse(
         error_code=response.error_code, error_detail=response.error_detail
     ).SerializeToString()
 
 
 def decode_order_response(wire: bytes) -> OrderResponse:
-    """Read an OrderResponse, or the same of a JoinResponse; raises Malformed."""
+    """Decode an ``OrderResponse`` or the error fields of a ``JoinResponse``. Raises Malformed."""
     try:
         response = raft_pb2.OrderResponse.FromString(wire)
     except DecodeError:
@@ -95,11 +95,11 @@ def decode_order_response(wire: bytes) -> OrderResponse:
     return OrderResponse(response.error_code, response.error_detail)
 
 
-# --------------------------------------------------------------------- for the first releases
+# --- Legacy format of the first releases ---
 
 
 def encode_order_as_join(header: Header, request: OrderRequest) -> bytes:
-    """Write it as a JoinRequest."""
+    """Encode an admin request as JSON in a ``JoinRequest``."""
     order = {"order": type(request.order).__name__, **asdict(request.order)}
     return raft_pb2.JoinRequest(
         header=header, forwarded=request.forwarded, order=json.dumps(order).encode()
@@ -107,10 +107,10 @@ def encode_order_as_join(header: Header, request: OrderRequest) -> bytes:
 
 
 def order_of_json(encoded: bytes) -> Order:
-    """Read what a JoinRequest has in place of a join; raises Malformed."""
+    """Decode the JSON operation of a legacy ``JoinRequest``. Raises Malformed."""
     try:
         content = json.loads(encoded)
-        # JSON can name halves of characters, of which no answer could speak.
+        # JSON allows lone surrogates, which could not be encoded in a response.
         json.dumps(content, ensure_ascii=False).encode()
         match content["order"]:
             case "Promote":
@@ -121,8 +121,8 @@ def order_of_json(encoded: bytes) -> Order:
                 targets = tuple(_target(each) for each in content["targets"])
                 return Replace(targets, force=content["force"] is True)
     except (KeyError, TypeError, ValueError, RecursionError) as error:
-        raise Malformed(f"not an order: {error}") from None
-    raise Malformed("an order that is not known here")
+        raise Malformed(f"invalid admin operation: {error}") from None
+    raise Malformed("unknown admin operation")
 
 
 def _target(fields: object) -> TargetMember:

@@ -1,4 +1,4 @@
-"""Who speaks to whom: the header of every message, and the checks all decoders share."""
+"""The header of every peer message, and the range checks that all decoders share."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from typing import NamedTuple
 from anchor.settings import OLDEST_PROTOCOL
 from anchor.transport import raft_pb2
 
-# What a newer protocol adds to a message is left out until the whole cluster speaks it
-# (anchor.node.membership.protocol_version), or may be passed over: so all is readable in the oldest one.
+# Headers carry the oldest protocol version. Fields of newer versions are either safe to ignore or
+# omitted until the whole cluster supports them (anchor.node.membership.protocol_version).
 PROTOCOL_VERSION = OLDEST_PROTOCOL
-LIMIT = 1 << 63  # no term and no index ever gets here
+LIMIT = 1 << 63  # exclusive upper bound of terms and indexes
 
 Header = raft_pb2.Header
 
 
-class Malformed(Exception):  # noqa: N818 - named for what it is
-    """These bytes are not a message that makes sense, whoever sent them."""
+class Malformed(Exception):  # noqa: N818 - reads as a condition
+    """The bytes are not a valid message, regardless of who sent them."""
 
 
 class Envelope(NamedTuple):
-    """A header's content: who speaks to whom, of which cluster."""
+    """A decoded header: the sender, the recipient and their cluster."""
 
     protocol_version: int
     cluster_id: str
@@ -49,7 +49,7 @@ def header(
 
 
 def envelope(header: Header) -> Envelope:
-    """Read a header."""
+    """Convert a protobuf header to an ``Envelope``."""
     return Envelope(
         header.protocol_version,
         header.cluster_id,
@@ -61,13 +61,13 @@ def envelope(header: Header) -> Envelope:
 
 
 def check_term(term: int) -> None:
-    """Raise Malformed for a term no message may carry."""
+    """Raise Malformed if the term is out of range."""
     if not 0 < term < LIMIT:
-        raise Malformed(f"term {term} is absurd")
+        raise Malformed(f"term {term} is out of range")
 
 
 def check_indexes(**indexes: int) -> None:
-    """Raise Malformed for a number that no index ever reaches."""
+    """Raise Malformed if any of the indexes is out of range."""
     for name, index in indexes.items():
         if index >= LIMIT:
-            raise Malformed(f"{name} {index} is absurd")
+            raise Malformed(f"{name} {index} is out of range")

@@ -1,4 +1,4 @@
-"""The core's messages as bytes, and back."""
+"""Encoding of Raft messages. Every decoder raises Malformed for invalid input."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from anchor.transport.codec.header import (
 
 
 def encode_vote(header: Header, message: RequestVote) -> bytes:
-    """Write a RequestVote."""
+    """Encode a RequestVote."""
     return raft_pb2.RequestVoteRequest(
         header=header,
         term=message.term,
@@ -36,7 +36,7 @@ def encode_vote(header: Header, message: RequestVote) -> bytes:
 
 
 def decode_vote(wire: bytes) -> tuple[Header, RequestVote]:
-    """Read a RequestVote; raises Malformed."""
+    """Decode a RequestVote."""
     try:
         request = raft_pb2.RequestVoteRequest.FromString(wire)
     except DecodeError:
@@ -56,7 +56,7 @@ def decode_vote(wire: bytes) -> tuple[Header, RequestVote]:
 
 
 def encode_vote_response(header: Header, message: RequestVoteResponse) -> bytes:
-    """Write a RequestVoteResponse."""
+    """Encode a RequestVoteResponse."""
     return raft_pb2.RequestVoteResponse(
         header=header,
         term=message.term,
@@ -66,7 +66,7 @@ def encode_vote_response(header: Header, message: RequestVoteResponse) -> bytes:
 
 
 def decode_vote_response(wire: bytes) -> tuple[Header, RequestVoteResponse]:
-    """Read a RequestVoteResponse; raises Malformed."""
+    """Decode a RequestVoteResponse."""
     try:
         response = raft_pb2.RequestVoteResponse.FromString(wire)
     except DecodeError:
@@ -83,12 +83,12 @@ def decode_vote_response(wire: bytes) -> tuple[Header, RequestVoteResponse]:
 
 
 def encode_timeout_now(header: Header, message: TimeoutNow) -> bytes:
-    """Write a TimeoutNow."""
+    """Encode a TimeoutNow."""
     return raft_pb2.TimeoutNowRequest(header=header, term=message.term).SerializeToString()
 
 
 def decode_timeout_now(wire: bytes) -> tuple[Header, TimeoutNow]:
-    """Read a TimeoutNow; raises Malformed."""
+    """Decode a TimeoutNow."""
     try:
         request = raft_pb2.TimeoutNowRequest.FromString(wire)
     except DecodeError:
@@ -98,7 +98,7 @@ def decode_timeout_now(wire: bytes) -> tuple[Header, TimeoutNow]:
 
 
 def encode_append(header: Header, message: AppendEntries) -> bytes:
-    """Write an AppendEntries."""
+    """Encode an AppendEntries."""
     return raft_pb2.AppendEntriesRequest(
         header=header,
         term=message.term,
@@ -112,7 +112,7 @@ def encode_append(header: Header, message: AppendEntries) -> bytes:
 
 
 def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
-    """Read an AppendEntries; raises Malformed."""
+    """Decode an AppendEntries."""
     try:
         request = raft_pb2.AppendEntriesRequest.FromString(wire)
     except DecodeError:
@@ -121,7 +121,7 @@ def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
     if not 0 < term < LIMIT:
         check_term(term)
     if prev_log_index >= LIMIT - len(request.entries) or request.commit_index >= LIMIT:
-        raise Malformed(f"index {max(prev_log_index, request.commit_index)} is absurd")
+        raise Malformed(f"index {max(prev_log_index, request.commit_index)} is out of range")
     if request.prev_log_term > term:
         raise Malformed(f"prev_log_term {request.prev_log_term} is above term {term}")
     return request.header, AppendEntries(
@@ -138,23 +138,23 @@ def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
 
 
 def _entries(request: raft_pb2.AppendEntriesRequest) -> tuple[Entry, ...]:
-    """Decode the entries; their terms never fall and never pass that of the message."""
+    """Decode the entries. Their terms must not decrease or exceed the message's term."""
     entries: list[Entry] = []
     newest_term = request.prev_log_term or 1
     for index, encoded in enumerate(request.entries, request.prev_log_index + 1):
         try:
             entry = Entry.decode(index, encoded)
         except ValueError as error:
-            raise Malformed(f"entry {index} cannot be read: {error}") from None
+            raise Malformed(f"entry {index} cannot be decoded: {error}") from None
         if not newest_term <= entry.term <= request.term:
-            raise Malformed(f"entry {index} has term {entry.term}, which cannot be")
+            raise Malformed(f"entry {index} has an impossible term {entry.term}")
         newest_term = entry.term
         entries.append(entry)
     return tuple(entries)
 
 
 def encode_append_response(header: Header, message: AppendEntriesResponse) -> bytes:
-    """Write an AppendEntriesResponse."""
+    """Encode an AppendEntriesResponse."""
     return raft_pb2.AppendEntriesResponse(
         header=header,
         term=message.term,
@@ -176,7 +176,7 @@ def _scarce_room(response: raft_pb2.AppendEntriesResponse) -> Room:
 
 
 def decode_append_response(wire: bytes) -> tuple[Header, AppendEntriesResponse]:
-    """Read an AppendEntriesResponse; raises Malformed."""
+    """Decode an AppendEntriesResponse."""
     try:
         response = raft_pb2.AppendEntriesResponse.FromString(wire)
     except DecodeError:
@@ -186,9 +186,9 @@ def decode_append_response(wire: bytes) -> tuple[Header, AppendEntriesResponse]:
     conflict_term = response.conflict_term
     if not 0 < term < LIMIT:
         check_term(term)
-    # Any of them is as large as all of them together, by the bits that they have.
+    # The limit is a power of two, so one comparison of the bitwise OR checks all four.
     if match_index | rejected_index | conflict_index | conflict_term >= LIMIT:
-        raise Malformed("an index or a term that no log ever gets to")
+        raise Malformed("an index or a term is out of range")
     return response.header, AppendEntriesResponse(
         term,
         response.header.sender,

@@ -1,4 +1,7 @@
-"""Forwarded questions, membership and identity as bytes, and back."""
+"""Encoding of forwarding, membership, identity and digest requests.
+
+Every decoder raises Malformed for invalid input.
+"""
 
 from __future__ import annotations
 
@@ -43,28 +46,28 @@ def encode_proposal(
     *,
     renewals: bool = False,
 ) -> bytes:
-    """Write a request to propose these batches."""
+    """Encode a forwarded proposal of these batches."""
     proposal = forward_pb2.Proposal(batches=batches, judged_by=judged_by, renewals=renewals)
     request = forward_pb2.ForwardRequest(header=header, number=number, proposal=proposal)
     return request.SerializeToString()
 
 
 def encode_read_index(header: Header, number: int, *, lease: bool) -> bytes:
-    """Write a question for a read index."""
+    """Encode a forwarded ReadIndex request."""
     question = forward_pb2.ReadIndex(lease=lease)
     request = forward_pb2.ForwardRequest(header=header, number=number, read_index=question)
     return request.SerializeToString()
 
 
 def decode_forward(wire: bytes) -> tuple[Header, ForwardRequest]:
-    """Read either of the two; raises Malformed."""
+    """Decode a forwarded proposal or ReadIndex request."""
     try:
         request = forward_pb2.ForwardRequest.FromString(wire)
     except DecodeError:
         raise Malformed("not a ForwardRequest") from None
     question = request.WhichOneof("question")
     if question is None:
-        raise Malformed("a ForwardRequest that asks nothing")
+        raise Malformed("an empty ForwardRequest")
     return request.header, ForwardRequest(
         request.header.sender,
         request.number,
@@ -77,7 +80,7 @@ def decode_forward(wire: bytes) -> tuple[Header, ForwardRequest]:
 
 
 def encode_forward_response(header: Header, response: ForwardResponse) -> bytes:
-    """Write the answer to one forwarded question."""
+    """Encode the response to a forwarded request."""
     return forward_pb2.ForwardResponse(
         header=header,
         number=response.number,
@@ -90,7 +93,7 @@ def encode_forward_response(header: Header, response: ForwardResponse) -> bytes:
 
 
 def decode_forward_response(wire: bytes) -> tuple[Header, ForwardResponse]:
-    """Read the answer to one forwarded question; raises Malformed."""
+    """Decode the response to a forwarded request."""
     try:
         response = forward_pb2.ForwardResponse.FromString(wire)
     except DecodeError:
@@ -107,7 +110,7 @@ def decode_forward_response(wire: bytes) -> tuple[Header, ForwardResponse]:
 
 
 def encode_join(header: Header, request: JoinRequest) -> bytes:
-    """Write a JoinRequest."""
+    """Encode a JoinRequest."""
     return raft_pb2.JoinRequest(
         header=header,
         id=request.member_id,
@@ -122,7 +125,7 @@ def encode_join(header: Header, request: JoinRequest) -> bytes:
 
 
 def decode_join(wire: bytes) -> tuple[Header, JoinRequest | OrderRequest]:
-    """Read a JoinRequest, or what an older member writes as one; raises Malformed."""
+    """Decode a JoinRequest, or the admin request that an older version sends as one."""
     try:
         request = raft_pb2.JoinRequest.FromString(wire)
     except DecodeError:
@@ -143,7 +146,7 @@ def decode_join(wire: bytes) -> tuple[Header, JoinRequest | OrderRequest]:
 
 
 def encode_join_response(response: JoinResponse) -> bytes:
-    """Write a JoinResponse."""
+    """Encode a JoinResponse."""
     return raft_pb2.JoinResponse(
         error_code=response.error_code,
         error_detail=response.error_detail,
@@ -155,7 +158,7 @@ def encode_join_response(response: JoinResponse) -> bytes:
 
 
 def decode_join_response(wire: bytes) -> JoinResponse:
-    """Read a JoinResponse; raises Malformed."""
+    """Decode a JoinResponse."""
     try:
         response = raft_pb2.JoinResponse.FromString(wire)
     except DecodeError:
@@ -171,14 +174,14 @@ def decode_join_response(wire: bytes) -> JoinResponse:
 
 
 def encode_remove(header: Header, request: RemoveRequest) -> bytes:
-    """Write a RemoveRequest."""
+    """Encode a RemoveRequest."""
     return raft_pb2.RemoveRequest(
         header=header, id=request.member_id, forwarded=request.forwarded
     ).SerializeToString()
 
 
 def decode_remove(wire: bytes) -> tuple[Header, RemoveRequest]:
-    """Read a RemoveRequest; raises Malformed."""
+    """Decode a RemoveRequest."""
     try:
         request = raft_pb2.RemoveRequest.FromString(wire)
     except DecodeError:
@@ -187,14 +190,14 @@ def decode_remove(wire: bytes) -> tuple[Header, RemoveRequest]:
 
 
 def encode_remove_response(response: RemoveResponse) -> bytes:
-    """Write a RemoveResponse."""
+    """Encode a RemoveResponse."""
     return raft_pb2.RemoveResponse(
         error_code=response.error_code, error_detail=response.error_detail
     ).SerializeToString()
 
 
 def decode_remove_response(wire: bytes) -> RemoveResponse:
-    """Read a RemoveResponse; raises Malformed."""
+    """Decode a RemoveResponse."""
     try:
         response = raft_pb2.RemoveResponse.FromString(wire)
     except DecodeError:
@@ -203,7 +206,7 @@ def decode_remove_response(wire: bytes) -> RemoveResponse:
 
 
 def encode_identify(cluster_id: str, sender: str, sender_incarnation: int) -> bytes:
-    """Write the question who answers there, which is also the ping."""
+    """Encode an IdentifyRequest, which also serves as the ping."""
     return raft_pb2.IdentifyRequest(
         protocol_version=PROTOCOL_VERSION,
         cluster_id=cluster_id,
@@ -213,7 +216,7 @@ def encode_identify(cluster_id: str, sender: str, sender_incarnation: int) -> by
 
 
 def decode_identify(wire: bytes) -> Envelope:
-    """Read that question; it has no recipient. Raises Malformed."""
+    """Decode an IdentifyRequest. The envelope has no recipient."""
     try:
         request = raft_pb2.IdentifyRequest.FromString(wire)
     except DecodeError:
@@ -229,7 +232,7 @@ def decode_identify(wire: bytes) -> Envelope:
 
 
 def encode_identification(identification: Identification) -> bytes:
-    """Write who we are."""
+    """Encode this node's IdentifyResponse."""
     return raft_pb2.IdentifyResponse(
         protocol_version=PROTOCOL_VERSION,
         id=identification.member_id,
@@ -253,13 +256,13 @@ def encode_identification(identification: Identification) -> bytes:
 
 
 def decode_identification(wire: bytes) -> Identification:
-    """Read who they are; raises Malformed, also for another protocol version."""
+    """Decode an IdentifyResponse. An unsupported protocol version is Malformed too."""
     try:
         response = raft_pb2.IdentifyResponse.FromString(wire)
     except DecodeError:
         raise Malformed("not an IdentifyResponse") from None
     if not OLDEST_PROTOCOL <= response.protocol_version <= NEWEST_PROTOCOL:
-        raise Malformed(f"it speaks protocol version {response.protocol_version}")
+        raise Malformed(f"unsupported protocol version {response.protocol_version}")
     remembered = Remembered(
         response.remembered_term,
         response.remembered_match_index,
@@ -292,7 +295,7 @@ def decode_identification(wire: bytes) -> Identification:
 def encode_compare_digest(
     header: Header, applied_index: int, majority_digest: bytes, held_by: Sequence[int] = ()
 ) -> bytes:
-    """Write a question for the digest at an index; ``held_by`` are other disks that have it."""
+    """Encode a request for the state digest at an index. See ``CompareDigest``."""
     return raft_pb2.CompareDigestRequest(
         header=header,
         applied_index=applied_index,
@@ -302,7 +305,7 @@ def encode_compare_digest(
 
 
 def decode_compare_digest(wire: bytes) -> tuple[Header, CompareDigest]:
-    """Read a question for the digest at an index; raises Malformed."""
+    """Decode a request for the state digest at an index."""
     try:
         request = raft_pb2.CompareDigestRequest.FromString(wire)
     except DecodeError:
@@ -317,14 +320,14 @@ def decode_compare_digest(wire: bytes) -> tuple[Header, CompareDigest]:
 
 
 def encode_digest(header: Header, digest: bytes | None) -> bytes:
-    """Write a digest, or that it is not known."""
+    """Encode a digest; None means that it is unknown."""
     return raft_pb2.CompareDigestResponse(
         header=header, known=digest is not None, digest=digest or b""
     ).SerializeToString()
 
 
 def decode_digest(wire: bytes) -> tuple[Header, bytes | None]:
-    """Read a digest, or that it is not known; raises Malformed."""
+    """Decode a digest; None means that it is unknown."""
     try:
         response = raft_pb2.CompareDigestResponse.FromString(wire)
     except DecodeError:

@@ -1,4 +1,4 @@
-"""Snapshots on their way as bytes, and back."""
+"""Encoding of snapshot transfers. Every decoder raises Malformed for invalid input."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _MAX_FILES = 100_000
 
 
 class SnapshotAnswer(NamedTuple):
-    """The core's answer to a snapshot, or None and where to go on."""
+    """The receiver's Raft response, or None and the position at which to resume."""
 
     response: InstallSnapshotResponse | None
     position: SnapshotPosition
@@ -41,7 +41,7 @@ class SnapshotAnswer(NamedTuple):
 def encode_snapshot_manifest(
     header: Header, message: InstallSnapshot, manifest: SnapshotManifest
 ) -> bytes:
-    """Write what a snapshot stands for and the files it has."""
+    """Encode the first message of a transfer: the snapshot's metadata and file list."""
     snapshot = message.snapshot
     return raft_pb2.InstallSnapshotRequest(
         header=header,
@@ -62,27 +62,27 @@ def encode_snapshot_manifest(
 
 
 def decode_snapshot_manifest(wire: bytes) -> tuple[Header, InstallSnapshot, SnapshotManifest]:
-    """Read the first message of a snapshot's stream; raises Malformed.
+    """Decode the first message of a transfer.
 
-    File names are plain: nothing that could lead out of a directory, hidden files neither.
+    File names must be plain: path separators and leading dots are rejected.
     """
     try:
         request = raft_pb2.InstallSnapshotRequest.FromString(wire)
     except DecodeError:
         raise Malformed("not an InstallSnapshot") from None
     if request.WhichOneof("part") != "manifest":
-        raise Malformed("a snapshot that begins without its manifest")
+        raise Malformed("the snapshot does not begin with its manifest")
     manifest = request.manifest
     check_term(request.term)
     check_indexes(last_included_index=manifest.last_included_index)
     if not 0 < manifest.last_included_term <= request.term:
-        raise Malformed(f"a snapshot of term {manifest.last_included_term} cannot be")
+        raise Malformed(f"the snapshot has an impossible term {manifest.last_included_term}")
     if not manifest.configuration_index <= manifest.last_included_index:
         raise Malformed("a snapshot older than its configuration")
     try:
         configuration = Configuration.decode(manifest.configuration)
     except ValueError as error:
-        raise Malformed(f"its configuration cannot be read: {error}") from None
+        raise Malformed(f"the snapshot's configuration cannot be decoded: {error}") from None
     message = InstallSnapshot(
         request.term,
         request.header.sender,
@@ -104,21 +104,21 @@ def _files(manifest: raft_pb2.SnapshotManifest) -> tuple[SnapshotFile, ...]:
     files = tuple(SnapshotFile(f.name, f.size_bytes, f.sha256) for f in manifest.files)
     for file in files:
         if not _PLAIN_NAME.fullmatch(file.name) or len(file.sha256) != 32:
-            raise Malformed(f"a snapshot with a file {file.name[:64]!r}")
+            raise Malformed(f"the snapshot has an invalid file {file.name[:64]!r}")
         check_indexes(size_bytes=file.size_bytes)
     if len({file.name for file in files}) != len(files):
-        raise Malformed("a snapshot with two files of one name")
+        raise Malformed("the snapshot has duplicate file names")
     return files
 
 
 def encode_snapshot_chunk(position: SnapshotPosition, content: bytes) -> bytes:
-    """Write a piece of one file; the stream's first message said who sends it."""
+    """Encode a chunk of one file. Only the first message of a transfer has a header."""
     chunk = raft_pb2.SnapshotChunk(file=position.file, offset=position.offset, content=content)
     return raft_pb2.InstallSnapshotRequest(chunk=chunk).SerializeToString()
 
 
 def decode_snapshot_chunk(wire: bytes) -> tuple[SnapshotPosition, bytes]:
-    """Read a piece of one file; raises Malformed."""
+    """Decode a chunk of one file."""
     try:
         request = raft_pb2.InstallSnapshotRequest.FromString(wire)
     except DecodeError:
@@ -132,7 +132,7 @@ def decode_snapshot_chunk(wire: bytes) -> tuple[SnapshotPosition, bytes]:
 
 
 def encode_snapshot_answer(header: Header, answer: SnapshotAnswer) -> bytes:
-    """Write the core's answer, or where to go on."""
+    """Encode the Raft response or the resume position."""
     response = answer.response
     wire = raft_pb2.InstallSnapshotResponse(
         header=header,
@@ -149,7 +149,7 @@ def encode_snapshot_answer(header: Header, answer: SnapshotAnswer) -> bytes:
 
 
 def decode_snapshot_answer(wire: bytes) -> tuple[Header, SnapshotAnswer]:
-    """Read the core's answer, or where to go on; raises Malformed."""
+    """Decode the Raft response or the resume position."""
     try:
         answer = raft_pb2.InstallSnapshotResponse.FromString(wire)
     except DecodeError:

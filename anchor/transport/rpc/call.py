@@ -1,8 +1,8 @@
-"""A call, ours or somebody else's: whole messages there and back over one HTTP/2 stream.
+"""The part of a gRPC call that client and server share: messages over one HTTP/2 stream.
 
-What does not fit through the other side's window stays here and follows by itself. The other way
-round, what was delivered is acknowledged, so who does not ask for messages holds up their sender,
-and no other call on the same connection.
+Bytes that exceed the peer's window are buffered and sent when it opens. The receive window is
+replenished only as messages are consumed, so a slow consumer blocks its own sender and no other
+call on the connection.
 """
 
 from __future__ import annotations
@@ -27,36 +27,36 @@ if TYPE_CHECKING:
     from anchor.transport.rpc.wire import Wire
 
 _LOGGER = logging.getLogger("anchor.transport")
-_SLOWEST_BYTES_PER_SECOND = 8 << 10  # that a message may come at
-_WINDOW_MARGIN_BYTES = 1 << 20  # for what frames a message, and the next ones
+_SLOWEST_BYTES_PER_SECOND = 8 << 10  # the lowest rate at which a message may arrive
+_WINDOW_MARGIN_BYTES = 1 << 20  # for the length prefix and the following messages
 
 
 class Call:
-    """What both sides of a call have in common."""
+    """The base class of client and server calls."""
 
     def __init__(self, max_message_bytes: int) -> None:
         self.on_clear: Callable[[], None] = nothing
         self.over = False
-        self.has_spoken = False  # the other side: a whole message
-        self.number = 0  # of the stream
+        self.has_spoken = False  # the peer has sent a complete message
+        self.number = 0
         self.room = self.allowed = 0
         self._wire: Wire | None = None
         self._messages = Messages(max_message_bytes)
-        self._heard: deque[bytes | None] = deque()  # None: there is no more
+        self._heard: deque[bytes | None] = deque()  # None marks the end of the stream
         self._wanted: Callable[[bytes | None], None] | None = None
         self._delivering = False
         self._dealt_with_bytes = 0
         self._window = Window(max_message_bytes + _WINDOW_MARGIN_BYTES)
         self._unsent = b""
-        self._ending: Headers | None = None  # follows what is unsent
+        self._ending: Headers | None = None  # sent after the buffered bytes
         self._said_all = False
         self._heard_all = False
 
-    # ----------------------------------------------------------------- saying
+    # --- Sending ---
 
     @property
     def is_clear(self) -> bool:
-        """Whether a message would leave at once. Once it would, ``on_clear`` is called."""
+        """Whether a message would be sent without buffering. ``on_writable`` signals that."""
         wire = self._wire
         return (
             wire is not None
@@ -72,7 +72,7 @@ class Call:
         return self.over or self._ending is not None
 
     def send(self, message: bytes) -> None:
-        """Send it, or as much of it as there is room for; the rest follows by itself."""
+        """Send a message. What exceeds the send window is buffered and sent later."""
         if self.over or self._ending is not None:
             return
         piece, wire = framed(message), self._wire
@@ -82,7 +82,7 @@ class Call:
                 size_bytes <= self.room
                 and size_bytes <= connection.room
                 and size_bytes <= connection.max_frame_bytes
-            ):  # as nearly always: it leaves whole
+            ):  # the common case: one frame
                 connection.send_data(self, piece)
                 wire.flush()
                 return
@@ -90,18 +90,18 @@ class Call:
         self._push()
 
     def _end_after(self, headers: Headers) -> None:
-        """Say no more than what was said already, and this: trailers, or nothing."""
+        """End the stream after the buffered bytes, with these trailers if there are any."""
         if not self._is_ending:
             self._ending = headers
             self._push()
 
     def _push(self) -> None:
-        """Say as much as the other side's windows have room for."""
+        """Send as many buffered bytes as the peer's windows allow."""
         wire = self._wire
         if wire is None or self.over:
             return
         connection = wire.http
-        unsent, at = memoryview(self._unsent), 0  # it may be large: no more copies than needed
+        unsent, at = memoryview(self._unsent), 0  # avoids copies of a large message
         while at < len(unsent):
             room = min(self.room, connection.room, connection.max_frame_bytes)
             if room <= 0:
@@ -118,37 +118,37 @@ class Call:
         raise NotImplementedError
 
     def go_on(self) -> None:
-        """Send what is unsent, since there may be room now."""
+        """Continue sending, because a window has opened or the socket has drained."""
         if self._unsent:
             self._push()
         if self.is_clear:
             self.on_clear()
 
     def _reset(self, code: int) -> None:
-        """End it for both sides, whatever is under way."""
+        """Send RST_STREAM."""
         wire = self._wire
         if wire is not None and not self.over:
             wire.http.reset(self, code)
             wire.flush()
 
     def _let_go(self) -> None:
-        """It is over, and its connection has nothing more to do with it."""
+        """Mark the call as closed and remove it from its connection."""
         self.over = True
         self._unsent = b""
         if self._wire is not None:
             self._wire.http.forget(self)
             self._give_credit()
 
-    # ----------------------------------------------------------------- hearing
+    # --- Receiving ---
 
     def receive(self, on_message: Callable[[bytes | None], None]) -> None:
-        """Ask for the next message; ``on_message`` gets it, or None when no more will come."""
+        """Request the next message. ``on_message`` gets it, or None at the end of the stream."""
         self._wanted = on_message
         if self._heard:
             self._deliver()
 
     def messages(self) -> Iterator[bytes]:
-        """Wait for one message after the other, in the calling greenlet."""
+        """Yield the messages, blocking the calling greenlet for each."""
         while True:
             result: AsyncResult[bytes | None] = AsyncResult()
             self.receive(result.set)
@@ -158,7 +158,7 @@ class Call:
             yield message
 
     def heard(self, piece: bytes, size_bytes: int) -> None:
-        """Take what came, which counts for so much in the window. Called by the connection."""
+        """Handle a DATA frame. ``size_bytes`` is its flow-control size, including padding."""
         self._dealt_with_bytes += size_bytes
         try:
             messages = self._messages.feed(piece)
@@ -170,17 +170,17 @@ class Call:
 
     @property
     def arriving_seconds(self) -> float:
-        """How long the part of a message that is here may have taken."""
+        """The time allowed for the part of a message that has arrived so far."""
         return len(self._messages) / _SLOWEST_BYTES_PER_SECOND
 
     def heard_all(self) -> None:
-        """Note that no more messages will come. Called by the connection."""
+        """Handle the peer's END_STREAM."""
         self._heard_all = True
         self._heard.append(None)
         self._deliver()
 
     def _deliver(self) -> None:
-        """Hand over what was asked for, unless that is being done a few frames up."""
+        """Deliver messages while the consumer requests them. Re-entrant calls do nothing."""
         if self._delivering:
             return
         self._delivering = True
@@ -204,24 +204,24 @@ class Call:
             wire.flush()
 
     def _refuse(self, failure: CallFailed) -> None:
-        """End it: what comes cannot be taken."""
+        """End the call because the peer sent an unacceptable message."""
         raise NotImplementedError
 
     def heard_headers(self, headers: Headers) -> None:
-        """Headers after those that began it. Called by the connection."""
+        """Handle response headers or trailers."""
 
     def was_reset(self, code: int) -> None:
-        """The other side ended it at once. Called by the connection."""
+        """Handle the peer's RST_STREAM."""
         raise NotImplementedError
 
     def lost(self, failure: CallFailed) -> None:
-        """The connection ended. Called by the connection."""
+        """Handle the loss of the connection."""
         raise NotImplementedError
 
 
 def meaning_of_reset(code: int) -> CallFailed:
-    """What it means for a call that its stream was reset (gRPC's ``PROTOCOL-HTTP2.md``)."""
-    return CallFailed(_MEANINGS.get(code, Status.INTERNAL), f"the other side ended it ({code})")
+    """Map an RST_STREAM code to a gRPC status (gRPC's ``PROTOCOL-HTTP2.md``)."""
+    return CallFailed(_MEANINGS.get(code, Status.INTERNAL), f"stream reset by the peer ({code})")
 
 
 _MEANINGS = {
@@ -232,4 +232,4 @@ _MEANINGS = {
 
 
 def nothing() -> None:
-    """Nobody asked to be told."""
+    """Do nothing. This is the default callback."""

@@ -1,4 +1,4 @@
-"""Connections and calls of ours."""
+"""The gRPC client: connection management and outgoing calls."""
 
 from __future__ import annotations
 
@@ -23,12 +23,11 @@ if TYPE_CHECKING:
 
 
 class Connection:
-    """The way to one address: connected when there is a call to make, and again after a break.
+    """Provides a connection to one address, dialing on demand and again after a failure.
 
-    Where the other side says that it will go, calls under way go on, and new ones connect anew.
-    With ``encryption`` it has to be a node, and the ``expected`` one if there is an id. ``met_at``
-    gives another host where it is at the moment, if it knows one.
-    Raises ValueError for what cannot be an address.
+    After a GOAWAY, calls in progress continue and new calls get a new connection. With ``tls``, the
+    peer must be a node, and the one with ``expected_id`` if that is set. ``last_seen_host`` returns
+    an alternative host to dial, or "". Raises ValueError for an invalid address.
     """
 
     def __init__(
@@ -51,9 +50,9 @@ class Connection:
         self._closed = False
 
     def get(self, begin: Callable[[Wire | None, CallFailed], None]) -> None:
-        """Have ``begin`` called with a connection, or None and why there is none.
+        """Call ``callback`` with a connection, or with None and the error.
 
-        At once, if there is one. Raises CallFailed once closed.
+        The callback runs immediately if a connection is open. Raises CallFailed once closed.
         """
         if self._closed:
             raise closed()
@@ -65,16 +64,16 @@ class Connection:
             gevent.spawn(self._connect)
 
     def last_sign_of_life(self, now: float) -> float:
-        """When the other side was last seen to live: see :class:`Wire`."""
+        """Return when any of the connections last showed activity."""
         return max((wire.last_sign_of_life(now) for wire in self._wires), default=0.0)
 
     @property
     def is_idle(self) -> bool:
-        """Whether no call is under way."""
+        """Whether no call is in progress."""
         return not self._waiting and not any(wire.http.streams for wire in self._wires)
 
     def close(self) -> None:
-        """End it, and every call on it."""
+        """Close all connections and fail their calls."""
         self._closed = True
         for wire in self._wires:
             wire.close(closed())
@@ -101,7 +100,7 @@ class Connection:
                 self._wires.discard(wire)
 
     def _open(self) -> Wire:
-        """Dial; raises OSError or CallFailed."""
+        """Dial the address. Raises OSError or CallFailed."""
         sock = connect(self._where, self._met_at())
         encryption = self._encryption
         if encryption is None or encryption.is_plain(self._where):
@@ -116,16 +115,16 @@ class Connection:
             return Wire(connect(self._where, self._met_at()), self.address)
         wire = Wire(sock, self.address, met=met)
         if met.refusal:
-            wire.read()  # which ends it
+            wire.read()  # the connection is already closing; this releases its socket
             raise CallFailed(Status.UNAVAILABLE, met.refusal)
         return wire
 
 
 class ClientCall(Call):
-    """A call of ours: messages there, messages back, and one end.
+    """An outgoing call, with any number of messages in each direction.
 
-    ``on_message`` and ``on_end`` (None for a good end) are called in order, and must not wait long:
-    all that comes over the same connection waits behind them.
+    ``on_message`` and then ``on_end`` (with None on success) run in the connection's reader
+    greenlet. They must not block, because that would delay all calls on the connection.
     """
 
     def __init__(
@@ -149,13 +148,13 @@ class ClientCall(Call):
             self._timer = gevent.spawn_later(timeout_seconds, self._cut, late)
 
     def close_sending(self) -> None:
-        """Say that no more messages will come."""
+        """Half-close the stream: no more messages will be sent."""
         self._end_after([])
 
     def cancel(self) -> None:
-        """End it now; ``on_end`` follows. Idempotent."""
+        """Cancel the call, which calls ``on_end``. This is idempotent."""
         if not self.over:
-            self._cut(CallFailed(Status.CANCELLED, "cancelled by ourselves"))
+            self._cut(CallFailed(Status.CANCELLED, "cancelled locally"))
 
     def _connected(self, wire: Wire | None, failure: CallFailed) -> None:
         if self.over:
@@ -183,12 +182,12 @@ class ClientCall(Call):
     def _hear(self, message: bytes | None) -> None:
         if message is None:
             self._finish()
-        elif not self.over:  # or it was cancelled while an earlier one was handled
+        elif not self.over:  # the handler of an earlier message may have cancelled the call
             self.receive(self._hear)
             self._on_message(message)
 
     def heard_headers(self, headers: Headers) -> None:
-        """Keep the last ones: they say how it ended."""
+        """Keep the last header block, which has the status."""
         self._trailers = headers
 
     def _finish(self) -> None:
@@ -198,7 +197,7 @@ class ClientCall(Call):
             self._end(outcome(self._trailers))
 
     def was_reset(self, code: int) -> None:
-        """End badly, unless it had ended."""
+        """Fail the call, unless it has already ended."""
         if not self.over:
             self._end(meaning_of_reset(code))
 
@@ -223,14 +222,14 @@ def ask(
     timeout_seconds: float,
     done: Callable[[bytes | CallFailed], None],
 ) -> None:
-    """Make a call of one message and one answer; ``done`` gets that.
+    """Start a unary call. ``callback`` gets the response or the error.
 
-    Raises CallFailed if the connection is closed already.
+    Raises CallFailed if the connector is closed.
     """
     answers: list[bytes] = []
 
     def end(failure: CallFailed | None) -> None:
-        none = CallFailed(Status.UNKNOWN, "it ended without an answer")
+        none = CallFailed(Status.UNKNOWN, "the call ended without a response")
         done(failure or (answers[0] if answers else none))
 
     call = ClientCall(connection, path, answers.append, end, timeout_seconds)

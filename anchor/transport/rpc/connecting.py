@@ -1,14 +1,14 @@
-"""How a connection to an address is made, which may have several, or none.
+"""Dials a host name, which may resolve to several addresses or to none.
 
-To look a name up takes one of gevent's few threads, for many seconds if the name servers are down.
-Whoever wants the same name meanwhile waits for the same answer: the other threads are needed, by
-snapshots among others.
+A DNS lookup occupies one of gevent's few threads, for many seconds if the name servers are down.
+Concurrent lookups of one name are therefore shared, which leaves threads for snapshots and other
+work.
 
-A name may lead elsewhere than to who has it, or nowhere, for some seconds after that one has moved.
-So a caller may know another host, where it was met a moment ago.
+DNS may be stale for some seconds after a node has moved, so the caller can supply a host at which
+the node was recently seen.
 
-Where no answer comes it may have been lost, or be on its way still: the link may be long, and full.
-So attempts are made one beside the other, and the first that succeeds counts.
+A missing SYN-ACK may be lost or just slow on a congested link. Attempts therefore overlap, and the
+first to succeed wins.
 """
 
 from __future__ import annotations
@@ -25,20 +25,20 @@ from gevent.socket import socket as Socket  # noqa: N812 - a class
 from anchor.transport.rpc.status import CallFailed, Status
 
 if TYPE_CHECKING:
-    Found = list[tuple[Any, ...]]  # as getaddrinfo gives it
+    Found = list[tuple[Any, ...]]  # results of getaddrinfo
 
-_CONNECT_SECONDS = 1.0  # a lost SYN is sent again after one, then two: to begin anew is faster
-_ROUNDS = 3  # of attempts at all addresses, each so long after the last
-_LOOKUP_SECONDS = 0.25  # for which a name is waited for if there is another way
-_MAPPED = "::ffff:"  # what IPv4 is to who listens on IPv6
+_CONNECT_SECONDS = 1.0  # a new attempt is faster than TCP's SYN retries after 1 s and 2 s
+_ROUNDS = 3  # attempts per address, ``_CONNECT_SECONDS`` apart
+_LOOKUP_SECONDS = 0.25  # the DNS timeout if there is an alternative host
+_MAPPED = "::ffff:"  # prefix of IPv4 addresses on an IPv6 socket
 
 _lookups: dict[tuple[str, int], gevent.Greenlet[..., Found]] = {}
 
 
 def connect(where: tuple[str, int], met_at: str = "") -> socket.socket:
-    """Connect to a host and port; raises OSError, or CallFailed if the name is the trouble.
+    """Connect to a host and port. Raises OSError, or CallFailed if the DNS lookup fails.
 
-    ``met_at`` is the address of a host where who is meant is, too, if that is known.
+    ``last_seen_host`` is another IP address at which to try the same port.
     """
     race = _Race(_ways_to(where, met_at))
     try:
@@ -48,7 +48,7 @@ def connect(where: tuple[str, int], met_at: str = "") -> socket.socket:
 
 
 class _Race:
-    """Attempts at some addresses: the first may be the one that is cut off."""
+    """Overlapping connection attempts to several addresses, any of which may be unreachable."""
 
     def __init__(self, found: Found) -> None:
         self._found = found
@@ -57,7 +57,7 @@ class _Race:
         self._is_over = False
 
     def run(self) -> socket.socket:
-        """Give the first connection; raises OSError."""
+        """Return the first socket that connects. Raises OSError."""
         failure: OSError = TimeoutError()
         failures = 0
         for number in range(_ROUNDS * len(self._found)):
@@ -69,10 +69,10 @@ class _Race:
                     return outcome
                 failure, failures = outcome, failures + 1
                 if failures == len(self._attempts) >= len(self._found):
-                    break  # nobody is there to be waited for
+                    break  # every address has failed, and no attempt is pending
         raise failure
 
-    def _attempt(self, family: int, kind: int, protocol: int, _name: str, address: Any) -> None:  # noqa: ANN401 - each family has its own
+    def _attempt(self, family: int, kind: int, protocol: int, _name: str, address: Any) -> None:  # noqa: ANN401 - its type depends on the family
         sock = Socket(family, kind, protocol)
         try:
             sock.connect(address)
@@ -89,7 +89,7 @@ class _Race:
                 self._outcomes.put(sock)
 
     def end(self) -> None:
-        """Give up what has not succeeded yet, or too late."""
+        """Cancel pending attempts, and close sockets that connected too late."""
         self._is_over = True
         gevent.killall(self._attempts, block=False)
         while not self._outcomes.empty():
@@ -99,7 +99,7 @@ class _Race:
 
 
 def _ways_to(where: tuple[str, int], met_at: str) -> Found:
-    """Give what the name leads to, and then where it was met, if that is something else."""
+    """Return the resolved addresses, followed by ``last_seen_host`` if it is not among them."""
     if not met_at:
         return _look_up(where, _CONNECT_SECONDS)
     host = met_at.removeprefix(_MAPPED)
@@ -120,7 +120,7 @@ def _look_up(where: tuple[str, int], seconds: float) -> Found:
     try:
         return lookup.get(timeout=seconds)
     except gevent.Timeout:
-        raise CallFailed(Status.UNAVAILABLE, f"{where[0]!r} is still being looked up") from None
+        raise CallFailed(Status.UNAVAILABLE, f"DNS lookup of {where[0]!r} timed out") from None
     except socket.gaierror as error:
         raise CallFailed(
             Status.UNAVAILABLE, f"{where[0]!r} has no address: {error.strerror}"

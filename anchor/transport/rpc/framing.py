@@ -1,7 +1,7 @@
-"""How gRPC writes a call down in HTTP/2: gRPC's ``PROTOCOL-HTTP2.md``.
+"""gRPC's mapping onto HTTP/2 (``PROTOCOL-HTTP2.md`` in the gRPC repository).
 
-A call is one HTTP/2 stream: a POST whose path names the method, messages either way, each behind
-five bytes that tell its length, and at the end a status among the trailers.
+A call is one HTTP/2 stream: a POST whose path names the method, messages with a 5-byte prefix in
+both directions, and a status in the trailers.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ if TYPE_CHECKING:
 
 Headers = list[tuple[bytes, bytes]]
 
-_PREFIX = struct.Struct(">BI")  # whether it is compressed, which it never is here, and its length
+_PREFIX = struct.Struct(">BI")  # the compressed flag and the message length
 _PREFIX_BYTES = _PREFIX.size
 _CONTENT_TYPE = (b"content-type", b"application/grpc")
 _PLAIN = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 _MILLISECONDS = {b"H": 3_600_000, b"M": 60_000, b"S": 1_000, b"m": 1, b"u": 1e-3, b"n": 1e-6}
-_LONGEST_TIMEOUT_MS = 99_999_999  # the protocol has room for eight digits
+_LONGEST_TIMEOUT_MS = 99_999_999  # the protocol allows eight digits
 
 RESPONSE: Headers = [(b":status", b"200"), _CONTENT_TYPE]
 
 
 def framed(wire: bytes) -> bytes:
-    """Put a message's length in front of it."""
+    """Prepend the gRPC length prefix to a message."""
     return _PREFIX.pack(0, len(wire)) + wire
 
 
 class Messages:
-    """Puts the messages of one direction together again, however they were cut up.
+    """Reassembles the messages of one direction of a stream from DATA frames.
 
-    ``feed`` raises CallFailed for what is too large, before it is read, and for what is compressed.
+    ``feed`` raises CallFailed for a compressed or oversized message as soon as it has the prefix.
     """
 
     __slots__ = ("_max_bytes", "_pieces")
@@ -46,22 +46,22 @@ class Messages:
         self._pieces = bytearray()
 
     def __len__(self) -> int:
-        """How many bytes there are of a message that is not whole yet."""
+        """Return the number of buffered bytes of an incomplete message."""
         return len(self._pieces)
 
     @property
     def missing_bytes(self) -> int:
-        """How many bytes are still to come of a message of which there is a part."""
+        """The bytes still needed to complete the current message, or else its prefix."""
         pieces = self._pieces
         if len(pieces) < _PREFIX_BYTES:
             return _PREFIX_BYTES - len(pieces) if pieces else 0
         return _PREFIX_BYTES + self._length(pieces) - len(pieces)
 
     def feed(self, piece: bytes) -> list[bytes]:
-        """Take what came; the messages that are whole now."""
+        """Add received bytes and return the messages that are now complete."""
         pieces, size_bytes = self._pieces, len(piece) - _PREFIX_BYTES
         if not pieces and size_bytes >= 0 and self._length(piece) == size_bytes:
-            return [piece[_PREFIX_BYTES:]]  # as nearly all of them come
+            return [piece[_PREFIX_BYTES:]]  # the common case: exactly one message
         pieces += piece
         whole = []
         while len(pieces) >= _PREFIX_BYTES:
@@ -75,7 +75,7 @@ class Messages:
     def _length(self, pieces: bytes | bytearray) -> int:
         is_compressed, length = _PREFIX.unpack_from(pieces)
         if is_compressed:
-            raise CallFailed(Status.UNIMPLEMENTED, "compressed messages are not understood here")
+            raise CallFailed(Status.UNIMPLEMENTED, "compressed messages are not supported")
         if length > self._max_bytes:
             raise CallFailed(
                 Status.RESOURCE_EXHAUSTED,
@@ -85,7 +85,7 @@ class Messages:
 
 
 def request(path: str, authority: str, timeout_seconds: float | None) -> Headers:
-    """Begin a call."""
+    """Return the request headers of a call."""
     headers = [
         (b":method", b"POST"),
         (b":scheme", b"http"),
@@ -101,7 +101,7 @@ def request(path: str, authority: str, timeout_seconds: float | None) -> Headers
 
 
 def timeout_seconds(headers: Iterable[tuple[bytes, bytes]]) -> float | None:
-    """How long the caller will wait; None if it does not say, or not in a way that we know."""
+    """Return the ``grpc-timeout`` in seconds, or None if it is absent or invalid."""
     given = dict(headers).get(b"grpc-timeout", b"")
     digits, unit = given[:-1], given[-1:]
     if unit not in _MILLISECONDS or not digits.isdigit() or len(digits) > 8:
@@ -110,7 +110,7 @@ def timeout_seconds(headers: Iterable[tuple[bytes, bytes]]) -> float | None:
 
 
 def trailers(status: Status, detail: str) -> Headers:
-    """End a call."""
+    """Return the trailers that end a call."""
     ending = [(b"grpc-status", b"%d" % status)]
     if detail:
         ending.append((b"grpc-message", quote(detail, safe=_PLAIN).encode()))
@@ -118,11 +118,13 @@ def trailers(status: Status, detail: str) -> Headers:
 
 
 def outcome(headers: Iterable[tuple[bytes, bytes]]) -> CallFailed | None:
-    """How the call ended, by its trailers; None if it ended well."""
+    """Return the error that the trailers report, or None for success."""
     fields = dict(headers)
     number = fields.get(b"grpc-status", b"")
     if not number.isdigit() or len(number) > 9:
-        return CallFailed(Status.UNKNOWN, f"it answered HTTP {fields.get(b':status', b'')!r}")
+        return CallFailed(
+            Status.UNKNOWN, f"the peer responded with HTTP {fields.get(b':status', b'')!r}"
+        )
     if int(number) == Status.OK:
         return None
     status = Status(int(number)) if int(number) <= max(Status) else Status.UNKNOWN

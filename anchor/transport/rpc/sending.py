@@ -1,4 +1,4 @@
-"""The messages of an outbox, one after the other, onto a call."""
+"""Sends the items of an outbox on a call, subject to backpressure."""
 
 from __future__ import annotations
 
@@ -14,10 +14,10 @@ T = TypeVar("T")
 
 
 class Sending(Generic[T]):
-    """Sends whatever the outbox has, until it is closed and empty; then ``finish`` is called.
+    """Sends the items of an outbox, and calls ``finish`` once that is closed and empty.
 
-    Whoever puts sends, if the call is clear: no greenlet stands in between. If it is not, what is
-    put gathers in the outbox, where it may be joined or dropped.
+    While the call is writable, the producer's greenlet sends each item itself. Otherwise items
+    accumulate in the outbox, which may merge or drop them.
     """
 
     def __init__(
@@ -36,7 +36,7 @@ class Sending(Generic[T]):
         outbox.send_at_once = self._send_at_once
 
     def _send_at_once(self, item: T) -> bool:
-        """Send what need not wait in the outbox, which is empty; False if the call is not clear."""
+        """Send an item without queueing it. Return False if the call is not writable."""
         call = self._call
         if not call.is_clear:
             return False
@@ -44,7 +44,7 @@ class Sending(Generic[T]):
         return True
 
     def wake(self) -> None:
-        """Send what there is, as long as the call is clear."""
+        """Send queued items while the call is writable."""
         call, outbox = self._call, self._outbox
         while call.is_clear:
             item = outbox.pop()

@@ -1,4 +1,4 @@
-"""The port we listen on, and the calls of others."""
+"""The gRPC server for peers: the listener, connection limits and incoming calls."""
 
 from __future__ import annotations
 
@@ -28,23 +28,23 @@ if TYPE_CHECKING:
     from anchor.transport.rpc.framing import Headers
     from anchor.transport.rpc.http2 import Http2
 
-_PATIENCE_SECONDS = 1.0  # with what was cut off
-_LONGEST_END_SECONDS = 5.0  # from our verdict until the caller has read it
-_FAIR_SECONDS = 0.5  # in which a first message that is on its way arrives
+_PATIENCE_SECONDS = 1.0  # for killed handlers to exit
+_LONGEST_END_SECONDS = 5.0  # for the caller to read the final status
+_FAIR_SECONDS = 0.5  # a new call gets at least this long for its first message
 MAX_CONNECTIONS = 64
 MAX_HANDSHAKES = 256
 
 
 @frozen
 class Method:
-    """What answers a path. ``serve`` is called on the hub, and must not wait unless ``waits``."""
+    """The handler of a path. ``serve`` may block only if ``blocks``, which gives it a greenlet."""
 
     serve: Callable[[ServerCall], None]
     waits: bool = False
 
 
 class ServerCall(Call):
-    """A call somebody made: messages there, messages back, and our status at the end."""
+    """An incoming call, with any number of messages in each direction and a final status."""
 
     def __init__(self, server: RpcServer, wire: Wire, number: int, headers: Headers) -> None:
         super().__init__(server.max_message_bytes)
@@ -53,7 +53,7 @@ class ServerCall(Call):
         self._greeted = False
         self.since = time.monotonic()
         self.ending_since: float | None = None
-        self.gone = False  # the caller cancelled, or its connection broke
+        self.gone = False  # the caller cancelled the call, or its connection broke
         self.on_gone: Callable[[], None] = nothing
         self.host = wire.host
         self.nodes = wire.nodes
@@ -62,28 +62,28 @@ class ServerCall(Call):
 
     @property
     def seconds_left(self) -> float | None:
-        """How long the caller will wait; None if it named no deadline."""
+        """The time until the caller's deadline, or None if it set none."""
         if self._timeout_seconds is None:
             return None
         return max(0.0, self.since + self._timeout_seconds - time.monotonic())
 
     def answer(self, message: bytes) -> None:
-        """Send the one message of an answer, and end well."""
+        """Send the response of a unary call, and end it with OK."""
         self.send(message)
         self.finish()
 
     def finish(self, status: Status = Status.OK, detail: str = "") -> None:
-        """End it with this status. Idempotent: the first one counts."""
+        """End the call with this status. Only the first status counts."""
         self.is_ending()
         self._end_after(trailers(status, detail))
 
     def greet(self) -> None:
-        """Tell the caller that the call is being served, before there is anything to send."""
+        """Send the response headers before the first message."""
         self._greet()
         self._push()
 
     def send(self, message: bytes) -> None:
-        """Send a message, or as much of it as there is room for; the rest follows by itself."""
+        """Send a message. What exceeds the send window is buffered and sent later."""
         if not self._greeted:
             self._greet()
         super().send(message)
@@ -95,29 +95,29 @@ class ServerCall(Call):
         self._wire.http.send_headers(self, RESPONSE)
 
     def is_ending(self) -> None:
-        """Note that it shall be over soon: a caller that does not read cannot keep it open."""
+        """Start the timeout after which the call is reset if the caller does not read its end."""
         if self.ending_since is None:
             self.ending_since = time.monotonic()
 
     def cancel(self) -> None:
-        """End it now, whatever is under way."""
+        """Reset the stream immediately."""
         self._reset(CANCEL)
         self._go()
 
     def _say_last(self, connection: Http2, headers: Headers) -> None:
         connection.send_headers(self, headers if self._greeted else RESPONSE + headers, ends=True)
-        if not self._heard_all:  # and it need not be said any more
+        if not self._heard_all:  # tell the caller to stop sending
             self._reset(NO_ERROR)
         self._let_go()
         self._server.ended(self)
-        self.heard_all()  # or who waits for its messages would do so for ever
+        self.heard_all()  # wake a handler that waits for a message
 
     def was_reset(self, _code: int) -> None:
-        """The caller wants no answer."""
+        """Handle the caller's cancellation."""
         self._go()
 
     def lost(self, _failure: CallFailed) -> None:
-        """The caller is gone."""
+        """Handle the loss of the connection."""
         self._go()
 
     def _refuse(self, failure: CallFailed) -> None:
@@ -135,7 +135,7 @@ class ServerCall(Call):
 
 
 class RpcServer:
-    """Serves ``methods`` by path; at most ``max_calls`` at once."""
+    """Serves ``methods`` by path, with at most ``max_calls`` concurrent calls."""
 
     def __init__(
         self,
@@ -145,21 +145,21 @@ class RpcServer:
         encryption: Encryption | None = None,
     ) -> None:
         self._encryption = encryption
-        self._unmet: dict[socket.socket, None] = {}  # in a handshake; the oldest first
+        self._unmet: dict[socket.socket, None] = {}  # oldest first
         self.max_message_bytes = max_message_bytes
         self._methods = {path.encode(): method for path, method in methods.items()}
         self._max_calls = max_calls
         self._calls: dict[ServerCall, Wire] = {}
         self._wires: dict[Wire, None] = {}  # the oldest first
         self._stopping = False
-        self._waiting = Group()  # the greenlets of methods that wait
+        self._waiting = Group()  # the greenlets of blocking methods
         self._all_ended = Event()
         self._all_ended.set()
         self._listener: Acceptor | None = None
         self.port = 0
 
     def listen(self, address: str) -> None:
-        """Bind to ``host:port``; port 0 is any. Raises OSError."""
+        """Bind to ``host:port``; port 0 selects a free one. Raises OSError."""
         host, _, port = address.rpartition(":")
         listener = Socket(fileno=listen(host.strip("[]"), int(port), MAX_CONNECTIONS).detach())
         self.port = listener.getsockname()[1]
@@ -170,13 +170,13 @@ class RpcServer:
         self._listener.start()
 
     def refuse_new(self) -> None:
-        """Listen no more; calls under way go on. Idempotent."""
+        """Stop accepting connections and calls. Calls in progress continue. This is idempotent."""
         self._stopping = True
         if self._listener is not None:
             self._listener.close()
 
     def stop(self, grace_seconds: float) -> None:
-        """Refuse what is new, wait so long for what is under way, then cut it off. Idempotent."""
+        """Reject new calls, wait for current ones up to the grace period, then close everything."""
         self.refuse_new()
         self._all_ended.wait(grace_seconds)
         for wire in list(self._wires):
@@ -184,7 +184,7 @@ class RpcServer:
         self._waiting.kill(timeout=_PATIENCE_SECONDS)
 
     def check(self, now: float, first_message_seconds: float) -> None:
-        """End calls that say nothing, and those whose callers do not read how they ended."""
+        """End calls whose caller sends no first message, or does not read the final status."""
         for call in list(self._calls):
             if call.ending_since is not None:
                 if now - call.ending_since > _LONGEST_END_SECONDS:
@@ -192,28 +192,28 @@ class RpcServer:
             elif not call.has_spoken and (
                 now - call.since > first_message_seconds + call.arriving_seconds
             ):
-                call.finish(Status.DEADLINE_EXCEEDED, "said nothing in time")
+                call.finish(Status.DEADLINE_EXCEEDED, "no message in time")
 
     def ended(self, call: ServerCall) -> None:
-        """A call is over."""
+        """Unregister a call that has ended."""
         self._calls.pop(call, None)
         if not self._calls:
             self._all_ended.set()
 
     def _converse(self, sock: socket.socket, address: tuple[str, int]) -> None:
-        """Serve a connection to its end."""
-        if self._stopping:  # and it had come just before
+        """Serve a connection until it closes."""
+        if self._stopping:  # it was accepted just before the listener closed
             return
         met = NOBODY if self._encryption is None else self._meet(self._encryption, sock, address[0])
         if met is None:
             return
         is_full = len(self._wires) >= MAX_CONNECTIONS
         if is_full and (met.refusal or not self._end_an_idle_connection()):
-            return  # who is refused takes nobody's place, though he is not told why then
+            return  # a rejected peer must not evict another connection, even to learn the reason
         try:
             wire = Wire(sock, address[0], self._accept, met)
         except OSError:
-            return  # it broke off at the end of the handshake
+            return  # the peer disconnected at the end of the handshake
         self._wires[wire] = None
         try:
             with gevent.Timeout(SECONDS if met.refusal else None, TimeoutError()):
@@ -224,7 +224,7 @@ class RpcServer:
             self._encryption.on_refusal(address[0], wire.http.goodbye_detail)
 
     def _meet(self, encryption: Encryption, sock: socket.socket, host: str) -> Met | None:
-        """Find out who that is. Whoever takes long makes room for others."""
+        """Perform the TLS handshake. At the limit, close the oldest pending handshake first."""
         if len(self._unmet) >= MAX_HANDSHAKES:
             oldest = next(iter(self._unmet))
             del self._unmet[oldest]
@@ -236,7 +236,7 @@ class RpcServer:
             self._unmet.pop(sock, None)
 
     def _end_an_idle_connection(self) -> bool:
-        """End the oldest on which no call says anything, if there is one: it may come again."""
+        """Close the oldest connection without an active call. Return False if there is none."""
         busy = {wire for call, wire in self._calls.items() if call.has_spoken}
         for wire in self._wires:
             if wire not in busy:
@@ -268,9 +268,9 @@ class RpcServer:
                 method.serve(call)
 
     def _make_room(self) -> None:
-        """Let the oldest silent call go when there are many: who calls has something to say."""
+        """End the oldest call without a message if there are many; real peers send one at once."""
         silent = [call for call in self._calls if not call.has_spoken and call.ending_since is None]
         if len(silent) > max(2, self._max_calls // 4):
             oldest = min(silent, key=lambda call: call.since)
             if time.monotonic() - oldest.since > _FAIR_SECONDS:
-                oldest.finish(Status.RESOURCE_EXHAUSTED, "too many calls that say nothing")
+                oldest.finish(Status.RESOURCE_EXHAUSTED, "too many calls without a message")

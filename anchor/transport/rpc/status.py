@@ -1,16 +1,16 @@
-"""How calls end: gRPC's status codes, and what they mean for who called."""
+"""gRPC status codes, and the exception for a failed call."""
 
 from __future__ import annotations
 
 from enum import IntEnum
 
-STOPPING = "stopping"  # what a server that stops says, and what it is called here
-TOO_LATE = "no answer in time"  # to a call, or to who wants to connect
+STOPPING = "stopping"  # the status detail of a server that is shutting down; peers compare it
+TOO_LATE = "timed out"  # for a call or a connection attempt
 _LONGEST_DETAIL = 300
 
 
 class Status(IntEnum):
-    """gRPC's ``statuscodes.md``, whole: others may send what we never do."""
+    """All codes of gRPC's ``statuscodes.md``, because other implementations may send any."""
 
     OK = 0
     CANCELLED = 1
@@ -34,8 +34,8 @@ class Status(IntEnum):
 _BREAKDOWNS = {Status.UNAVAILABLE, Status.CANCELLED, Status.DEADLINE_EXCEEDED, Status.UNKNOWN}
 
 
-class CallFailed(Exception):  # noqa: N818 - named for what it is
-    """A call or a stream ended badly."""
+class CallFailed(Exception):  # noqa: N818 - reads as a condition
+    """A call or stream ended with an error."""
 
     def __init__(self, status: Status, detail: str = "") -> None:
         self.status = status
@@ -44,25 +44,25 @@ class CallFailed(Exception):  # noqa: N818 - named for what it is
 
     @property
     def is_breakdown(self) -> bool:
-        """Whether the connection failed, rather than the other side saying no."""
+        """Whether the connection failed, as opposed to the peer rejecting the call."""
         return self.status in _BREAKDOWNS
 
     @property
     def is_cancelled(self) -> bool:
-        """Whether it was ended by ourselves."""
+        """Whether the call was cancelled."""
         return self.status is Status.CANCELLED
 
     @property
     def is_timeout(self) -> bool:
-        """Whether no answer came in time."""
+        """Whether the deadline expired."""
         return self.status is Status.DEADLINE_EXCEEDED
 
     @property
     def why(self) -> str:
-        """Say what went wrong in a few words."""
+        """A short description for log lines."""
         return TOO_LATE if self.is_timeout else str(self)
 
 
 def closed() -> CallFailed:
-    """Say that we closed the connection ourselves."""
+    """Return the error for calls on a channel that was closed locally."""
     return CallFailed(Status.CANCELLED, "the channel was closed")

@@ -1,21 +1,21 @@
-"""How much of a call may be on its way to us: as much as the link brings in half a second.
+"""Sizes a stream's receive window to what the link delivers in half a second.
 
-What is on its way holds up whatever the other side says next over the same connection: a ping, for
-whoever has but one. So a window begins small, and is widened as long as what comes would fill it in
-less time. A fast link is not held back by that: its window doubles with each piece of it.
+Data in flight delays the sender's later frames on the same connection, including the pings of a
+peer that uses only one. So the window starts small and doubles with each update for as long as the
+observed rate would fill it in less time. On a fast link it reaches its maximum quickly.
 """
 
 from __future__ import annotations
 
 import time
 
-FIRST_BYTES = 64 << 10  # no less than what may come before our settings are heard (RFC 9113 §6.9.2)
+FIRST_BYTES = 64 << 10  # at least the default, which applies before SETTINGS (RFC 9113 §6.9.2)
 _FULL_SECONDS = 0.5
-_PIECE_BYTES_MAX = 64 << 10  # acknowledged at once: a frame for each message would cost more
+_PIECE_BYTES_MAX = 64 << 10  # one WINDOW_UPDATE per message would cost more
 
 
 class Window:
-    """The window of one call. Give ``credit`` each time that ``piece_bytes`` were dealt with."""
+    """The receive window of one call. Call ``credit`` after consuming ``update_bytes``."""
 
     __slots__ = ("_credited_at", "_most_bytes", "_size_bytes", "piece_bytes")
 
@@ -26,7 +26,7 @@ class Window:
         self.piece_bytes = FIRST_BYTES // 4
 
     def credit(self, dealt_with_bytes: int) -> int:
-        """How much more may come, now that so much has been dealt with."""
+        """Return the WINDOW_UPDATE increment for this many consumed bytes, including any growth."""
         now = time.monotonic()
         took_seconds, self._credited_at = now - self._credited_at, now
         if dealt_with_bytes * _FULL_SECONDS <= self._size_bytes * took_seconds:

@@ -1,11 +1,10 @@
-"""One connection: its socket, and what HTTP/2 has to hear and to say through it.
+"""One peer connection: moves bytes between a socket and the HTTP/2 state machine.
 
-One greenlet reads, and through it the calls hear what is for them. Whoever has something to say
-says it at once, from its own greenlet. None of that waits, so there are no locks; whoever
-hears something may let another greenlet go on first.
+One greenlet reads and dispatches to the calls. Senders write to the socket from their own
+greenlets. Neither blocks, so there are no locks, although a message handler may yield.
 
-A full socket is no reason to wait either: what does not fit stays here, and whoever has more to say
-looks first whether the connection is *clear*.
+Bytes that the socket does not accept are kept in a backlog. Senders apply backpressure by checking
+``Call.is_writable`` first.
 """
 
 from __future__ import annotations
@@ -41,15 +40,15 @@ if TYPE_CHECKING:
 NativeSocket: type[socket.socket] = get_original("socket", "socket")
 _READ, _WRITE = 1, 2  # libev's events
 _RECEIVE_BYTES = 64 << 10
-_PATIENT_BYTES = 1 << 20  # of answers that a client does not read; then it is not heard either
+_PATIENT_BYTES = 1 << 20  # the server stops reading from a client with this much backlog
 _MAX_BACKLOG_BYTES = 64 << 20
-_FULL_BYTES = 16 << 10  # on their way, and the pipe is full
-_NO_GRPC = "it does not speak gRPC; is that an HTTP port? give the node's --port"
+_FULL_BYTES = 16 << 10  # with this much unacknowledged, the connection counts as congested
+_NO_GRPC = "the peer does not use gRPC; is that an HTTP port? use the node's --port"
 NOT_ENCRYPTED = (
-    "it does not encrypt; start it with --secure, or this node with --secure-mode permissive until "
-    "all do"
+    "the peer does not use TLS; start it with --secure, or this node with --secure-mode permissive "
+    "until all nodes use TLS"
 )
-FOR_CLIENTS = "Here speak the nodes of a cluster; clients are served at the --http-port."
+FOR_CLIENTS = "This port is for cluster nodes; clients are served at the --http-port."
 _FOR_BROWSERS = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
     + FOR_CLIENTS.encode()
@@ -57,7 +56,7 @@ _FOR_BROWSERS = (
 )
 _OPTIONS = {
     "TCP_NODELAY": 1,
-    "TCP_NOTSENT_LOWAT": 128 << 10,  # bytes: what waits in the kernel, heartbeats wait behind
+    "TCP_NOTSENT_LOWAT": 128 << 10,  # bytes; heartbeats queue behind unsent data in the kernel
     "TCP_KEEPIDLE": 10,
     "TCP_KEEPINTVL": 5,
     "TCP_KEEPCNT": 2,
@@ -72,24 +71,27 @@ _WORDS: dict[type[OSError], str] = {
 
 
 class Met(NamedTuple):
-    """How a connection began, and with whom."""
+    """The result of setting up a connection, with or without TLS."""
 
     secured: Secured | None = None
-    """None: it is not encrypted."""
+    """None for plaintext."""
     heard: bytes = b""
-    """What came already, if it is not."""
+    """Bytes already read from a plaintext connection."""
     nodes: frozenset[str] | None = None
-    """The ids that the other side may speak for; None: it has not proved any."""
+    """The node IDs that the peer's certificate covers; None without a certificate."""
     refusal: str = ""
-    """Why there is nothing to be said to it but this. Who does not encrypt is told for each call:
-    the released version reads it nowhere else."""
+    """The reason if the peer is rejected.
+
+    A plaintext peer gets it as the status of each call, the only place where the released version
+    reads it.
+    """
 
 
 NOBODY = Met()
 
 
 class Wire:
-    """A connection to ``host``. ``on_request`` gets the calls of others; a client has none."""
+    """A connection to ``host``. A server passes ``on_request`` to receive new streams."""
 
     def __init__(
         self,
@@ -102,15 +104,15 @@ class Wire:
         self.nodes = met.nodes
         self.refusal = met.refusal
         self.is_open = True
-        # The system's own: who waits here does so by itself, and gevent's costs a call more.
+        # A native socket saves gevent's wrapper call; this class waits for readiness itself.
         self._socket = NativeSocket(fileno=sock.detach())
         self._on_request = on_request
         self._is_new = True
         self._failure: CallFailed | None = None
-        self.backlog = bytearray()  # what the socket did not take
-        self._passed_bytes = 0  # to the socket
+        self.backlog = bytearray()  # bytes that the socket has not accepted yet
+        self._passed_bytes = 0  # accepted by the socket
         self._receipts = 0
-        self._seen = (0, 0, False)  # when somebody last looked for signs of life
+        self._seen = (0, 0, False)  # the state at the last call of ``last_activity``
         self._last_sign = 0.0
         self._catching_up: gevent.Greenlet[[], None] | None = None
         self._preface = b"" if on_request is None else PREFACE  # what of it has not come yet
@@ -120,7 +122,7 @@ class Wire:
         self._early = met.heard
         if met.secured is not None:
             self._encrypt(met.secured)
-        if on_request is None:  # a server first hears whether that is HTTP/2 at all
+        if on_request is None:  # a server first checks that the client uses HTTP/2
             self.flush()
         if met.refusal and met.secured is not None:
             self.close(CallFailed(Status.UNAVAILABLE, met.refusal), INADEQUATE_SECURITY)
@@ -134,10 +136,10 @@ class Wire:
             raise
         self._socket = cast("socket.socket", stream)
 
-    # ----------------------------------------------------------------- saying
+    # --- Sending ---
 
     def flush(self) -> None:
-        """Send what there is to say, or as much of it as the socket takes."""
+        """Write the queued frames to the socket, and keep what it does not accept."""
         said = self.http.said
         if not said or not self.is_open:
             return
@@ -145,7 +147,7 @@ class Wire:
         if self.backlog:
             self.backlog += said
             if len(self.backlog) > _MAX_BACKLOG_BYTES:
-                self.close(CallFailed(Status.UNAVAILABLE, "it does not read what it asked for"))
+                self.close(CallFailed(Status.UNAVAILABLE, "the peer does not read responses"))
             return
         try:
             sent = self._socket.send(said)
@@ -161,7 +163,7 @@ class Wire:
             self._catching_up = gevent.spawn(self._catch_up)
 
     def _catch_up(self) -> None:
-        """Send the backlog, as the socket takes it."""
+        """Write the backlog as the socket becomes writable."""
         hub = get_hub()
         writable = hub.loop.io(self._socket.fileno(), _WRITE)
         try:
@@ -180,36 +182,36 @@ class Wire:
             call.go_on()
 
     def close(self, failure: CallFailed, code: int = NO_ERROR) -> None:
-        """End it; the reader tells the calls. Idempotent, and never switches greenlets."""
+        """Close the connection; the reader then fails the calls. Idempotent, and never yields."""
         if not self.is_open:
             return
         self._failure = failure
         is_refusal = code == INADEQUATE_SECURITY
-        if not self._preface or is_refusal:  # who has not spoken HTTP/2 would not understand
+        if not self._preface or is_refusal:  # GOAWAY means nothing to a client without HTTP/2
             self.http.say_goodbye(code, failure.detail if is_refusal else "")
             self._say_if_possible(self.http.said)
         self.is_open = False
-        with suppress(OSError):  # the other side may have been faster
+        with suppress(OSError):  # the peer may have closed it already
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def _say_if_possible(self, said: bytes | bytearray) -> None:
-        """Say it, unless that would have to wait."""
+        """Make one attempt to write the bytes, without blocking."""
         if not self.backlog:
             with suppress(OSError):
                 self._socket.send(said)
 
     @property
     def takes_calls(self) -> bool:
-        """Whether the other side lives, as far as we know, and has not said that it will go."""
+        """Whether the connection is open and has not received a GOAWAY."""
         return self.is_open and self.http.goodbye is None
 
-    # ----------------------------------------------------------------- does it live?
+    # --- Failure detection ---
 
     def last_sign_of_life(self, now: float) -> float:
-        """When the other side last said anything, or took from a full pipe; 0 if it never did.
+        """Return when the peer last sent data or drained a congested connection; 0 if never.
 
-        That is found out by asking now and then. Of a pipe that is not full it is no sign: the
-        other system takes what is small for a process that is paused.
+        The time is sampled, so the caller must poll. TCP acknowledgements on an uncongested
+        connection do not count, because the kernel also sends them for a paused process.
         """
         receipts, taken_bytes, was_full = self._seen
         waiting_bytes = _unacknowledged_bytes(self._socket) if self.is_open else 0
@@ -220,10 +222,10 @@ class Wire:
             self._last_sign = now
         return self._last_sign
 
-    # ----------------------------------------------------------------- hearing
+    # --- Receiving ---
 
     def read(self) -> None:
-        """Hear what comes until the connection ends. The whole life of its greenlet."""
+        """Read and dispatch until the connection closes, then fail its calls."""
         hub = get_hub()
         readable = hub.loop.io(self._socket.fileno(), _READ)
         try:
@@ -243,16 +245,16 @@ class Wire:
         except OSError as error:
             self.close(_broken(error))
         except ProtocolError as error:
-            why_not = f"it speaks HTTP/2 wrongly: {error}"
+            why_not = f"HTTP/2 protocol error: {error}"
             self.close(CallFailed(Status.UNAVAILABLE, why_not), error.code)
         finally:
             readable.stop()
             readable.close()
             self.close(CallFailed(Status.UNAVAILABLE, "socket closed"))
-            if self._catching_up is not None:  # it watches the socket, and ends now as well
+            if self._catching_up is not None:  # it uses the socket, and exits now too
                 self._catching_up.join()
             self._socket.close()
-            assert self._failure is not None  # noqa: S101 - whoever closes it says why
+            assert self._failure is not None  # noqa: S101 - ``close`` sets it
             for call in list(self.http.streams.values()):
                 call.lost(self._failure)
 
@@ -267,18 +269,18 @@ class Wire:
         if self.http.goodbye is not None:
             self._hear_out(self.http.goodbye)
         if len(heard) == _RECEIVE_BYTES:
-            gevent.sleep(0)  # who sends without a pause leaves the others a turn
+            gevent.sleep(0)  # yield, so that a continuous sender does not starve other greenlets
 
     def _hear_out(self, code: int) -> None:
-        """End what the other side will not serve any more, and leave with the last call it does."""
+        """Handle GOAWAY: fail the calls that the peer will not serve, and close after the others."""
         if code:
             why_not = "socket closed"
             if code == INADEQUATE_SECURITY:
-                why_not = f"it refuses us: {self.http.goodbye_detail}"
+                why_not = f"the peer rejected this node: {self.http.goodbye_detail}"
             self.close(CallFailed(Status.UNAVAILABLE, why_not))
             return
         stopping = CallFailed(Status.UNAVAILABLE, STOPPING)
-        if self._on_request is None:  # the number it names is of calls that are ours
+        if self._on_request is None:  # the last stream ID refers to the client's streams
             for number, call in list(self.http.streams.items()):
                 if number > self.http.last_served:
                     call.lost(stopping)
@@ -303,29 +305,29 @@ class Wire:
         return heard[len(due) :]
 
 
-_SAME_AUTHORITY = "both nodes need folders from the same `secure new`"
-# By the names and numbers that OpenSSL has for what went wrong.
+_SAME_AUTHORITY = "both nodes need directories from the same `secure new`"
+# Keyed by OpenSSL's reason names and verification codes.
 _WORDS_OF_TLS = {
-    "CERTIFICATE_VERIFY_FAILED": "its certificate is refused: {0.verify_message}",
-    "TLSV1_ALERT_UNKNOWN_CA": f"it does not know who made our certificate; {_SAME_AUTHORITY}",
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "our certificate has ended; see `secure renew`",
-    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it shows no certificate",
+    "CERTIFICATE_VERIFY_FAILED": "its certificate is invalid: {0.verify_message}",
+    "TLSV1_ALERT_UNKNOWN_CA": f"it does not trust this node's CA; {_SAME_AUTHORITY}",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "this node's certificate has expired; see `secure renew`",
+    "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it presented no certificate",
     "WRONG_VERSION_NUMBER": NOT_ENCRYPTED,
 }
 
 
 _NOT_YET, _HAS_ENDED = 9, 10
 _WORDS_OF_CERTIFICATES = {
-    _NOT_YET: "its certificate does not hold yet; are both clocks right?",
-    _HAS_ENDED: "its certificate has ended; see `secure renew`",
+    _NOT_YET: "its certificate is not valid yet; are both clocks right?",
+    _HAS_ENDED: "its certificate has expired; see `secure renew`",
     **dict.fromkeys(
-        (2, 18, 19, 20, 21), f"its certificate is from an unknown authority; {_SAME_AUTHORITY}"
+        (2, 18, 19, 20, 21), f"its certificate is from an unknown CA; {_SAME_AUTHORITY}"
     ),
 }
 
 
 def why(error: OSError) -> str:
-    """Say in a few words what is wrong with a connection."""
+    """Return a short description of a socket or TLS error."""
     reason: str | None = getattr(error, "reason", None)
     of_certificate = _WORDS_OF_CERTIFICATES.get(getattr(error, "verify_code", 0))
     if of_certificate:
@@ -334,7 +336,7 @@ def why(error: OSError) -> str:
         return _WORDS_OF_TLS[reason].format(error)
     if reason and "ALERT" in reason:
         what = reason.rpartition("ALERT_")[2].lower().replace("_", " ")
-        return f"it refuses our certificate: {what}"
+        return f"it rejected this node's certificate: {what}"
     return _WORDS.get(type(error)) or (error.strerror or str(error)).lower()
 
 
@@ -343,7 +345,7 @@ def _broken(error: OSError) -> CallFailed:
 
 
 def _unacknowledged_bytes(sock: socket.socket) -> int:
-    """What the other system has not taken yet; 0 where this one does not tell."""
+    """Return the bytes that the peer has not acknowledged, or 0 if the OS does not report them."""
     with suppress(OSError):
         answer = ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
         return int.from_bytes(answer, sys.byteorder)
@@ -351,8 +353,8 @@ def _unacknowledged_bytes(sock: socket.socket) -> int:
 
 
 def _tune(sock: socket.socket) -> None:
-    """Have it send at once, and notice when the other host is gone."""
+    """Set the socket options for low latency and for detecting a dead host."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _OPTIONS.items():
-        if hasattr(socket, name):  # not every system has them all
+        if hasattr(socket, name):  # not every platform has all options
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
