@@ -1,4 +1,4 @@
-"""This node, as all calls need it: what they are told by, and how long they may take."""
+"""The state that all etcd services share: the store, the timeout and response headers."""
 
 from __future__ import annotations
 
@@ -18,19 +18,19 @@ if TYPE_CHECKING:
 
 @lru_cache(maxsize=256)
 def number_of(name: str) -> int:
-    """Give the number, 64 bits, by which etcd's clients know a member or a cluster; never 0."""
+    """Return the nonzero 64-bit ID that represents a member or cluster name in etcd's API."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big") or 1
 
 
 class Member:
-    """What the parts of the service share. ``timeout_seconds`` is how long a request may take."""
+    """Shared by all services. ``timeout_seconds`` is the timeout of one request."""
 
     def __init__(self, store: Store, timeout_seconds: float) -> None:
         self.store = store
         self.timeout_seconds = timeout_seconds
 
     def header(self, revision: int = 0) -> pb.ResponseHeader:
-        """Begin an answer: with the revision that it is as of, or 0 for the store's now."""
+        """Build a response header for this revision, or for the current one if it is 0."""
         store = self.store
         return pb.ResponseHeader(
             cluster_id=number_of(store.cluster_id),
@@ -40,9 +40,9 @@ class Member:
         )
 
     def count_revisions(self) -> None:
-        """Raise an EtcdError if there can be none; afterwards there are.
+        """Enable revisions in the cluster if necessary. Raises an EtcdError if that is impossible.
 
-        Call it first, in whatever says a revision or asks for one.
+        Call this first in every method that returns or accepts a revision.
         """
         try:
             is_counted = counts_revisions(self.store, self.timeout_seconds)
@@ -50,5 +50,5 @@ class Member:
             raise refusal_of(error) from None
         if not is_counted:
             raise EtcdError(
-                Code.UNAVAILABLE, "a member is of a version that does not know etcd's API yet"
+                Code.UNAVAILABLE, "a member runs a version that does not support etcd's API"
             )

@@ -1,7 +1,7 @@
-"""What etcd says where a node refuses, or fails.
+"""Maps node errors to etcd's status codes and messages.
 
-A write of unknown outcome is UNAVAILABLE: on DEADLINE_EXCEEDED and CANCELLED etcd's own client
-sends it again, and again.
+A write with an unknown outcome is UNAVAILABLE, because etcd's own client keeps retrying after
+DEADLINE_EXCEEDED and CANCELLED.
 """
 
 from __future__ import annotations
@@ -44,12 +44,12 @@ _ANSWERS: dict[type[NodeError], tuple[Code, str]] = {
     Unauthenticated: (Code.UNAUTHENTICATED, "invalid auth token"),
     Forbidden: (Code.PERMISSION_DENIED, "permission denied"),
     FutureRevision: (Code.OUT_OF_RANGE, "mvcc: required revision is a future revision"),
-    UpgradeInProgress: (Code.UNAVAILABLE, "a member is of a version that does not know this yet"),
+    UpgradeInProgress: (Code.UNAVAILABLE, "a member runs a version without this feature"),
 }
 
 
 def refusal_of(error: NodeError) -> EtcdError:
-    """Say the same as etcd would."""
+    """Return the error that etcd reports in the same situation."""
     if isinstance(error, StalledWrite):
         # etcd's Go client retries a write on its next endpoint only after exactly this text.
         return EtcdError(Code.UNAVAILABLE, "there is no connection available")

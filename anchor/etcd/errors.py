@@ -1,4 +1,4 @@
-"""How calls fail: etcd's codes, which are gRPC's, and its texts, which clients compare."""
+"""Errors of etcd's API: gRPC status codes, and etcd's messages, which clients compare."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ Code: TypeAlias = Status
 
 
 class EtcdError(Exception):
-    """A call failed; ``text`` is what etcd says, word for word."""
+    """A call failed. ``text`` is the status message, identical to etcd's where etcd has one."""
 
     def __init__(self, code: Code, text: str) -> None:
         super().__init__(text)
@@ -19,5 +19,5 @@ class EtcdError(Exception):
 
 
 def failed(code: Code, what: str) -> EtcdError:
-    """Make one of etcd's own: nearly all of its texts begin alike."""
+    """Return an error whose message has etcd's usual ``etcdserver:`` prefix."""
     return EtcdError(code, f"etcdserver: {what}")

@@ -1,13 +1,14 @@
-"""All calls there are, by the names that gRPC gives them: what both doors look up.
+"""The table of RPC methods by gRPC path, which the gRPC server and the JSON gateway share.
 
-Each is a method of :class:`Service`. Those that stream get an iterator of requests, which waits for
-the next one and ends when the client has said its last; and ``send``, which waits while the client
-does not read. What they raise ends the stream; so does returning. The last request is not the end
-of a stream: the client may go on reading. Once it is gone, the greenlet that the call runs in is
-killed wherever it waits: gevent's GreenletExit passes through it, and ``finally`` cleans up.
+Each entry names a method of :class:`Service`. A streaming method receives a blocking iterator of
+requests, which ends when the client half-closes, and a ``send`` function, which blocks while the
+client is not reading. The stream ends when the method returns or raises, not at the last request.
+If the client disconnects, the method's greenlet is killed with GreenletExit, so clean up in
+``finally``.
 
-Metadata is the door's. Where it has ``hasleader: true``, the door runs a call that streams inside
-of ``needing_leader``, and has ``check_leader`` before any other (:mod:`anchor.etcd.require_leader`).
+The server handles metadata. With ``hasleader: true`` it runs a streaming method inside
+``require_leader``, and calls ``check_leader`` before a unary one
+(:mod:`anchor.etcd.require_leader`).
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class Call(NamedTuple):
-    """A call: what its requests are, and which method of a Service does it."""
+    """An RPC method: its request type, and the name of the Service method that implements it."""
 
     request: type[Message]
     name: str
@@ -84,11 +85,11 @@ AUTH_CALLS = {
 }
 
 
-"""Those about users and roles: a service has them where callers are judged."""
+"""The methods for users and roles, which a service has only if authorization is enabled."""
 
 
 class Service(Protocol):
-    """What does them. All raise EtcdError, and nothing else."""
+    """The implementation of the methods. They raise only EtcdError."""
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse: ...
     def put(self, request: pb.PutRequest) -> pb.PutResponse: ...

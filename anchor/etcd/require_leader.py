@@ -1,7 +1,6 @@
-"""Calls that would rather fail than stay with a node that knows no leader.
+"""Fails calls while this node has no leader, if the client requests that.
 
-A client asks for that with ``hasleader: true`` in a call's metadata, whatever the call. The door
-has such a call under way only inside of ``with needing_leader(store)``.
+etcd clients do so with ``hasleader: true`` in the metadata of any call (``WithRequireLeader``).
 """
 
 from __future__ import annotations
@@ -20,21 +19,21 @@ if TYPE_CHECKING:
     from anchor.etcd.store import Store
 
 NEVER = 2**64
-"""A revision that there will not be: who waits for it is called when the node ends all watches."""
+"""A revision that is never reached. Its callbacks run only when the node cancels all watches."""
 
 
 def check_leader(store: Store) -> None:
-    """Raise ``no leader`` if there is none."""
+    """Raise etcd's ``no leader`` error if this node knows no leader."""
     if store.leader_id is None:
         raise failed(Code.UNAVAILABLE, "no leader")
 
 
 @contextmanager
 def needing_leader(store: Store) -> Iterator[None]:
-    """Raise ``no leader`` if there is none, or later, wherever this greenlet waits then.
+    """Raise ``no leader`` now, or later at whatever point this greenlet is blocked.
 
-    For streams: later is when there has been none for three election timeouts. For a call with one
-    answer ``check_leader`` does.
+    The later error comes after three election timeouts without a leader. This is for streams; a
+    unary call needs only ``check_leader``.
     """
     check_leader(store)
     watches, greenlet = store.watches, getcurrent()
@@ -47,7 +46,7 @@ def needing_leader(store: Store) -> Iterator[None]:
             error = failed(Code.UNAVAILABLE, "no leader")
             thrown.append(get_hub().loop.run_callback(greenlet.throw, error))
         except NodeError:
-            pass  # the call itself says so
+            pass  # the call reports this error itself
 
     watches.call_at(NEVER, look)
     try:

@@ -1,4 +1,4 @@
-"""All calls of etcd's API in one object, put together from their parts."""
+"""Assembles the KV, Watch, Lease, Cluster and Auth services into one object."""
 
 from __future__ import annotations
 
@@ -27,17 +27,15 @@ _ANYWHERE = [CALLS[f"/etcdserverpb.Auth/{name}"] for name in ("Authenticate", "A
 
 
 class EtcdService:
-    """A :class:`~anchor.etcd.methods.Service` on a node.
+    """The :class:`~anchor.etcd.methods.Service` of a node.
 
-    With a ``registrar``, where callers are judged, it knows users and roles too.
-
-    ``timeout_seconds`` is how long a request may take that streams nothing. With more leases and
-    sessions than ``max_sessions``, the one that is unused for longest makes room. A value has
-    ``max_value_bytes`` at most, and a request never more than etcd takes. ``random_bytes`` gives
-    what nobody may guess.
+    ``user_admin`` is passed if authorization is enabled, and adds the methods for users and roles.
+    ``timeout_seconds`` applies to unary requests. Beyond ``max_sessions`` leases and sessions, the
+    least recently used is evicted. ``max_value_bytes`` limits values, in addition to etcd's request
+    size limit. ``random_bytes`` must be cryptographically secure.
     """
 
-    def __init__(  # noqa: PLR0913 - its limits, and what it has from outside
+    def __init__(  # noqa: PLR0913 - limits and injected dependencies
         self,
         store: Store,
         timeout_seconds: float = 5.0,
@@ -57,7 +55,7 @@ class EtcdService:
         self.lease_grant, self.lease_revoke = leases.grant, leases.revoke
         self.lease_keep_alive, self.lease_leases = leases.keep_alive, leases.list
         self.lease_time_to_live = leases.time_to_live
-        self.renew_lease = leases.renew  # one of those that lease_keep_alive is asked for
+        self.renew_lease = leases.renew  # handles one request of a keepalive stream
         encrypts = registrar is not None and registrar.encrypts
         cluster = Cluster(member, "https" if encrypts else "http")
         self.member_list = cluster.member_list
@@ -68,7 +66,7 @@ class EtcdService:
             for call in (*AUTH_CALLS.values(), *_ANYWHERE):
                 setattr(self, call.name, getattr(users, call.name))
 
-    # Callers in this process get whole messages. Servers use ``calls.handler_of``.
+    # Callers in this process get whole messages. Servers use ``methods.get_handler``.
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         """Read keys."""

@@ -1,18 +1,18 @@
-"""etcd's calls in JSON, as its gateway has them.
+"""The JSON encoding of etcd's API, compatible with etcd's gRPC gateway.
 
 ================  ==============================================
-``paths.py``      which call is at which path
-``decoding.py``   what is asked: JSON becomes a request
-``encoding.py``   what is answered: an answer becomes JSON
-``streaming.py``  a large response becomes JSON, in chunks
-``errors.py``     how it fails
+``paths.py``      maps URL paths to RPC methods
+``decoding.py``   parses JSON requests
+``encoding.py``   encodes responses as JSON
+``streaming.py``  encodes a large response in chunks
+``errors.py``     encodes errors and maps them to HTTP statuses
 ================  ==============================================
 
-Numbers of 64 bits are written as text, since JavaScript would round them; bytes in base64; enums by
-name. What is zero, false or empty is left out. Names are those of the definition; in requests they
-may also be written ``likeThis``, numbers as numbers, and what nobody knows is passed over.
+64-bit integers are encoded as strings, because JavaScript would round them; bytes as base64; enums
+by name. Fields that are zero, false or empty are omitted. Field names are those of the ``.proto``
+file. Requests may also use ``camelCase`` names and JSON numbers, and unknown fields are ignored.
 
-``google.protobuf.json_format`` can do this too, in three to five times the time.
+``google.protobuf.json_format`` does the same but takes three to five times as long.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 AnyMessage: TypeAlias = "Message"
-"""A request or an answer."""
+"""A protobuf request or response."""
 
 __all__ = [
     "MAX_BODY_BYTES",

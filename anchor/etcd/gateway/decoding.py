@@ -1,4 +1,4 @@
-"""Reads requests: a reader for each field is made once."""
+"""Parses JSON requests, with a cached parser function for each protobuf field."""
 
 from __future__ import annotations
 
@@ -20,25 +20,25 @@ if TYPE_CHECKING:
     from google.protobuf.descriptor import Descriptor, EnumDescriptor
     from google.protobuf.message import Message
 
-MAX_MESSAGE_BYTES = 2 << 20  # etcd's, of a request as gRPC carries it
-MAX_BODY_BYTES = MAX_MESSAGE_BYTES * 3 // 2  # the same in base64, with what stands around it
+MAX_MESSAGE_BYTES = 2 << 20  # etcd's limit for a protobuf-encoded request
+MAX_BODY_BYTES = MAX_MESSAGE_BYTES * 3 // 2  # the same in base64, plus JSON syntax
 MAX_JSON_VALUES = 50_000  # enough for the 8,000 operations that nested transactions may have
 
 _M = TypeVar("_M", bound="Message")
 _Reader: TypeAlias = "Callable[[Any], Any]"
 
-_DEEPEST = 100  # as deep as protocol buffers are read anywhere
+_DEEPEST = 100  # the nesting limit of protobuf parsers
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
 _BLANK = re.compile(r"[ \t\r\n]*")
 
 
 def request_of(kind: type[_M], body: bytes) -> _M:
-    """Read a request; nothing at all asks for what is zero. Raises an EtcdError."""
+    """Parse one request. An empty body is a request with default values. Raises an EtcdError."""
     return next(requests_of(kind, body), None) or kind()
 
 
 def requests_of(kind: type[_M], body: bytes) -> Iterator[_M]:
-    """Read one request after the other; raises an EtcdError at the first that is none."""
+    """Parse a sequence of requests. Raises an EtcdError at the first invalid one."""
     try:
         check_json_limits(body, 2 * _DEEPEST, MAX_JSON_VALUES)  # Lists are levels here too.
     except JsonLimitError as error:
@@ -54,7 +54,7 @@ def requests_of(kind: type[_M], body: bytes) -> Iterator[_M]:
             fields = _fields_of(kind.DESCRIPTOR)  # type: ignore[arg-type] # upb has its own
             request = kind(**_content(fields, parsed))
         except json.JSONDecodeError as error:
-            what = error.msg.removesuffix(" at")  # as some end
+            what = error.msg.removesuffix(" at")  # some messages end with this word
             raise _senseless(f"it is not JSON: {what} at character {error.pos + 1}") from None
         except (ValueError, TypeError, RecursionError) as error:
             raise _senseless(error) from None
@@ -65,11 +65,11 @@ def requests_of(kind: type[_M], body: bytes) -> Iterator[_M]:
 
 
 def _senseless(why: object) -> EtcdError:
-    return EtcdError(Code.INVALID_ARGUMENT, f"the request makes no sense: {why}")
+    return EtcdError(Code.INVALID_ARGUMENT, f"invalid request: {why}")
 
 
 def too_large() -> EtcdError:
-    """Refuse what gRPC would not carry."""
+    """Return gRPC's error for a request that exceeds the message size limit."""
     text = f"grpc: received message larger than max ({MAX_MESSAGE_BYTES})"
     return EtcdError(Code.RESOURCE_EXHAUSTED, text)
 
@@ -87,27 +87,27 @@ _DECODER = json.JSONDecoder(parse_float=Decimal, parse_constant=_refuse_constant
 
 
 class _Field(NamedTuple):
-    """What to do with a field of a request."""
+    """How to parse one field of a request."""
 
     name: str
     read: _Reader
-    group: str = ""  # only one of those may be there
+    group: str = ""  # the name of its ``oneof``, if any
 
 
 def _check_depth(parsed: object, left: int = _DEEPEST) -> None:
-    """Raise a ValueError if other members could not read what this becomes."""
+    """Raise ValueError if the message is nested too deeply for other members to parse."""
     if left == 0:
         raise ValueError(f"it is nested too deep: the limit is {_DEEPEST} levels of messages")
     if isinstance(parsed, dict):
         for value in parsed.values():
             _check_depth(value, left - 1)
     elif isinstance(parsed, list):
-        for value in parsed:  # a list is no level of its own
+        for value in parsed:  # a list does not add a level
             _check_depth(value, left)
 
 
 def _content(fields: dict[str, _Field], parsed: Any) -> dict[str, Any]:  # noqa: ANN401 - any JSON
-    """Give the values of a message's fields, ready for its constructor."""
+    """Convert a JSON object to keyword arguments for a message's constructor."""
     if type(parsed) is not dict:
         raise ValueError("it is not an object")
     found = {}
@@ -131,10 +131,10 @@ _known: dict[Descriptor, dict[str, _Field]] = {}
 
 
 def _fields_of(descriptor: Descriptor) -> dict[str, _Field]:
-    """Give the fields of a message by all of their names."""
+    """Return a message's fields, keyed by both their ``snake_case`` and ``camelCase`` names."""
     fields = _known.get(descriptor)
     if fields is None:
-        fields = _known[descriptor] = {}  # before its fields: a transaction may hold others
+        fields = _known[descriptor] = {}  # cache it first, because transactions are recursive
         for field in descriptor.fields:
             group = field.containing_oneof.name if field.containing_oneof else ""
             known = _Field(field.name, _reader_of(field), group)
@@ -176,7 +176,7 @@ def _read_bytes(parsed: Any) -> bytes:  # noqa: ANN401 - any JSON
         raise ValueError(_NO_BASE64)
     try:
         return a2b_base64(parsed, strict_mode=True)
-    except ValueError:  # other spellings that are common, and that etcd takes too
+    except ValueError:  # etcd also accepts URL-safe, unpadded and line-wrapped base64
         plain = re.sub(r"[\r\n]|=+$", "", parsed).translate(_URL_SAFE)
     try:
         return a2b_base64(plain + "=" * (-len(plain) % 4), strict_mode=True)

@@ -1,4 +1,4 @@
-"""Writes answers: a writer for each field is made once."""
+"""Encodes responses as JSON, with a cached writer function for each protobuf field."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 
 def answer_of(message: Message) -> bytes:
-    """Write an answer."""
+    """Encode a unary response."""
     return _text_of(message).encode()
 
 
 def result_of(message: Message) -> bytes:
-    """Write one of many answers: clients expect each in a chunk of its own."""
+    """Encode one response of a stream. Clients expect each in its own HTTP chunk."""
     return b'{"result":%b}\n' % _text_of(message).encode()
 
 
@@ -31,7 +31,7 @@ _writers: dict[FieldDescriptor, tuple[str, Callable[[Any], str]]] = {}
 
 def _text_of(message: Message) -> str:
     parts = []
-    for field, value in message.ListFields():  # those that are there, in order
+    for field, value in message.ListFields():  # only the fields that are set, by number
         beginning, write = _writers.get(field) or _learn(field)
         parts.append(beginning + write(value))
     return "{" + ",".join(parts) + "}"
@@ -48,7 +48,7 @@ def members_around(message: Message, number: int) -> tuple[list[str], list[str]]
 
 
 def _learn(field: FieldDescriptor) -> tuple[str, Callable[[Any], str]]:
-    """Find out how to write a field, once."""
+    """Create and cache the JSON prefix and the writer of a field."""
     write = _writer_of(field)
     if field.is_repeated:
         writer = f'"{field.name}":', lambda values: f"[{','.join(map(write, values))}]"
@@ -59,7 +59,7 @@ def _learn(field: FieldDescriptor) -> tuple[str, Callable[[Any], str]]:
 
 
 def _write_header(header: pb.ResponseHeader) -> str:
-    """Write what each answer begins with, and as a rule all of it; in half the time."""
+    """Encode a header, twice as fast as the generic code. Many responses contain nothing else."""
     revision, term = header.revision, header.raft_term
     if not (revision and term and header.cluster_id and header.member_id):
         return _text_of(header)
@@ -70,9 +70,9 @@ def _write_header(header: pb.ResponseHeader) -> str:
 
 
 def _write_key_value(found: pb.KeyValue) -> str:
-    """Write what an answer may have thousands of; in half the time."""
+    """Encode a ``KeyValue``, twice as fast as the generic code. A response may have thousands."""
     key, created, value, lease = found.key, found.create_revision, found.value, found.lease
-    if not (key and created and found.mod_revision and found.version):  # it is deleted
+    if not (key and created and found.mod_revision and found.version):  # a deleted key
         return _text_of(found)
     return (
         f'{{"key":{_write_bytes(key)},"create_revision":"{created}",'

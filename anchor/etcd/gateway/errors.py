@@ -1,4 +1,4 @@
-"""Says why there is no answer, in HTTP's codes and etcd's."""
+"""Encodes errors as the gateway does: an HTTP status and a JSON body with the gRPC code."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ _HTTP_STATUS = {
 
 
 def http_status(code: Code) -> int:
-    """Say what a code is in HTTP."""
+    """Return the HTTP status for a gRPC code."""
     return _HTTP_STATUS.get(code, 500)
 
 
 def refusal_of(error: EtcdError) -> tuple[int, bytes]:
-    """Say why there is no answer: the status, and the body."""
+    """Return the HTTP status and the body for a failed unary call."""
     body = {"error": error.text, "message": error.text, "code": int(error.code)}
     return http_status(error.code), _compact(body)
 
 
 def end_of(error: EtcdError) -> tuple[int, bytes]:
-    """Say why there are no more answers: the status, if nothing was said yet, and a last line."""
+    """Return the HTTP status, in case none was sent yet, and the last line of a failed stream."""
     status = HTTPStatus(http_status(error.code))
     ended = {
         "grpc_code": int(error.code),

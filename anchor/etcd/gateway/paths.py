@@ -1,4 +1,4 @@
-"""Which call is at which path."""
+"""Maps the gateway's URL paths to RPC methods."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _NAMES = {
 }
 
 PATHS: dict[str, Call] = {path: CALLS[f"/etcdserverpb.{name}"] for path, name in _NAMES.items()}
-"""Which call is at which path below ``/v3/``, always by POST."""
+"""The method for each path below ``/v3/``. All use POST."""
 
 _MISSING = frozenset(
     f"{service}/{call}"
@@ -51,7 +51,7 @@ _MISSING = frozenset(
 
 
 def call_at(path: str) -> Call:
-    """Find the call at a path; raises an EtcdError."""
+    """Return the method for a path. Raises an EtcdError if it is unknown or unsupported."""
     call = PATHS.get(path)
     if call is not None:
         return call

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def stream_of(response: LargeResponse) -> ResponseStream:
-    """Return the chunks of the text that ``answer_of`` would write for the whole message."""
+    """Return the JSON of ``encode_response`` as a stream of chunks."""
     sections: list[Section] = []
     with response.context as context:
         _add_sections(response.root, sections, context)

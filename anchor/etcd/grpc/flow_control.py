@@ -46,7 +46,7 @@ NARROWING_BYTES = 16 << 20
 NARROW_WINDOW = 512
 NODE_UNRESERVED_BYTES = 64 << 20
 _FAIR_SHARE_BYTES = 64 << 10
-_MESSAGE_SECONDS = 10.0  # how far the sender of a message may fall behind the slowest rate
+_MESSAGE_SECONDS = 10.0  # how far the sender of a message may fall behind the minimum rate
 
 
 class Intake(Telling):
@@ -64,11 +64,11 @@ class Intake(Telling):
         self._budget = Budget(CONNECTION_REQUEST_BYTES)
         self._turn = Budget(1)  # held by the one call that waits for the node's budget
         self._express: set[Call] = set()  # the calls whose reservation bypassed the budgets
-        self._lag_seconds = 0.0  # how far the reserved messages are behind the slowest rate
+        self._lag_seconds = 0.0  # how far the reserved messages are behind the minimum rate
 
     @property
     def now(self) -> float:
-        """The door's clock."""
+        """The server's clock, in seconds."""
         raise NotImplementedError
 
     def execute(self, call: Call, message: bytes) -> None:
@@ -83,7 +83,7 @@ class Intake(Telling):
             self.execute(call, message)
 
     def finish(self, call: Call, code: int = 0, text: str = "") -> None:
-        """End a call with this status, and report the error of its handler to the write gate."""
+        """End a call with this status, and report the error of its handler to the write throttle."""
         # The client's own deadline says nothing about the node's progress.
         if code and (call.over or call.due > self.now):
             self.resources.writes.failed(call, text, self.now)
@@ -174,7 +174,7 @@ class Intake(Telling):
         return True
 
     def cancel_admission(self, call: Call) -> None:
-        """End the wait for memory of a call that is over."""
+        """Stop waiting for memory for a closed call."""
         if call.awaits_place:
             self.resources.writes.unreceived.pop(call, None)
             self._budget.cancel(call)

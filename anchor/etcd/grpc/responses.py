@@ -67,7 +67,7 @@ class ResponseMemory:
         return True
 
     def cancel(self, call: Call) -> None:
-        """End the wait of a call that is over."""
+        """Stop waiting for memory for a closed call."""
         self._connection.cancel(call)
         self._node.cancel(call)
 

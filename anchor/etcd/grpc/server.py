@@ -1,4 +1,4 @@
-"""Who does the calls of all clients, and sees that they end."""
+"""The gRPC server: dispatches the calls of all connections and enforces their deadlines."""
 
 from __future__ import annotations
 
@@ -39,23 +39,23 @@ if TYPE_CHECKING:
     from anchor.etcd.store import Store
 
     Admit: TypeAlias = Callable[[bytes | None, Line, str], None]
-    """Takes note of who asks: a token, and where it comes from, and for which call.
+    """Authenticates a call, given its token, its connection and the method name.
 
-    Raises an EtcdError for who may not.
+    It sets the caller's identity for the current greenlet, or raises an EtcdError.
     """
 
 _log = logging.getLogger("anchor.etcd")
 
 SWEEP_SECONDS = 0.4
-_HEARING_SECONDS = 10.0  # for a request to arrive
+_HEARING_SECONDS = 10.0  # for the request of a unary call to arrive
 _WATCH = "watch"
-_MAX_IDLE = 256  # greenlets that wait for a call
-# Such as is switched to at once; gevent's own waits for its turn.
+_MAX_IDLE = 256  # worker greenlets kept for reuse
+# A raw greenlet can be switched to immediately; gevent's is scheduled by the event loop.
 _bare: type[greenlet] = Greenlet.__mro__[1]
 
 
 class Door:
-    """Serves etcd's calls to whoever speaks gRPC. Call ``sweep_for_ever`` on a greenlet."""
+    """Serves etcd's API over gRPC. Run ``run_sweeper`` in a greenlet."""
 
     def __init__(
         self,
@@ -65,22 +65,22 @@ class Door:
         single_keys: SingleKeys | None = None,
         watch_limit: WatchLimit | None = None,
     ) -> None:
-        """``single_keys`` does what is about one, for many at a time, where nobody is judged.
+        """Create the server. ``single_keys`` enables the callback path, if auth is disabled.
 
-        ``watch_limit`` counts the watch streams. Its limit also applies, separately, to the
-        streams of every other streaming call.
+        ``watch_limit`` counts the watch streams. Its limit also applies, separately, to the streams
+        of every other streaming method.
         """
         self.resources = NodeResources()
         self._watch_limit = watch_limit
-        self._open_streams: Counter[str] = Counter()  # by the name of the call
-        self.now = 0.0  # seconds; moved by each sweep
+        self._open_streams: Counter[str] = Counter()  # by method name
+        self.now = 0.0  # seconds; each sweep advances it
         self._store = store
         self._admit = admit
         self._connections: set[Connection] = set()
         self._idle: list[greenlet] = []
         self._streams: dict[Call, gevent.Greenlet[..., None]] = {}
         self._is_stopping = False
-        self._unknown = 0  # calls that are not there
+        self._unknown = 0  # calls of unknown methods
         self._together = (
             {"range": single_keys.range, "put": single_keys.put} if single_keys is not None else {}
         )
@@ -93,13 +93,13 @@ class Door:
                 [0] * len(Code),
             )
             for path, call in {**CALLS, **AUTH_CALLS}.items()
-            if hasattr(service, call.name)  # the others are not there yet
+            if hasattr(service, call.name)  # without auth, the service has no user and role methods
         }
 
-    # ----------------------------------------------------------------- clients
+    # --- Connections ---
 
     def converse(self, line: Line, heard: bytes) -> None:
-        """Serve a connection to its end; ``heard`` is what came of it, HTTP/2's preface first."""
+        """Serve a connection until it closes. ``received`` starts with the HTTP/2 preface."""
         connection = Connection(self, line)
         self._connections.add(connection)
         if self._is_stopping:
@@ -110,7 +110,7 @@ class Door:
             self._connections.discard(connection)
 
     def stop(self) -> None:
-        """Take no more calls, and end those that would not end by themselves. Idempotent."""
+        """Stop accepting calls, and end all streaming calls. This is idempotent."""
         self._is_stopping = True
         for connection in list(self._connections):
             for call in list(connection.calls.values()):
@@ -119,18 +119,21 @@ class Door:
             connection.say_goodbye()
 
     def ended(self) -> Iterator[tuple[str, Code, int]]:
-        """Say how many calls have ended, by their paths and codes; those not there have no path."""
+        """Yield the number of ended calls by path and status.
+
+        Unknown methods have an empty path.
+        """
         for path, handler in self._handlers.items():
             for code, count in zip(Code, handler.ended, strict=True):
                 yield path.decode(), code, count
         yield "", Code.UNIMPLEMENTED, self._unknown
 
-    # ----------------------------------------------------------------- calls
+    # --- Calls ---
 
     def begin(
         self, connection: Connection, number: int, head: Head, seconds: float | None, room: int
     ) -> Call | None:
-        """Take a call; None if it has been answered already. On the hub."""
+        """Create a call, or respond with an error and return None. This runs on the hub."""
         if head.http_status != 200:
             connection.say(frames.no_grpc(number, head.http_status))
             return None
@@ -144,7 +147,7 @@ class Door:
             connection.say(_ending(number, Code.RESOURCE_EXHAUSTED, why))
             connection.say(frames.reset(number, NO_ERROR))
             return None
-        # Its client knows best when to give up: the clock here is up to one sweep behind.
+        # The clock lags by up to one sweep, so leave a margin: the client times out first.
         due = NEVER if seconds is None else self.now + seconds + 2 * SWEEP_SECONDS
         call = Call(number, handler, room, due)
         call.needs_leader, call.token = head.needs_leader, head.token
@@ -176,26 +179,29 @@ class Door:
             self._watch_limit.taken += change
 
     def do(self, connection: Connection, call: Call, message: bytes) -> None:
-        """Have a call done whose request is here. On the hub, and back there once it waits."""
+        """Execute a complete unary request.
+
+        Call this on the hub; it returns when the call blocks.
+        """
         connection.running += 1
         if not self._do_with_others(connection, call, message):
             self.do_alone(connection, call, message)
 
     def _do_with_others(self, connection: Connection, call: Call, message: bytes) -> bool:
-        """Have it done together with what others ask, if it can be."""
+        """Submit the call to the callback path. Return False if it is not eligible."""
         take = self._together.get(call.handler.name)
         if take is None or call.needs_leader:
             return False
         return take(message, _AmongOthers(self, connection, call))
 
     def do_alone(self, connection: Connection, call: Call, message: bytes) -> None:
-        """Have a greenlet do it, which may wait."""
+        """Run the call in a worker greenlet, where it may block."""
         call.message, call.is_running = message, True
         worker = self._idle.pop() if self._idle else _bare(self._work, get_hub())
         worker.switch(connection, call)
 
     def _work(self, connection: Connection, call: Call) -> None:
-        """Do one call after the other: to begin a greenlet costs more than most of them."""
+        """Run calls in a loop, because creating a greenlet costs more than most calls do."""
         hub: Any = get_hub()
         while True:
             call.connection_id = id(connection)
@@ -212,7 +218,7 @@ class Door:
             if len(self._idle) >= _MAX_IDLE:
                 return
             call.message = None  # the arguments of the greenlet keep its first call alive
-            del connection, call  # who rests holds nothing
+            del connection, call  # an idle worker must not keep them alive
             self._idle.append(getcurrent())
             connection, call = hub.switch()
 
@@ -230,11 +236,14 @@ class Door:
                     connection.finish(call)
         except EtcdError as error:
             connection.finish(call, error.code, error.text)
-        except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - one call harms no other
+        except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - a failed call must not affect others
             self._broke(connection, call, error)
 
     def _execute(self, connection: Connection, call: Call) -> bytes | ChunkedMessage | None:
-        """Run a unary call and reserve memory for its response. Return None if the call is over."""
+        """Run a unary call and reserve memory for its response.
+
+        Return None if the call is closed.
+        """
         handler, memory = call.handler, connection.responses
         while True:
             response: bytes | ChunkedMessage = _encoded(
@@ -273,12 +282,12 @@ class Door:
             connection.finish(call)
         except EtcdError as error:
             connection.finish(call, error.code, error.text)
-        except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - one call harms no other
+        except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - a failed call must not affect others
             self._broke(connection, call, error)
 
     def _broke(self, connection: Connection, call: Call, error: BaseException) -> None:
-        """Nobody knows what has been done: UNAVAILABLE is no reason to write twice."""
-        _log.error("a call of etcd's API failed unexpectedly: %r", error, exc_info=error)
+        """Log a bug and end the call as UNAVAILABLE, which does not make clients repeat a write."""
+        _log.error("a gRPC call failed unexpectedly: %r", error, exc_info=error)
         connection.finish(call, Code.UNAVAILABLE, "etcdserver: request timed out")
 
     def kill(self, call: Call) -> bool:
@@ -291,16 +300,16 @@ class Door:
             stream.kill(block=False)
         return True
 
-    # ----------------------------------------------------------------- time
+    # --- Deadlines ---
 
     def sweep_for_ever(self) -> None:
-        """End calls whose time is up, on the greenlet that this is called on."""
+        """Call ``sweep`` periodically, forever."""
         while True:
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
             self.sweep(SWEEP_SECONDS)
 
     def sweep(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance the clock by ``seconds``, and end calls that have expired or stalled."""
         self.now += seconds
         for connection in [each for each in self._connections if each.calls]:
             for call in list(connection.calls.values()):
@@ -310,7 +319,7 @@ class Door:
 
 
 class _AmongOthers:
-    """A call about a single key, for who does them together: a ``single_keys.Asker``."""
+    """Receives the result of a single-key call from the callback path."""
 
     __slots__ = ("_call", "_connection", "_door")
 
@@ -320,7 +329,7 @@ class _AmongOthers:
         self._call = call
 
     def answer(self, answer: bytes) -> None:
-        """Pass it on, or have somebody wait until the client has room for it."""
+        """Send the response, from a new greenlet if it has to wait for flow control."""
         if not self._connection.answer_at_once(self._call, answer):
             gevent.spawn(self._send, answer)
         self._connection.running -= 1
@@ -333,12 +342,12 @@ class _AmongOthers:
         connection.responses.release(call)
 
     def refuse(self, error: EtcdError) -> None:
-        """Pass it on."""
+        """End the call with an error."""
         self._connection.running -= 1
         self._connection.finish(self._call, error.code, error.text)
 
     def ask_alone(self, request: bytes) -> None:
-        """Have it done as all others are."""
+        """Fall back to running the call in a worker greenlet."""
         self._door.do_alone(self._connection, self._call, request)
 
 
@@ -347,7 +356,7 @@ def _encoded(response: Message | bytes | ChunkedMessage) -> bytes | ChunkedMessa
 
 
 def _too_late(call: Call) -> tuple[Code, str]:
-    """Say it as etcd does: its clients repeat what ends with DEADLINE_EXCEEDED, writes too."""
+    """Return etcd's status for an expired call. Clients retry even writes on DEADLINE_EXCEEDED."""
     if call.requests is not None and call.due < call.message_due:
         return Code.DEADLINE_EXCEEDED, "context deadline exceeded"
     error = failed(Code.UNAVAILABLE, "request timed out")
@@ -355,7 +364,7 @@ def _too_late(call: Call) -> tuple[Code, str]:
 
 
 def _unknown(path: bytes) -> str:
-    """Say it as gRPC's server in Go does; etcdctl shows it to people, who want to go on."""
+    """Return grpc-go's message for an unknown method, plus a hint that etcdctl will display."""
     service, _, method = path.decode("latin-1").strip("/").rpartition("/")
     return f"unknown method {method} for service {service}; see `anchor.pyz help etcd`"
 

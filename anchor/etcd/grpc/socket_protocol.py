@@ -1,4 +1,4 @@
-"""What whoever accepts connections does for us: it knows their number, their limits and an end."""
+"""The interfaces through which the gRPC server uses the HTTP listener's sockets and limits."""
 
 from __future__ import annotations
 
@@ -9,41 +9,44 @@ if TYPE_CHECKING:
 
 
 class Speaker(Protocol):
-    """Who has something to send."""
+    """A connection with buffered output."""
 
     def flush(self) -> None:
-        """Send it, without waiting."""
+        """Write the buffered output without blocking."""
 
 
 class Line(Protocol):
-    """A connection as it is accepted. Shut down when its time is up, which its reader notices."""
+    """An accepted connection.
+
+    The listener shuts it down on timeout, which its reader sees as EOF.
+    """
 
     socket: socket.socket
-    """Does not wait."""
+    """A non-blocking socket."""
 
     user: str
-    """In the client's certificate; "" if there is none."""
+    """The user in the client's certificate, or "" if there is none."""
 
     host: str
-    """Where the client is."""
+    """The client's address."""
 
     def is_idle(self) -> None:
-        """No call is under way: it may be closed some time."""
+        """Report that no call is in progress, which starts the idle timeout."""
 
     def is_busy(self) -> None:
-        """One is: whoever stops waits for it."""
+        """Report that a call is in progress, so that a graceful shutdown waits for it."""
 
     def flush_soon(self, speaker: Speaker) -> None:
-        """Call ``flush`` at the end of this turn of the hub, together with others."""
+        """Call ``flush`` at the end of this event-loop iteration, batched with other connections."""
 
     def send(self, payload: bytes) -> None:
-        """Send all of it, to a client that has to go on reading; waits, and raises OSError."""
+        """Write all bytes, blocking while the client keeps reading. Raises OSError."""
 
     def take_in(self, size_bytes: int) -> bool:
-        """Wait for memory for a large request; False if there is none in time."""
+        """Wait for the node's memory budget for a large request. Return False on timeout."""
 
     def took_in(self, size_bytes: int) -> None:
-        """Give it back."""
+        """Return memory to that budget."""
 
     def is_memory_contended(self) -> bool:
         """Return whether a request of any connection waits for that memory."""

@@ -1,4 +1,4 @@
-"""The requests of a call that streams."""
+"""The request queue of a streaming call."""
 
 from __future__ import annotations
 
@@ -17,9 +17,10 @@ if TYPE_CHECKING:
 
 
 class Requests:
-    """Iterates over them as they come; ends when the client has said its last.
+    """A blocking iterator over the requests of a call. It ends when the client half-closes.
 
-    ``on_taken`` is called when all that came has been taken: there is room for more.
+    ``on_drained`` is called when the handler has taken every queued request, so that the receive
+    window can be reopened.
     """
 
     def __init__(self, parse: Callable[[bytes], Message], on_taken: Callable[[], None]) -> None:
@@ -39,7 +40,7 @@ class Requests:
         self._news.set()
 
     def end(self) -> None:
-        """There are no more."""
+        """Mark the end of the requests."""
         self._heard_all = True
         self._news.set()
 
@@ -47,7 +48,7 @@ class Requests:
         return self
 
     def __next__(self) -> Message:
-        """Wait for the next one."""
+        """Wait for the next request."""
         while not self._heard:
             if self._heard_all:
                 raise StopIteration
@@ -60,7 +61,7 @@ class Requests:
 
 
 def parsed(parse: Callable[[bytes], Message], message: bytes) -> Message:
-    """Read a request; raises EtcdError if it is none."""
+    """Parse a request. Raises an EtcdError if it is invalid."""
     try:
         return parse(message)
     except DecodeError as error:

@@ -34,7 +34,7 @@ class Owner(Protocol):
 
     @property
     def now(self) -> float:
-        """The door's clock."""
+        """The server's clock, in seconds."""
 
     def execute(self, call: Call, message: bytes) -> None:
         """Start the handler of a call. This must run on the hub."""
@@ -46,7 +46,7 @@ class Owner(Protocol):
 class _Running(NamedTuple):
     size_bytes: int
     started: float
-    completions: int  # of the gate, at the start
+    completions: int  # the throttle's count when the write started
 
 
 class WriteGate:
@@ -76,7 +76,7 @@ class WriteGate:
             owner.execute(call, message)
 
     def release(self, owner: Owner, call: Call) -> None:
-        """Forget a call that has completed, or that has ended before its start."""
+        """Remove a call that has completed, or that has ended before its start."""
         if (running := self._running.pop(call, None)) is not None:
             self._completions += 1
             self._free(running.size_bytes)

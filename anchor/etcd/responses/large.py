@@ -87,7 +87,7 @@ def collect(
     *,
     in_order: bool = True,
 ) -> list[Record] | Records:
-    """Go through records once. Return them if they are few, or else their description.
+    """Iterate over records once. Return them if they are few, or else a ``Records`` descriptor.
 
     ``reread`` yields the same records from a position on, and may continue past their end. Unless
     ``in_order``, only ``reread`` has the order of the response.

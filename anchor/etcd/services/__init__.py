@@ -1,1 +1,14 @@
-"""TODO: describe anchor/etcd/services."""
+"""The unary and lease services of etcd's API. Watches are in :mod:`anchor.etcd.watch`.
+
+====================  ================================================================
+``kv.py``             Range, Put, DeleteRange, Txn and Compact
+``callback_path.py``  single-key Range and Put without a greenlet per request
+``range.py``          filters, sorts and limits the keys of a range
+``txn_request.py``    validates a transaction and converts it to a command
+``txn_response.py``   builds a transaction's response from the MVCC history
+``txn_limits.py``     counts the operations of a transaction before it is parsed
+``lease.py``          leases, which are implemented as sessions
+``auth.py``           users, roles and password authentication
+``cluster.py``        MemberList, Status and Alarm
+====================  ================================================================
+"""

@@ -1,8 +1,8 @@
-"""Users and roles as ``etcdctl`` has them, on the same records as anchor's own.
+"""etcd's Auth service, which uses the same user and role records as anchor's own API.
 
-A role's permission is a grant: of a key, or of a prefix. Any other range is refused, never widened.
-The role ``root`` may do everything, whether anybody has made it or not. Rights bind wherever nodes
-run with ``--secure``: they are not enabled here.
+A permission covers one key or one prefix. Any other range is rejected, never widened. The role
+``root`` has all permissions and need not be created first. Authorization is enabled by starting
+nodes with ``--secure``, not by AuthEnable.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     _T = TypeVar("_T")
 
 ROOT = "root"
-LOGINS_AT_ONCE = 2  # each takes a processor for 50 ms
+LOGINS_AT_ONCE = 2  # hashing a password takes 50 ms of CPU
 _LEAST_KEY = b"\0"
 _Permission = pb.Permission
 _READS = {_Permission.READ, _Permission.READWRITE}
@@ -55,37 +55,43 @@ _WRITES = {_Permission.WRITE, _Permission.READWRITE}
 
 
 class Registrar(Protocol):
-    """Who changes the records: :class:`anchor.api.auth.user_admin.Registrar`."""
+    """Reads and changes the auth records. :mod:`anchor.api.auth.user_admin` implements it."""
 
     @property
     def encrypts(self) -> bool:
-        """Whether clients have to encrypt, on all nodes that are started as this one."""
+        """Whether nodes with this node's settings require TLS from clients."""
 
     def newest(self) -> Accounts:
-        """Give all there is, as of now; raises a NodeError."""
+        """Return all accounts, with a linearizable read. Raises a NodeError."""
 
     def change_itself(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> None:
-        """Set the records that this gives, whoever asks; raises a NodeError."""
+        """Write the records that the function returns, without authorization.
+
+        Raises a NodeError.
+        """
 
     def change_guarded(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
-        """Set the records that this gives; False if nobody could administer any more."""
+        """Write the records that the function returns. Return False if no admin would remain."""
 
     def refused_login(self, name: str) -> None:
-        """Note that somebody did not know this user's password."""
+        """Record a login with a wrong password."""
 
 
 class Users:
-    """The calls of ``Auth``."""
+    """The methods of the ``Auth`` service."""
 
     def __init__(self, member: Member, registrar: Registrar) -> None:
         self._member = member
         self._registrar = registrar
         self._turns = BoundedSemaphore(LOGINS_AT_ONCE)
 
-    # ----------------------------------------------------------------- logging in
+    # --- Authentication ---
 
     def authenticate(self, request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        """Give a token to who knows a password. One of the user's tokens will do for one."""
+        """Exchange a password for a token.
+
+        One of the user's API tokens also works as a password.
+        """
         name, password = request.name, request.password
         if not name:
             raise failed(Code.INVALID_ARGUMENT, "user name is empty")
@@ -105,7 +111,7 @@ class Users:
         return pb.AuthenticateResponse(header=self._member.header(), token=token.decode())
 
     def auth_status(self, _request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        """Say that everybody has to say who they are; and to who has, how things stand."""
+        """Report that auth is enabled. Only authenticated callers get the header and revision."""
         if current.get().rights is None:
             return pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
         header = self._member.header()
@@ -114,18 +120,18 @@ class Users:
         )
 
     def auth_enable(self, _request: pb.AuthEnableRequest) -> pb.AuthResponse:
-        """Say that it is done."""
+        """Succeed without a change, because auth is already enabled."""
         return self._done()
 
     def auth_disable(self, _request: pb.AuthDisableRequest) -> pb.AuthResponse:
-        """Refuse: nodes are told so when they start."""
-        why = "rights bind while nodes run with --secure, unless with --secure-mode permissive"
+        """Fail, because only the nodes' flags can disable auth."""
+        why = "auth is enforced while nodes run with --secure, except with --secure-mode permissive"
         raise EtcdError(Code.FAILED_PRECONDITION, why)
 
-    # ----------------------------------------------------------------- users
+    # --- Users ---
 
     def user_add(self, request: pb.AuthUserAddRequest) -> pb.AuthResponse:
-        """Let there be one more."""
+        """Create a user."""
         _check_name(request.name, "user")
         has_password = bool(request.password) and not request.options.no_password
         kept = self._in_a_thread(kept_of, request.password) if has_password else ""
@@ -138,17 +144,17 @@ class Users:
         return self._change(change)
 
     def user_get(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
-        """Say which roles one has."""
+        """Return a user's roles."""
         user = _user_in(self._newest(), request.name)
         return pb.AuthUserGetResponse(header=self._member.header(), roles=user.roles)
 
     def user_list(self, _request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
-        """Name all."""
+        """Return the names of all users."""
         users = sorted(self._newest().users)
         return pb.AuthUserListResponse(header=self._member.header(), users=users)
 
     def user_delete(self, request: pb.AuthUserDeleteRequest) -> pb.AuthResponse:
-        """Let one be known no more, nor its tokens."""
+        """Delete a user and the user's tokens."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             _user_in(accounts, request.name)
@@ -158,12 +164,12 @@ class Users:
         return self._change(change)
 
     def user_change_password(self, request: pb.AuthUserChangePasswordRequest) -> pb.AuthResponse:
-        """Give one another password: who has logged in with the old one has to do so again."""
+        """Change a user's password, which invalidates logins with the old one."""
         kept = self._in_a_thread(kept_of, request.password) if request.password else ""
         return self._change_user(request.name, lambda user: User(user.grants, user.roles, kept))
 
     def user_grant_role(self, request: pb.AuthUserGrantRoleRequest) -> pb.AuthResponse:
-        """Give one a role too."""
+        """Grant a role to a user."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             user = _user_in(accounts, request.user)
@@ -178,7 +184,7 @@ class Users:
         return self._change(change)
 
     def user_revoke_role(self, request: pb.AuthUserRevokeRoleRequest) -> pb.AuthResponse:
-        """Take a role back."""
+        """Revoke a role from a user."""
 
         def without(user: User) -> User:
             if request.role not in user.roles:
@@ -188,10 +194,10 @@ class Users:
 
         return self._change_user(request.name, without)
 
-    # ----------------------------------------------------------------- roles
+    # --- Roles ---
 
     def role_add(self, request: pb.AuthRoleAddRequest) -> pb.AuthResponse:
-        """Let there be one more."""
+        """Create a role."""
         _check_name(request.name, "role")
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
@@ -202,7 +208,7 @@ class Users:
         return self._change(change)
 
     def role_get(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
-        """Say what one may."""
+        """Return a role's permissions."""
         rights = _role_in(self._newest(), request.role)
         if rights.administers:
             rights = Rights((ALL_KEYS,), (ALL_KEYS,))
@@ -211,12 +217,12 @@ class Users:
         return pb.AuthRoleGetResponse(header=self._member.header(), perm=permissions)
 
     def role_list(self, _request: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
-        """Name all."""
+        """Return the names of all roles."""
         roles = sorted(self._newest().roles)
         return pb.AuthRoleListResponse(header=self._member.header(), roles=roles)
 
     def role_delete(self, request: pb.AuthRoleDeleteRequest) -> pb.AuthResponse:
-        """Take it from all who have it."""
+        """Delete a role and revoke it from all users."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             _role_in(accounts, request.role)
@@ -230,7 +236,7 @@ class Users:
         return self._change(change)
 
     def role_grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> pb.AuthResponse:
-        """Grant a key, or a prefix; what was granted of it before is replaced."""
+        """Grant access to a key or prefix, replacing the role's earlier permission for it."""
         asked = request.perm
         span = span_granted(asked.key, asked.range_end)
 
@@ -245,7 +251,7 @@ class Users:
     def role_revoke_permission(
         self, request: pb.AuthRoleRevokePermissionRequest
     ) -> pb.AuthResponse:
-        """Take a grant back, as it was given."""
+        """Revoke a permission. The range must be the one that was granted."""
         span = span_granted(request.key, request.range_end)
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
@@ -256,7 +262,7 @@ class Users:
 
         return self._change(change)
 
-    # ----------------------------------------------------------------- what they share
+    # --- Helpers ---
 
     def _newest(self) -> Accounts:
         try:
@@ -265,7 +271,7 @@ class Users:
             raise refusal_of(error) from None
 
     def _with_key(self) -> Accounts:
-        """Have a key to sign logins with: the first who logs in has no rights yet."""
+        """Create the key that signs login tokens. The caller is not authenticated yet."""
         self._member.count_revisions()
         try:
             self._registrar.change_itself(_first_key)
@@ -289,7 +295,7 @@ class Users:
         return pb.AuthResponse(header=self._member.header())
 
     def _in_a_thread(self, work: Callable[..., _T], *arguments: str) -> _T:
-        """Do what takes a processor for long, a few at a time."""
+        """Run a password hash in the thread pool, with limited concurrency."""
         if not self._turns.acquire(timeout=self._member.timeout_seconds):
             raise failed(Code.RESOURCE_EXHAUSTED, "too many requests")
         try:
@@ -300,7 +306,7 @@ class Users:
 
 
 def span_granted(key: bytes, range_end: bytes) -> Span:
-    """Give the key or prefix that a permission is of; raises an EtcdError for any other range."""
+    """Return the key range of a permission. Raises an EtcdError unless it is a key or prefix."""
     if not range_end:
         if not key:
             raise failed(Code.INVALID_ARGUMENT, "permission not given")
@@ -308,7 +314,7 @@ def span_granted(key: bytes, range_end: bytes) -> Span:
     if range_end == ALL_BEHIND and key in {b"", _LEAST_KEY}:
         return ALL_KEYS
     if range_end != prefix_end(key) or range_end == ALL_BEHIND:
-        why = "a permission is of a key or of a prefix here, not of any other range"
+        why = "a permission must cover one key or one prefix; other ranges are not supported"
         raise EtcdError(Code.INVALID_ARGUMENT, why)
     return span_of_prefix(key)
 

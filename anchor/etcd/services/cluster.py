@@ -1,4 +1,4 @@
-"""Who the members are, and how this one does; there are no alarms, and no users yet."""
+"""etcd's Cluster and Maintenance services, and the Auth responses of a node without auth."""
 
 from __future__ import annotations
 
@@ -17,14 +17,16 @@ if TYPE_CHECKING:
     from anchor.etcd.context import Member
 
 ETCD_VERSION = "3.5.0"
-"""Whose API this is. From 3.5.13 on Kubernetes would ask for the progress of watches ten times a
-second."""
+"""The etcd version that Status reports.
+
+From 3.5.13 on, Kubernetes would send watch progress requests ten times a second.
+"""
 
 
 class Cluster:
-    """The calls of ``Cluster``, ``Maintenance`` and ``Auth``.
+    """MemberList, Status, Alarm, and the Auth methods for a node without ``--secure``.
 
-    ``scheme`` is that of the addresses which clients are told: they go there next.
+    ``scheme`` is used in the member URLs, to which clients connect next.
     """
 
     def __init__(self, member: Member, scheme: str = "http") -> None:
@@ -32,7 +34,7 @@ class Cluster:
         self._scheme = scheme
 
     def member_list(self, request: pb.MemberListRequest) -> pb.MemberListResponse:
-        """Say who belongs, and where clients reach them."""
+        """Return the members and their URLs."""
         member = self._member
         store = member.store
         if request.linearizable:
@@ -47,7 +49,7 @@ class Cluster:
         return pb.MemberListResponse(header=header, members=told)
 
     def status(self, _request: pb.StatusRequest) -> pb.StatusResponse:
-        """Say how this node does."""
+        """Return this node's status."""
         member = self._member
         status = cast("Mapping[str, Any]", member.store.status())
         leader_id = status["leader_id"]
@@ -66,17 +68,17 @@ class Cluster:
         )
 
     def alarm(self, request: pb.AlarmRequest) -> pb.AlarmResponse:
-        """Say that there are none: what is short here refuses writes, until it is not."""
+        """Report no alarms. A node that is out of space rejects writes until it has space again."""
         if request.action == pb.AlarmRequest.ACTIVATE:
-            raise EtcdError(Code.UNIMPLEMENTED, "no alarm can be raised here")
+            raise EtcdError(Code.UNIMPLEMENTED, "activating alarms is not supported")
         return pb.AlarmResponse(header=self._member.header())
 
     def authenticate(self, _request: pb.AuthenticateRequest) -> pb.AuthenticateResponse:
-        """Refuse: who asks goes on without a token then."""
+        """Fail with the error after which etcd clients continue without a token."""
         raise failed(Code.FAILED_PRECONDITION, "authentication is not enabled")
 
     def auth_status(self, _request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
-        """Say that nobody has to say who they are."""
+        """Report that auth is disabled."""
         return pb.AuthStatusResponse(header=self._member.header())
 
 

@@ -1,14 +1,14 @@
-"""Leases: what etcd calls sessions.
+"""etcd's Lease service. A lease is a session whose ID is an int64, which the client may choose.
 
-A lease is known by its number alone: an int64, which a client may choose. For what else says one:
+Two helpers convert between lease IDs and the state machine's types:
 
-- ``ends_by(lease)`` is what a key ends by that is written with it, for ``Write`` and ``Store``; a
-  lease that is not there makes them ``IMPOSSIBLE``, as ``Impossible.NO_SESSION``.
-- ``lease_of(ending)`` is the lease of a key that was read, from its ``ending``; 0 if it has none.
+- ``lease_expiry(lease)`` is the expiry for writing a key with that lease. If the lease does not
+  exist, the write fails as ``Impossible.NO_SESSION``.
+- ``lease_id(expiry)`` is the lease of a key that was read, or 0.
 
-Where a client chooses no number, the node that it asked draws one. Other sessions have their places
-in the log for numbers, and these come again after a restore: whoever went on to keep a lease of the
-time before would keep somebody else's.
+If the client chooses no ID, the node draws a random one. Other sessions use their log index as ID,
+but indexes repeat after a restore, and a client that kept renewing its old lease would then renew
+another client's.
 """
 
 from __future__ import annotations
@@ -48,32 +48,32 @@ if TYPE_CHECKING:
 TTL_SECONDS_MAX = KEY_TTL_MS_MAX // 1000
 
 CHOSEN_HERE = 1 << 62
-"""No place in the log is as high, and no client takes it for a negative number."""
+"""Set in generated IDs. It keeps them above all log indexes, and positive as an int64."""
 
 RENEWALS_AT_ONCE = 100
-"""Of one client; they are written together."""
+"""Concurrent renewals per keepalive stream. They are written in one batch."""
 
 Renewal: TypeAlias = "gevent.Greenlet[..., pb.LeaseKeepAliveResponse | EtcdError] | Exception"
-"""One that is under way, or why there are no more."""
+"""A renewal in progress, or the error that ended the stream of requests."""
 
 
 def ends_by(lease: int) -> Ends | None:
-    """Give what a key ends by that has this lease; None for 0: it stays."""
+    """Return the expiry of a key that is attached to this lease, or None for lease 0."""
     return Ends(session=session_id(_number_of(lease))) if lease else None
 
 
 def lease_of(ending: Ending | None) -> int:
-    """Give the lease that a key has; 0 for one that stays, or ends by itself."""
+    """Return a key's lease ID, or 0 if the key is permanent or has its own TTL."""
     return 0 if ending is None else ending.lease
 
 
 def _number_of(lease: int) -> int:
-    """Give a lease's number as sessions have it: without a sign."""
+    """Convert a signed lease ID to the unsigned session number."""
     return lease % 2**64
 
 
 class Leases:
-    """The calls of ``Lease``, on a node."""
+    """The methods of the ``Lease`` service."""
 
     def __init__(
         self,
@@ -88,17 +88,17 @@ class Leases:
         self._ttl_seconds_min = math.ceil(member.store.election_timeout_seconds * 1.5)
 
     def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
-        """Let there be one, for so long at least that a change of leaders does not end it."""
+        """Create a lease. Its TTL is raised if necessary, so that it survives a failover."""
         if request.TTL > TTL_SECONDS_MAX:
             raise failed(Code.OUT_OF_RANGE, "too large lease TTL")
         ttl_seconds = max(request.TTL, self._ttl_seconds_min)
         lease = request.ID or CHOSEN_HERE | self._by_chance() % CHOSEN_HERE
-        token = self._by_chance() or 1  # nobody will know it: a lease numbers no writes
+        token = self._by_chance() or 1  # never revealed, because leases do not deduplicate writes
         opened = OpenSession(ttl_seconds * 1000, token, self._max_sessions, _number_of(lease))
         result = self._do(opened)
         if result.status is Status.REUSED:
             raise failed(Code.FAILED_PRECONDITION, "lease already exists")
-        if result.status is Status.IMPOSSIBLE:  # each of the others holds keys
+        if result.status is Status.IMPOSSIBLE:  # at the limit, and every session has keys attached
             raise failed(Code.RESOURCE_EXHAUSTED, "too many requests")
         return pb.LeaseGrantResponse(header=self._member.header(), ID=lease, TTL=ttl_seconds)
 
@@ -106,7 +106,7 @@ class Leases:
         return int.from_bytes(self._random_bytes(8), "big")
 
     def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
-        """End one, and its keys."""
+        """Revoke a lease and delete its keys."""
         if self._do(CloseSession(_number_of(request.ID))).status is not Status.DONE:
             raise failed(Code.NOT_FOUND, "requested lease not found")
         return pb.LeaseRevokeResponse(header=self._member.header())
@@ -116,10 +116,10 @@ class Leases:
         requests: Iterator[pb.LeaseKeepAliveRequest],
         send: Callable[[pb.LeaseKeepAliveResponse], None],
     ) -> None:
-        """Renew each that is named, and answer in their order.
+        """Renew the requested leases concurrently, and respond in request order.
 
-        A client keeps all of its leases on one stream. If each waited for the one before, of some
-        thousand the last would end meanwhile.
+        A client renews all its leases on one stream. With thousands of them, sequential renewals
+        would let the last ones expire.
         """
         renewals: Queue[Renewal | None] = Queue(RENEWALS_AT_ONCE)
         reading = spawn_on_behalf(self._begin_renewals, requests, renewals)
@@ -130,7 +130,7 @@ class Leases:
                     raise answer
                 send(answer)
         finally:
-            reading.kill(block=False)  # those that have begun end by themselves
+            reading.kill(block=False)  # renewals in progress finish on their own
 
     def _begin_renewals(
         self, requests: Iterator[pb.LeaseKeepAliveRequest], renewals: Queue[Renewal | None]
@@ -138,7 +138,7 @@ class Leases:
         try:
             for request in requests:
                 renewals.put(spawn_on_behalf(self._try_to_renew, request))
-        except Exception as error:  # noqa: BLE001 - whatever it is, it ends the call
+        except Exception as error:  # noqa: BLE001 - any error ends the call
             renewals.put(error)
         renewals.put(None)
 
@@ -151,11 +151,12 @@ class Leases:
             return error
 
     def renew(self, request: pb.LeaseKeepAliveRequest) -> pb.LeaseKeepAliveResponse:
-        """Start the time of one anew; one that is not there has none.
+        """Reset a lease's TTL. An unknown lease gets a TTL of 0.
 
-        Nor has another user's: to refuse it would end the stream, and with it the client's own.
+        So does another user's lease, because an error would end the stream and stop the renewal of
+        the client's own leases.
         """
-        # Of before: if the lease ends right after, that has a later revision for certain.
+        # Take the header first, so that an expiry right after the renewal has a later revision.
         self._member.count_revisions()
         header = self._member.header()
         try:
@@ -167,7 +168,7 @@ class Leases:
         return pb.LeaseKeepAliveResponse(header=header, ID=request.ID, TTL=ttl_ms // 1000)
 
     def time_to_live(self, request: pb.LeaseTimeToLiveRequest) -> pb.LeaseTimeToLiveResponse:
-        """Say how long one has left, and which keys it has."""
+        """Return a lease's remaining TTL and, on request, its keys."""
         self._catch_up()
         store = self._store
         found = store.session(_number_of(request.ID))
@@ -183,25 +184,25 @@ class Leases:
         return answer
 
     def list(self, _request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse:
-        """Give all, those that end first before others."""
+        """Return all leases, ordered by expiry."""
         self._catch_up()
         leases = [lease_of(Ending(session=each.id)) for each in self._store.sessions()]
         statuses = [pb.LeaseStatus(ID=lease) for lease in leases]
         return pb.LeaseLeasesResponse(header=self._member.header(), leases=statuses)
 
     def _do(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
-        """Have it applied; raises an EtcdError if it may not have been."""
+        """Replicate and apply a command. Raises an EtcdError if it failed or may have failed."""
         self._member.count_revisions()
         try:
             result = self._store.write(encode_command(command), None, self._member.timeout_seconds)
         except NodeError as error:
             raise refusal_of(error) from None
         if not isinstance(result, SessionResult):
-            raise TypeError(f"a command about a session was answered {result}")
+            raise TypeError(f"unexpected result of a session command: {result}")
         return result
 
     def _catch_up(self) -> None:
-        """Wait until this node has all that was done before."""
+        """Wait until this node has applied everything that was committed before the request."""
         self._member.count_revisions()
         try:
             self._store.read(b"", Consistency.LINEARIZABLE, self._member.timeout_seconds)

@@ -27,7 +27,7 @@ Source: TypeAlias = "Callable[[Span], Iterable[Record]]"
 
 
 def check_range(request: pb.RangeRequest) -> None:
-    """Raise an EtcdError if it makes no sense."""
+    """Raise an EtcdError if the request is invalid."""
     if not request.key:
         raise failed(Code.INVALID_ARGUMENT, "key is not provided")
 

@@ -1,6 +1,6 @@
-"""Transactions as etcd's clients ask for them, as the state machine does them.
+"""Validates etcd transactions and converts them to state machine commands.
 
-What makes no sense is refused in the order in which etcd looks, since clients compare the texts.
+The checks run in the same order as in etcd, because clients compare the error messages.
 """
 
 from __future__ import annotations
@@ -40,12 +40,12 @@ _WANTED = {
 
 
 def transaction_of(request: pb.TxnRequest) -> Transaction:
-    """Give what it asks for; raises an EtcdError if that makes no sense."""
+    """Convert a request to a transaction. Raises an EtcdError if it is invalid."""
     transaction = _transaction_of(request, MOST_OPERATIONS)
     try:
         check_transaction(transaction)
     except InvalidTransactionError as error:
-        # The lists are not too long, so without a place it is all of them together.
+        # Each list is within its limit, so an error without a location is about the total.
         why = "duplicate key given" if error.place else "too many operations"
         raise failed(Code.INVALID_ARGUMENT, f"{why} in txn request") from None
     return transaction
@@ -69,7 +69,7 @@ def _comparison_of(compare: pb.Compare) -> Comparison:
         target, relation = Target(compare.target), Relation(compare.result)
         wanted = getattr(compare, _WANTED[target])
     except (ValueError, KeyError):
-        raise failed(Code.INVALID_ARGUMENT, "a comparison that is not known here") from None
+        raise failed(Code.INVALID_ARGUMENT, "unknown comparison") from None
     return Comparison(compare.key, target, relation, wanted, compare.range_end)
 
 
@@ -93,26 +93,26 @@ def _operation_of(request: pb.RequestOp, most: int) -> Operation:
 
 
 def store_of(request: pb.PutRequest) -> Store:
-    """Give what a put asks for; raises an EtcdError if that makes no sense."""
+    """Convert a put to an operation. Raises an EtcdError if it is invalid."""
     check_put(request)
     value = None if request.ignore_value else request.value
     return Store(request.key, value, ends_by(request.lease), request.ignore_lease)
 
 
 def check_put(request: pb.PutRequest) -> None:
-    """Raise an EtcdError if it makes no sense."""
+    """Raise an EtcdError if the request is invalid."""
     if not request.key:
         raise failed(Code.INVALID_ARGUMENT, "key is not provided")
     if request.ignore_value and request.value:
         raise failed(Code.INVALID_ARGUMENT, "value is provided")
     if request.ignore_lease and request.lease:
         raise failed(Code.INVALID_ARGUMENT, "lease is provided")
-    if len(request.key) > MAX_KEY_BYTES:  # no other door would read, delete or import it
+    if len(request.key) > MAX_KEY_BYTES:  # the HTTP API could not read, delete or import such a key
         raise failed(Code.INVALID_ARGUMENT, "request is too large")
 
 
 def puts_of(request: pb.TxnRequest) -> Iterator[pb.PutRequest]:
-    """Give all puts that it may do, those of nested transactions too."""
+    """Yield the puts of both branches, including those of nested transactions."""
     for each in (*request.success, *request.failure):
         if each.HasField("request_put"):
             yield each.request_put
@@ -121,14 +121,14 @@ def puts_of(request: pb.TxnRequest) -> Iterator[pb.PutRequest]:
 
 
 def delete_of(request: pb.DeleteRangeRequest) -> DeleteRange:
-    """Give what a deletion asks for; raises an EtcdError if that makes no sense."""
+    """Convert a delete to an operation. Raises an EtcdError if it is invalid."""
     if not request.key:
         raise failed(Code.INVALID_ARGUMENT, "key is not provided")
     return DeleteRange(request.key, request.range_end)
 
 
 def previous_asked(request: pb.TxnRequest) -> Iterator[pb.PutRequest | pb.DeleteRangeRequest]:
-    """Give the writes that want to be told what was there, whichever way it goes."""
+    """Yield the writes with ``prev_kv`` in both branches, including nested transactions."""
     for each in (*request.success, *request.failure):
         if each.request_put.prev_kv:
             yield each.request_put

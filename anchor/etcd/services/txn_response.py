@@ -1,8 +1,8 @@
-"""Says what a transaction did, operation by operation.
+"""Builds the response to a transaction, operation by operation.
 
-The state machine tells how it went, and what each operation changed; what was read, and what was
-there before, is looked up in the history. An operation sees what those before it did, and nothing
-of those behind it: so what these changed is undone for it.
+The state machine returns only the branches taken and the number of keys that each operation
+changed. Read results and previous values come from the MVCC history. An operation sees the changes
+of earlier operations but not those of later ones, which are therefore reverted in its result.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 
 class Results:
-    """Goes through what was done, in order."""
+    """Builds one response by walking through the executed operations in order."""
 
     def __init__(self, member: Member, request: pb.TxnRequest, result: Result) -> None:
         self._member = member
@@ -42,15 +42,15 @@ class Results:
         counts = decode_counts(result.counts)
         self._counts = iter(counts)
         self._changes = _count_changes(request, iter(counts), succeeded=result.existed)
-        self._done = 0  # so many of these came from the operations that were gone through
+        self._done = 0  # the changes made by the operations visited so far
         self._context = ReadContext(after_write=self._changes > 0)
         self._replaced = Replaced(member.store, self._context)
 
     def answer(self) -> pb.TxnResponse | LargeResponse:
-        """Say it all; raises a NodeError, or an EtcdError if it is forgotten by now.
+        """Build the response. Raises a NodeError, or an EtcdError if the revision is compacted.
 
-        A NodeError says that nothing was done, and some make clients do it again: so none is raised
-        where something was, as when a right has been taken back since.
+        A NodeError means that nothing was written, and clients retry some of them. So none is
+        raised after a write, even if a permission has been revoked since.
         """
         header = self._member.header(self._revision)
         try:
@@ -119,12 +119,12 @@ class Results:
         return answer_range(request, self._header(), records, source, self._context)
 
     def _header(self) -> pb.ResponseHeader:
-        """Say the revision as the operation saw it: the one before, until something has changed."""
+        """Return the header of an operation. Before the first change it has the prior revision."""
         is_before_all = self._changes > 0 and not self._done
         return pb.ResponseHeader(revision=self._revision - is_before_all)
 
     def _take(self, count: int) -> list[Record] | Records:
-        """Give what the next changes have replaced, where there was something."""
+        """Return the previous records of the next ``count`` changes, where they exist."""
         return self._replaced.collect([(self._revision, self._done, self._done + count)])
 
     def _undone_after(self, done: int) -> dict[bytes, bytes | None]:
@@ -137,7 +137,7 @@ class Results:
 
 
 def _count_changes(request: pb.TxnRequest, counts: Iterator[int], *, succeeded: bool) -> int:
-    """Say how many keys were changed, by what each operation counts."""
+    """Return the number of changed keys, given the count of each operation."""
     changes = 0
     for each in request.success if succeeded else request.failure:
         count, kind = next(counts), each.WhichOneof("request")
@@ -146,7 +146,7 @@ def _count_changes(request: pb.TxnRequest, counts: Iterator[int], *, succeeded: 
         elif kind == "request_put":
             changes += 1
         else:
-            changes += count  # none of a range
+            changes += count  # 0 for a range
     return changes
 
 

@@ -1,7 +1,8 @@
-"""Changes as events of a watch: whose keys are in its range, and which its filters let through.
+"""Encodes changes as watch events, applying a watch's key range and filters.
 
-The node tells all that changes one key, or below one prefix. What etcd's clients ask for is nearly
-always just that; of any other range the format leaves out what is outside.
+The node reports the changes of one key or one prefix, which is what nearly all watches request. For
+any other range, the watch subscribes to the common prefix and its format drops the keys outside the
+range.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from anchor.fsm import Change
 
 ALL_BEHIND = b"\0"
-"""The ``range_end`` of a range without an end."""
+"""The ``range_end`` of an open-ended range."""
 
 _LEAST_KEY = b"\0"
 _DELETE = pb.Event.DELETE
@@ -69,13 +70,13 @@ class EventFormat(NamedTuple):
                 payload.add(revision, answer_of(event) if as_json else response.SerializeToString())
         yield from payload.pieces()
 
-    def reached(self, revision: int) -> bytes:  # noqa: ARG002 - it is told beside the payload
-        """Say nothing: few want to hear it, and each by its own number."""
+    def reached(self, revision: int) -> bytes:  # noqa: ARG002 - the revision is passed beside the payload
+        """Return no progress marker. Few watches want one, and each needs its own watch ID."""
         return b""
 
 
 def fill(found: pb.KeyValue, stored_key: bytes, record: bytes) -> None:
-    """Write down what a key holds, or held."""
+    """Fill a ``KeyValue`` from a stored record."""
     value = decode_value(record)
     found.key = stored_key[len(KEY_PREFIX) :]
     found.create_revision = value.create_revision
@@ -88,7 +89,7 @@ def fill(found: pb.KeyValue, stored_key: bytes, record: bytes) -> None:
 def asked_by(
     request: pb.WatchCreateRequest, *, as_json: bool = False
 ) -> tuple[Scope, EventFormat] | None:
-    """Say what a watch is to be told, and how; None if its range has no keys."""
+    """Return the scope and event format of a watch, or None if its range is empty."""
     key, range_end = request.key or _LEAST_KEY, request.range_end
     stored_key = KEY_PREFIX + key
     form = EventFormat(
@@ -112,7 +113,7 @@ def asked_by(
 
 
 def _shared(key: bytes, other: bytes) -> bytes:
-    """Give what both begin with, and so does all that is between them."""
+    """Return the common prefix of two keys, which every key between them has too."""
     size = 0
     while key[size : size + 1] == other[size : size + 1] != b"":
         size += 1

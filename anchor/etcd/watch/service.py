@@ -1,13 +1,13 @@
-"""``Watch``: any number of watches on one stream.
+"""The ``Watch`` RPC: any number of watches on one stream.
 
-Each follows the node's changes by itself, as one of HTTP does: while it keeps up it is told of them
-at once, and those of the same keys share what is written down. What a client has not read yet is
-little: then its watches fall behind, and read on from the history once it has. Three greenlets
-serve a stream:
+Each watch subscribes to the node's changes separately, like an HTTP watch. A *synced* watch gets
+changes as they are applied, and watches on the same keys share the encoded events. The send queue
+is small: when it is full, watches become *unsynced* and replay the history once the client has read
+the queue. Three greenlets serve a stream:
 
-- the call's own sends, and waits while the client does not read;
-- one does what the client asks for, in order;
-- one, while any watch is behind, takes them forward in turn, a part of the history each.
+- the call's own greenlet sends responses, and blocks while the client is not reading;
+- one handles the client's requests in order;
+- one, while any watch is unsynced, advances those watches round-robin by one chunk of history each.
 """
 
 from __future__ import annotations
@@ -42,19 +42,21 @@ if TYPE_CHECKING:
     from anchor.node.watch.fan_out import Scope
 
 PROGRESS_SECONDS = 300.0
-"""How long it is quiet before a watch with ``progress_notify`` is told that it missed nothing. With
-etcd it is twice that; but here the past is forgotten by itself, after 600 s if nobody says
-otherwise, and who comes back with the revision that it was told last shall find what follows."""
+"""The idle time after which a watch with ``progress_notify`` gets a progress notification.
+
+etcd uses twice this. anchor compacts history automatically, by default after 600 s, and a client
+must be able to resume from the last revision that it received.
+"""
 
 UNSENT_BYTES = 64 << 10
 """This many bytes of events may be queued for a client, or a reference to one larger payload."""
 
-LEADER_SECONDS = 1.0  # so long a new watch waits to hear how far the leader is
-LEADERLESS_SECONDS = 0.2  # and those without a leader, before they look again
-PROGRESS_TURNS = 100  # so long a request for progress waits for those who are being told
-UNSENT_ANSWERS = 100  # who has so many to read is not heard until then
+LEADER_SECONDS = 1.0  # how long a new watch waits for a read index
+LEADERLESS_SECONDS = 0.2  # retry interval of unsynced watches while there is no leader
+PROGRESS_TURNS = 100  # loop iterations that a progress request waits for a running fan-out
+UNSENT_ANSWERS = 100  # with more queued responses, the client's requests are not read
 
-ALL_WATCHES = -1  # whom an answer is about that is about none in particular
+ALL_WATCHES = -1  # the watch ID of a response that is not about one watch
 _RANGE_EMPTY = "mvcc: watcher range is empty"
 _NUMBER_TAKEN = "mvcc: duplicate watch ID provided on the WatchStream"
 _DENIED = "rpc error: code = PermissionDenied desc = etcdserver: permission denied"
@@ -62,7 +64,7 @@ _FORGOTTEN = "etcdserver: mvcc: required revision has been compacted"
 
 
 class Watching:
-    """The call."""
+    """The ``Watch`` service."""
 
     def __init__(self, member: Member, progress_seconds: float = PROGRESS_SECONDS) -> None:
         self.member = member
@@ -72,7 +74,7 @@ class Watching:
     def watch(
         self, requests: Iterator[pb.WatchRequest], send: Send, *, as_json: bool = False
     ) -> None:
-        """Tell of changes until the client is gone; raises an EtcdError if this node ends it.
+        """Serve a stream until the client disconnects. Raises an EtcdError if the node ends it.
 
         Responses with events reach ``send`` encoded: as protobuf, or as lines of the JSON gateway.
         """
@@ -81,7 +83,7 @@ class Watching:
 
 
 class _Stream:
-    """The watches of one client, and what it has not read yet."""
+    """The watches of one stream, and its queue of unsent responses."""
 
     def __init__(self, owner: Watching, send: Send, *, as_json: bool) -> None:
         self._owner = owner
@@ -100,15 +102,15 @@ class _Stream:
         self._has_news = Event()
         self._has_read_all = Event()
         self._behind: deque[Watcher] = deque()
-        self._leaderless: list[Watcher] = []  # behind too, but have read all there is
+        self._leaderless: list[Watcher] = []  # unsynced only because there is no leader
         self._has_behind = Event()
         self._catching_up: gevent.Greenlet[..., None] | None = None
         self._context = copy_context()
 
-    # ----------------------------------------------------------------- sending
+    # --- Sending ---
 
     def serve(self, requests: Iterator[pb.WatchRequest]) -> None:
-        """Do what the client asks for, and send it what there is."""
+        """Start handling requests, and send queued responses until the stream ends."""
         reading = spawn_on_behalf(self._read, requests)
         self._await_end()
         try:
@@ -169,12 +171,12 @@ class _Stream:
         self._has_news.set()
 
     def _say(self, answer: pb.WatchResponse, revision: int = 0) -> None:
-        """Send an answer without events, as of now or of a revision."""
+        """Queue a response without events, at this revision or else the current one."""
         answer.header.CopyFrom(self._member.header(revision))
         self._put(answer)
 
     def _tell(self, watcher: Watcher, payload: bytes, revision: int) -> None:
-        """Queue the events after ``watcher.known`` up to this revision."""
+        """Queue the events after ``watcher.revision``, up to this revision."""
         size = len(payload)
         if size > UNSENT_BYTES:
             if self._cache_use is None:
@@ -187,22 +189,22 @@ class _Stream:
         self._put(QueuedEvents(watcher, watcher.known, revision, size, payload))
         watcher.told()
 
-    # ----------------------------------------------------------------- for its watchers
+    # --- Callbacks from watchers ---
 
     def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
-        """Send these events; False if too much is on its way already."""
+        """Queue the events. Return False if the send queue is full."""
         if self._unsent_bytes and self._unsent_bytes + len(payload) > UNSENT_BYTES:
             return False
         self._tell(watcher, payload, revision)
         return True
 
     def report(self, watcher: Watcher, revision: int) -> None:
-        """Say that this one has missed nothing up to there."""
+        """Queue a progress notification for this watch."""
         self._say(pb.WatchResponse(watch_id=watcher.number), revision)
         watcher.told()
 
     def leave_behind(self, watcher: Watcher, payload: bytes = b"", revision: int = 0) -> None:
-        """Let it read on; it could not take this payload, which goes up to there."""
+        """Hand a watch to the catch-up greenlet. A payload that did not fit is cached for it."""
         watcher.keeps_up = False
         if payload:
             place = watcher.scope, watcher.form, watcher.known
@@ -210,11 +212,11 @@ class _Stream:
         self._behind.append(watcher)
         self._has_behind.set()
         if self._catching_up is None:
-            # Perhaps from the hub, which does not know who asks.
+            # This may run on the hub, which lacks the caller's identity.
             self._catching_up = gevent.spawn(self._context.copy().run, self._catch_up)
 
     def resume(self, watcher: Watcher) -> None:
-        """Have it told, now that what it wants comes next; or the node ends all who wait."""
+        """Subscribe a watch whose start revision is next, or whose wait the node has cancelled."""
         keeps_up = False
         if watcher.known <= self._store.revision:
             with suppress(NodeError):
@@ -222,14 +224,17 @@ class _Stream:
         if not keeps_up:
             self.leave_behind(watcher)
 
-    # ----------------------------------------------------------------- ending
+    # --- Termination ---
 
     def _await_end(self) -> None:
         if self._is_open:
             self._store.watches.call_at(NEVER, self._look)
 
     def _look(self) -> None:
-        """See why the node ends all watches: without a leader they wait, as etcd's do."""
+        """Handle the node cancelling all watches.
+
+        Without a leader they keep waiting, as in etcd.
+        """
         try:
             self._store.watches.check()
         except NoLeader:
@@ -238,7 +243,7 @@ class _Stream:
             self._fail(error)
 
     def _fail(self, why: Exception) -> None:
-        """End the stream, wherever its greenlet waits."""
+        """End the stream by raising the error in its greenlet."""
         error = refusal_of(why) if isinstance(why, NodeError) else why
 
         def end() -> None:
@@ -247,10 +252,10 @@ class _Stream:
 
         get_hub().loop.run_callback(end)
 
-    # ----------------------------------------------------------------- what the client asks for
+    # --- Requests from the client ---
 
     def _read(self, requests: Iterator[pb.WatchRequest]) -> None:
-        """Do it, in order. Who asks on and on without reading has to wait."""
+        """Handle requests in order. Pause while the client leaves many responses unread."""
         try:
             for request in requests:
                 kind = request.WhichOneof("request_union")
@@ -262,11 +267,11 @@ class _Stream:
                     self._report_all()
                 if len(self._unsent) > UNSENT_ANSWERS:
                     self._has_read_all.wait()
-        except Exception as error:  # noqa: BLE001 - whatever it is, it ends the call
+        except Exception as error:  # noqa: BLE001 - any error ends the call
             self._fail(error)
 
     def _create(self, request: pb.WatchCreateRequest) -> None:
-        """Begin a watch."""
+        """Create a watch, or queue a response that rejects it."""
         asked = asked_by(request, as_json=self._as_json)
         number, start = request.watch_id, request.start_revision
         why = ""
@@ -287,7 +292,7 @@ class _Stream:
             self._hear_from_leader()
         with suppress(NoLeader):  # a node that cannot apply must not report a stale revision
             self._store.watches.check()
-        # Nothing has changed at revision 1, which is that of an empty store.
+        # Revision 1 is the empty store and has no events.
         known = max(1, start - 1) if start else self._store.revision
         watcher = Watcher(self, number or self._free_number(), *asked, known)
         watcher.reports_after = self._owner.progress_seconds if request.progress_notify else 0.0
@@ -312,7 +317,7 @@ class _Stream:
         return self._next_number - 1
 
     def _hear_from_leader(self) -> None:
-        """Get as far as the cluster is: what was answered before is no news to who asked."""
+        """Catch up with the leader, so that a new watch skips writes acknowledged before it."""
         if self._store.leader_id is not None:
             with suppress(NodeError):
                 self._store.read(b"", Consistency.LINEARIZABLE, LEADER_SECONDS)
@@ -324,7 +329,7 @@ class _Stream:
             self._say(pb.WatchResponse(watch_id=number, canceled=True))
 
     def _report_all(self) -> None:
-        """Say how far all watches are, if they keep up."""
+        """Respond to a progress request, but only if all watches are synced."""
         watches = self._store.watches
         watches.tell()
         turns = 0
@@ -335,10 +340,10 @@ class _Stream:
         if keep_up and all(keep_up) and not watches.is_telling:
             self._say(pb.WatchResponse(watch_id=ALL_WATCHES), watches.revision)
 
-    # ----------------------------------------------------------------- those that are behind
+    # --- Unsynced watches ---
 
     def _follow(self, watcher: Watcher) -> bool:
-        """Have it told from now on, or once it cares; False if it has to read on first."""
+        """Subscribe a watch now or at its future start. Return False if it must catch up first."""
         watches = self._store.watches
         if watcher.known > self._store.revision:
             watches.call_at(watcher.known, watcher.arrive)
@@ -347,13 +352,13 @@ class _Stream:
             watcher.keeps_up = watches.follow(watcher, watcher.scope, watcher.form, watcher.known)
         except NoLeader:
             return False
-        except (Forbidden, Unauthenticated):  # it may no longer
+        except (Forbidden, Unauthenticated):  # its permission was revoked
             self._end(watcher, pb.WatchResponse(cancel_reason=_DENIED))
             return True
         return watcher.keeps_up
 
     def _catch_up(self) -> None:
-        """Take all who are behind forward in turn, until none is."""
+        """Advance the unsynced watches round-robin until none is left."""
         try:
             with self._owner.parts:
                 while self._behind or self._leaderless:
@@ -362,21 +367,22 @@ class _Stream:
                     watcher = self._behind.popleft()
                     if watcher.is_open and not self._follow(watcher):
                         self._advance(watcher)
-        except Exception as error:  # noqa: BLE001 - whatever it is, it ends the call
+        except Exception as error:  # noqa: BLE001 - any error ends the call
             self._fail(error)
         finally:
             self._catching_up = None
 
     def _await_leader(self) -> None:
-        """Wait a little, but for nobody who has something to read."""
+        """Pause before retrying the leaderless watches, unless another watch becomes unsynced."""
         self._has_behind.clear()
         self._has_behind.wait(LEADERLESS_SECONDS)
         self._behind.extend(self._leaderless)
         self._leaderless.clear()
 
     def _advance(self, watcher: Watcher) -> None:
-        """Send a part of the history, once the client has read what there was."""
-        if watcher.known == self._store.revision:  # and nobody is told without a leader
+        """Queue the next chunk of history, once the client has read the previous responses."""
+        # up to date, but it cannot subscribe without a leader
+        if watcher.known == self._store.revision:
             self._leaderless.append(watcher)
             return
         self._has_read_all.wait()
@@ -393,8 +399,9 @@ class _Stream:
             self._behind.append(watcher)
 
     def _forget(self, watcher: Watcher) -> None:
-        """End a watch: what it should be told next is forgotten."""
-        # Who begins there is told all; it may be that this one wanted to, and was not.
+        """Cancel a watch whose next events were compacted."""
+        # A watch from ``compact_revision`` must succeed, so that has to be after the revision that
+        # failed here.
         oldest = max(self._store.compacted, watcher.known + 2)
         self._end(watcher, pb.WatchResponse(compact_revision=oldest))
 

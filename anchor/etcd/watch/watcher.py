@@ -1,4 +1,4 @@
-"""One of the watches of a stream."""
+"""One watch of a watch stream."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ if TYPE_CHECKING:
 
 
 class Stream(Protocol):
-    """What a watcher calls of its stream. Nothing of it waits."""
+    """The methods that a watcher calls on its stream. None of them blocks."""
 
     def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
-        """Send these events; False if too much is on its way already."""
+        """Queue the events. Return False if the send queue is full."""
 
     def report(self, watcher: Watcher, revision: int) -> None:
-        """Say that this one has missed nothing up to there."""
+        """Queue a progress notification for this watch."""
 
     def leave_behind(self, watcher: Watcher, payload: bytes = b"", revision: int = 0) -> None:
-        """Let it read on; it could not take this payload, which goes up to there."""
+        """Let the watch catch up from history. ``payload`` has the events that did not fit."""
 
     def resume(self, watcher: Watcher) -> None:
-        """Have it told, now that what it wants comes next; or the node ends all who wait."""
+        """Subscribe a watch whose start revision is next, or whose wait the node has cancelled."""
 
 
 class Watcher:
-    """It is told of changes in its range: a :class:`anchor.node.watch.fan_out.Follower`.
+    """A subscriber of :mod:`anchor.node.watch.fan_out` for one etcd watch.
 
-    ``known`` is a revision up to which its client is told all, or begins to care.
+    All events up to ``revision`` have been queued for the client, or precede the watch's start.
     """
 
     __slots__ = (
@@ -56,32 +56,32 @@ class Watcher:
         self.scope = scope
         self.form = form
         self.known = known
-        self.reports_after = 0.0  # so many seconds without events; 0 if it never does
+        self.reports_after = 0.0  # idle seconds before a progress notification; 0 disables them
         self.is_open = True
         self.keeps_up = False
         self._told_at = time.monotonic()
 
     def leave(self, watches: Watches) -> None:
-        """Be told no more."""
+        """Unsubscribe from the node's changes."""
         self.is_open = self.keeps_up = False
         watches.leave(self, self.scope, self.form)
         watches.forget(self.arrive)
 
     def told(self) -> None:
-        """Note that something is sent."""
+        """Restart the idle time for progress notifications."""
         if self.reports_after:
             self._told_at = time.monotonic()
 
     def arrive(self) -> None:
-        """Begin: what it wants comes next, or the node ends all who wait."""
+        """Resume a watch that waited for a future revision. The node also calls this to cancel."""
         self._stream.resume(self)
 
-    # ----------------------------------------------------------------- as a Follower, on the hub
+    # --- Callbacks from the fan-out, on the hub ---
 
     def take(self, payload: bytes, revision: int) -> bool:
-        """Send it, unless the client is slow to read."""
+        """Queue the events. Return False, and become unsynced, if the send queue is full."""
         if payload:
-            # Nothing in its range changed since it was told last, but what is in here.
+            # The range has not changed between the last delivery and this payload.
             self.known = max(self.known, batch_at(payload).first_revision - 1)
             if not self._stream.offer(self, payload, revision):
                 self._stream.leave_behind(self, payload, revision)
@@ -92,10 +92,10 @@ class Watcher:
         return True
 
     def fall_behind(self, revision: int) -> None:
-        """Read on from there, or from where it began since."""
+        """Become unsynced, and catch up from this revision or from a later start revision."""
         self.known = max(self.known, revision)
         self._stream.leave_behind(self)
 
-    def end(self, why: NodeError) -> None:  # noqa: ARG002 - the stream asks for itself
-        """Be told no more, unless there is a leader again."""
+    def end(self, why: NodeError) -> None:  # noqa: ARG002 - the stream checks the cause itself
+        """Become unsynced because the node cancelled all watches; resume if a leader returns."""
         self._stream.leave_behind(self)
