@@ -1,148 +1,134 @@
-"""The replicated state machine: what the committed log makes of the keys.
+"""The replicated state machine: applies committed log entries to an MVCC key-value store.
 
-Pure: no clock, no chance, no disk of its own. Whatever it keeps, it keeps in the
-:class:`StateStore` it is given, and the same entries always leave the same bytes there, on every
-member. This page is its manual.
+It is deterministic and performs no I/O of its own. All durable state is in the :class:`StateStore`
+passed to it, and the same entries produce the same bytes on every member.
 
 The caller's duties, in order
 =============================
 
-1. **Before an entry**: gather commands with :func:`encode_command`, or what is quicker for writes,
-   and :func:`encode_batch`; no key twice in one batch. What came
-   from elsewhere goes through :func:`check_batch` *before* it is proposed: once committed, a
-   payload nobody understands stops every member. The leader that proposes a batch puts its
-   :func:`clock_suffix` behind it: milliseconds that pass while it leads, counted on from the
-   machine's ``clock_ms`` as it is once an entry of the leader's own term is applied.
-2. **Construct** ``StateMachine(store)``. It continues from the store's ``applied_index``.
-3. **Apply** committed entries, each once and in order, from ``applied_index + 1`` on: anything else
-   is refused (:class:`OutOfOrderError`). As many at a time as there are. Data, sessions, origins,
-   configuration, digest and applied index get into the store together or not at all: with each
-   call, or with every so many entries (``entries_a_write``), which saves much of the work. Then
-   call ``write_out`` before anybody else reads the store, or copies it; a store that is behind is
-   no harm by itself, since the log replays what it lacks. ``raft.Entry`` is what ``apply`` wants.
-   Who has time before the next entries are committed may ``prepare`` them: it changes nothing that
-   anybody sees, and leaves ``apply`` little to do.
-   A caller with an event loop sets ``max_apply_bytes`` and ``may_pause``. Then ``apply`` may return
-   fewer outcomes than entries, or none, and the caller passes the remaining entries again.
-4. **An error is final.** :class:`FsmError` from ``apply`` means that this member cannot follow the
-   log (a newer version's command, a damaged payload): stop the node, never skip. Whatever is
-   raised, the state machine is as it was before the call; so a call that failed for want of disk
-   space may be made again.
-5. **Let time pass**: when the leader's clock gets to ``nothing_ends_before_ms`` and no batch
-   comes by, it proposes an empty one, so that what has run out ends; and the next one at once
-   while the machine ``has_more_to_end``. While it ``has_ttls``, the leader proposes one every
-   second, so that the next leader continues from the right time.
-6. **Answer** the clients of the batches in which the outcome's ``origin`` is one's own.
-   ``replayed`` says that this copy of the batch did nothing. If the same number was seen applied
-   before, that was it, and its clients have their answer; if not, a later batch overtook it, and
-   it never happened.
-7. **Compare** ``digest_at(index)`` with other members' once in a while. Two that differ at the same
-   index have diverged, and the one that differs from the majority must stop.
+1. **Build the entry.** Encode commands with :func:`encode_command` (or the faster functions for
+   writes) and combine them with :func:`encode_batch`; a batch must not contain a key twice.
+   Validate batches from other nodes with :func:`check_batch` *before* proposing them, because a
+   committed payload that cannot be decoded stops every member. The leader appends
+   :func:`clock_suffix`: the machine's ``clock_ms`` after an entry of the leader's term was applied,
+   plus the milliseconds elapsed since.
+2. **Construct** ``StateMachine(store)``. It resumes from the store's ``applied_index``.
+3. **Apply** committed entries (``raft.Entry``) once each and in order from ``applied_index + 1``,
+   any number per call; anything else raises :class:`OutOfOrderError`. Data, sessions, origins,
+   configuration, digest and applied index reach the store atomically, either on every call or, more
+   cheaply, every ``entries_per_write`` entries. In the second case, call ``flush`` before other
+   code reads or copies the store. A store that lags is harmless, because the log is replayed.
+   ``prepare`` may execute entries before they are committed, without visible effect, which leaves
+   ``apply`` little to do. A caller with an event loop sets ``max_apply_bytes`` and ``may_pause``.
+   Then ``apply`` may return fewer outcomes than entries, or none, and the caller passes the
+   remaining entries again.
+4. **Treat** :class:`FsmError` **as fatal.** It means that this member cannot apply the log (a
+   command from a newer version, or a corrupt payload): stop the node and never skip the entry.
+   After any exception the state machine is unchanged, so a call that failed for lack of disk space
+   may be retried.
+5. **Advance the clock.** When the leader's clock reaches ``earliest_expiry_ms`` and no other batch
+   is pending, the leader proposes an empty batch to trigger expiry, and repeats that immediately
+   while ``has_more_to_expire``. While ``has_ttls``, it proposes one every second, so that the next
+   leader continues from the right time.
+6. **Respond** to the clients of batches whose ``origin`` is this node. ``replayed`` means that this
+   copy of the batch had no effect. If a batch with the same number was applied earlier, its clients
+   already have their responses. Otherwise a later batch overtook it, and it was never applied.
+7. **Compare** ``digest_at(index)`` with other members periodically. Members whose digests differ at
+   the same index have diverged, and the one that differs from the majority must stop.
 
-Reads (``get``) cost a store lookup and little else, and see exactly the applied entries.
-``list_keys`` looks through a store, or a view of one, in order.
+``get`` costs little more than a store lookup and reflects exactly the applied entries.
+``list_keys`` scans a store, or a view of one, in key order.
 
-Once, and only if
-=================
+Conditional and exactly-once writes
+===================================
 
-A write may carry a :class:`Condition`, judged when it is applied, so all members judge alike. It
-may be :class:`InSession` or :class:`ByKey`: then only its first copy does anything, and the others
-get that one's answer (``anchor.fsm.apply.sessions``, ``anchor.fsm.apply.idempotency``).
+A write may carry a :class:`Condition`, which is evaluated at apply time so that all members agree.
+It may also carry a :class:`SessionSequence` or an :class:`IdempotencyKey`. Then only its first copy
+takes effect, and duplicates get the cached result (``apply/sessions.py``,
+``apply/idempotency.py``).
 
-What ends
-=========
+Expiry
+======
 
-A key stays, unless its write says that it :class:`Ends`: so long after it was written last, or with
-a session (``anchor.fsm.apply.expiry``). That, sessions and what is remembered end by the machine's own
-clock, which nothing but the log moves, and never back. An election gives sessions and keys a
-grace period (``anchor.fsm.apply.lease_grace``). No change but such an end has a ``before`` that ``has_ended``.
+A key is permanent unless its write has a :class:`Lifetime`: a TTL from the last write, or a session
+(etcd's lease) to which it is attached (``apply/expiry.py``). Keys, sessions and idempotency keys
+expire by the state machine's clock, which only log entries advance and which never goes back. An
+election gives sessions and keys a grace period (``apply/lease_grace.py``). ``has_expired`` is true
+for a change's previous record only if that change was an expiry.
 
-A session's number alone, as etcd's clients know it, will do for what keeps it, what ends it and
-what ends with it: an id whose token is 0.
+A session ID whose token is 0 refers to the session by number alone, as etcd clients do. That is
+enough to renew it, close it and attach keys to it.
 
-Revisions, and the past
-=======================
+Revisions and history
+=====================
 
-Once a leader has put :func:`revisions_suffix` behind a batch, each change has a revision: one more
-than the last, and the same for all changes of a :class:`Transaction`. What a key was is kept until
-a :class:`Compact` has it forgotten (``anchor.fsm.mvcc.records``, ``history``, ``past``). ``recent`` has
-the newest changes in memory, for those who follow them. Whoever goes back in time, with a backup,
-has the log begin with a :class:`Leap`, so that no revision ever names two changes
-(``anchor.fsm.mvcc.revision_bump``). While a disk is short, a leader puts :func:`forgetful_suffix` behind its
-batches: then nothing is kept of the past.
+Once a leader has appended :func:`revisions_suffix` to a batch, each change has a revision, one
+higher than the last. All changes of a :class:`Transaction` share one revision. Old values are kept
+until a :class:`Compact` command discards them. ``recent`` caches the newest changes in memory for
+watchers. After a restore from backup the log starts with a :class:`BumpRevision`, so that no
+revision ever names two changes (``mvcc/revision_bump.py``). While disk space is low, the leader
+appends :func:`no_history_suffix` to its batches, and no history is kept.
 
-Who may do what
-===============
+Authorization data
+==================
 
-A session has the ``owner`` that it was opened with, for good; it means nothing here. Access records
-are kept under names, and mean nothing either: ``access`` gives all of them, and they are as they
-were while ``access_version`` is. :class:`SetAccess` changes some, if nobody else has
-meanwhile. They are in snapshots, backups and digests as all else is, and have no revisions. Only
-members that know revisions know this command too.
+A session keeps the ``owner`` that it was opened with. Access records are stored by name: ``access``
+returns them all, and they are unchanged as long as ``access_version`` is. :class:`SetAccess`
+updates them with a compare-and-swap on that version. The state machine interprets neither owners
+nor access records. Access records are included in snapshots, backups and digests, and have no
+revisions. ``SetAccess`` needs the same protocol version as revisions.
 
-The state, byte for byte
-========================
+Storage format
+==============
 
-One ordered key space, all integers big-endian:
+The state is one ordered key space. Integers are big-endian. Every record starts with a format byte,
+and an unknown format is an error.
 
 =====================  =========================================================================
-``k`` + key            ``01``, create_index, mod_index, version (8 bytes each), value; or ``02``,
-                       the same numbers, create_revision, mod_revision, value; or ``03`` with
-                       ttl_ms, since_ms and due_ms before the value, or ``04`` with a session's id
-``t`` + due_ms         + ``k`` + key: ``01``, for a key that ends by itself
-``l`` + session's id   + ``k`` + key: ``01``, for a key that ends with it
-``o`` + origin         ``01``, number of its last batch, index of the entry that held it
-``s`` + session's id   ``02``, how many answers it has (1 byte), ttl_ms, used_ms, used_at,
-                       sequence; the answers, the oldest first
-                       or ``03``, the same with longer answers; or ``04``, with how many keys it
-                       holds, and what their records take, before the answers; or ``05``, with
-                       the size of its owner's name (4 bytes), and this, behind these
-``i`` + key's digest   ``01``, expires_ms, answer; or ``02``, the same with a longer one
-``j`` + expires_ms     + key's digest: ``01``
-``mapplied``           ``01``, applied index, applied term, digest (16 bytes); or ``03``, the
-                       same, clock_ms, grace_ms, number of idempotency keys; or ``04``, all of
-                       that, revision, compacted, trimmed, written_bytes; or ``05``, with
-                       elected_ms too (``records.Applied``)
-``h`` + revision       the changes of an entry, the last of which has it (``mvcc/records.py``)
-``d`` + size of key    (4 bytes), ``k`` + key, 2**64 - 1 - revision: when it was deleted
-``mconfiguration``     ``01``, index of its entry, the newest configuration's payload
-``a`` + name           ``01``, an access record; ``maccess``: ``01``, how often they were changed
+``k`` + key            ``01``, create_index, mod_index, version (8 bytes each), value
+                       ``02``, the same numbers, create_revision, mod_revision, value
+                       ``03``, like 02 with ttl_ms, since_ms and due_ms before the value
+                       ``04``, like 02 with a session ID before the value
+                       ``83``, ``84``: in the history, a 03 or 04 record that expired
+``t`` + due_ms         + ``k`` + key: ``01``; the queue of keys with a TTL
+``l`` + session ID     + ``k`` + key: ``01``; the keys attached to a session
+``o`` + origin         ``01``, number of its last batch, index of that batch's entry
+``s`` + session ID     ``02``, result count (1 byte), ttl_ms, used_ms, used_index, sequence,
+                       cached results (oldest first)
+                       ``03``, like 02 with long results
+                       ``04``, like 03 with count and bytes of attached keys before the results
+                       ``05``, like 04 with the owner's length (4 bytes) and name after those
+``i`` + key digest     ``01``, expires_ms, cached result; ``02``, the same with a long result
+``j`` + expires_ms     + key digest: ``01``; the expiry queue of idempotency keys
+``mapplied``           ``01``, applied index, applied term, digest (16 bytes)
+                       ``03``, like 01 plus clock_ms, grace_ms, number of idempotency keys
+                       ``04``, like 03 plus revision, compacted, trimmed, written_bytes
+                       ``05``, like 04 plus elected_ms
+``h`` + revision       one entry's changes, keyed by their last revision (``mvcc/records.py``)
+``d`` + key length     (4 bytes), ``k`` + key, 2**64 - 1 - revision: a tombstone
+``mconfiguration``     ``01``, index of its entry, payload of the newest configuration
+``a`` + name           ``01``, an access record
+``maccess``            ``01``, the access version
 =====================  =========================================================================
 
-The past has ``83`` and ``84`` for values whose keys have ended.
+A cached result is the request's fingerprint (8 bytes), a flags byte (twice the status, plus 1 if
+the key existed), create_index, mod_index and version. A long result adds the revision and a
+transaction's per-operation counts, preceded by their length (2 bytes).
 
-An answer is a fingerprint of the request, 8 bytes; twice the status, plus 1 if the key existed, in
-1 byte; create_index, mod_index, version. A longer one has the revision too, and what each operation
-of a transaction did: how many bytes (2), and these.
+Modules
+=======
 
-Every record starts with its format. One this version does not know is an error, not a guess.
-
-The files
-=========
-
-=======================  ===========================================================================
-``machine.py``           the state machine itself
-``apply/batch.py``             what entries do, worked out before anything is changed
-``apply/context.py``           what all parts know of the entry that is being applied
-``apply/kv.py``            writes of keys
-``apply/txn.py``       transactions; ``transaction.py``: what they ask for
-``apply/sessions.py``          sessions, with ``encoding/session_records.py``
-``apply/lease_grace.py``             how elections delay the expiry of sessions and keys
-``apply/idempotency.py``   idempotency keys
-``encoding/cached_results.py``           what is remembered of a write that may be sent again
-``commands.py``          what an entry may ask for
-``encoding/commands.py``             that as bytes, with ``encoding/transactions.py``; ``encoding/fast_path.py``: usual writes
-``encoding/records.py``           what is in the store, as bytes
-``store.py``             what the machine needs of a store
-``write_buffer.py``         changes on their way there; ``overlay.py``: a store as it will be with them
-``listing.py``           which keys there are
-``apply/history.py``           what becomes of the past; ``mvcc/records.py``: its records
-``mvcc/reader.py``              reads it, with ``mvcc/read_ahead.py``
-``mvcc/recent_changes.py``            the newest changes, in memory
-``mvcc/revision_bump.py``            where revisions go on after a way back in time
-``apply/auth_records.py``            keeps access records
-``errors.py``            why a state machine cannot go on
-=======================  ===========================================================================
+===================  ===========================================================================
+``machine.py``       the state machine
+``commands.py``      command and result types; ``transaction.py``: transactions, their validation
+``apply/``           executes commands: writes, transactions, sessions, expiry, compaction
+``mvcc/``            stores and reads the history
+``encoding/``        the byte formats of commands and records
+``store.py``         the storage protocol
+``write_buffer.py``  buffers changes to the store; ``overlay.py``: iterates over both
+``listing.py``       lists keys; ``locks.py``: lists locks and their waiters
+``errors.py``        fatal errors
+===================  ===========================================================================
 """
 
 from __future__ import annotations

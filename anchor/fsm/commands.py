@@ -1,4 +1,4 @@
-"""What a log entry may ask of the state machine, and what comes of it."""
+"""The commands that a log entry may contain, and their results."""
 
 from __future__ import annotations
 
@@ -14,53 +14,51 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 PLACE_BITS = 20
-"""A session's number is where it was opened: the entry's index, and its place in the batch.
-
-Unless it was given another.
-"""
+"""A derived session number is the entry's index, followed by this many bits of batch position."""
 
 PLACES = 1 << PLACE_BITS
 
 SESSIONS_MAX = 100_000
-"""They lie in memory."""
+"""The limit on sessions, which are all kept in memory."""
 
 TTL_MS_MAX = 86_400_000
-"""Of a session, while there may be members that know no revisions."""
+"""The maximum session TTL while the cluster protocol predates revisions."""
 KEY_TTL_MS_MAX = 9_000_000_000_000
-"""Of a key that ends by itself, and of a session else: what etcd's leases may last."""
+"""The maximum TTL of a key or session otherwise. It equals etcd's maximum lease TTL."""
 
 OWNER_BYTES_MAX = 255
 
 SESSION_ID_BYTES = 16
-NUMBER_BYTES = 8  # of these
+NUMBER_BYTES = 8  # the session number, at the start of the ID
 ANY_TOKEN = 0
-"""No session has it. It stands for any: whoever knows a session's number alone says this."""
+"""A wildcard token that no session has, for clients that know only the session number."""
 
 _SESSION_ID = struct.Struct(">QQ")
 
 named: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
-"""Makes a NamedTuple of a tuple as its ``_make`` does, in half the time."""
+"""Builds a NamedTuple from a tuple like ``_make``, in half the time."""
 
 
 class Condition(NamedTuple):
-    """How a key has to be for a write of it to happen; every part that is set has to hold."""
+    """The precondition of a write. Every field that is set must hold."""
 
-    mod_indexes: tuple[int, ...] = ()  # one of these is its mod_index
+    mod_indexes: tuple[int, ...] = ()  # the key's mod_index must be one of these
     absent: bool = False
     present: bool = False
 
     def holds(self, mod_index: int) -> bool:
-        """Whether it holds for a key with this mod_index, 0 for one that is not there."""
+        """Return whether the condition holds for a key with this mod_index (0 if absent)."""
         if self.mod_indexes and mod_index not in self.mod_indexes:
             return False
         return not (self.absent and mod_index) and not (self.present and not mod_index)
 
 
 class InSession(NamedTuple):
-    """A write of a session (thesis §6.3): applied once for each sequence number, in their order.
+    """Makes a write exactly-once within a session, in sequence order (thesis §6.3).
 
-    The session is named by its id. So many answers are ``kept`` from then on, the one to this write
-    included: at least 1, at most ANSWERS_KEPT. The ``fingerprint`` tells one request from another.
+    ``session`` is the full session ID. ``kept`` is how many results the session caches afterwards,
+    including this one: 1 to MAX_CACHED_RESULTS. ``fingerprint`` detects a sequence number reused
+    for a different request.
     """
 
     session: bytes
@@ -70,10 +68,10 @@ class InSession(NamedTuple):
 
 
 class ByKey(NamedTuple):
-    """A write that is applied once for each key, of which this is the digest (16 bytes).
+    """Makes a write exactly-once per idempotency key, given as a 16-byte digest.
 
-    If the same request is remembered by the ``other_digest``, it was applied too: keys are not
-    called the same before a cluster knows its users, and after.
+    A matching request cached under ``other_digest`` also counts as applied, because a key's digest
+    changes when authentication is enabled.
     """
 
     digest: bytes
@@ -82,9 +80,9 @@ class ByKey(NamedTuple):
 
 
 class Ends(NamedTuple):
-    """When a key ends: ``ttl_ms`` after it was written last, or with the session of this id.
+    """Makes a key expire ``ttl_ms`` after its last write, or together with a session.
 
-    An id with ANY_TOKEN will do.
+    ``session`` is a session ID, whose token may be ANY_TOKEN.
     """
 
     ttl_ms: int = 0
@@ -92,7 +90,7 @@ class Ends(NamedTuple):
 
 
 class Write(NamedTuple):
-    """``key`` shall have ``value``, or not be there if that is None. It stays, unless it ends."""
+    """A put, or a delete if ``value`` is None. Without a lifetime the key is permanent."""
 
     key: bytes
     value: bytes | None
@@ -104,14 +102,14 @@ class Write(NamedTuple):
 WriteFields: TypeAlias = (
     "tuple[bytes, bytes | None, Condition | None, InSession | ByKey | Ends | None]"
 )
-"""The same without names, which take longer to make: so writes travel inside the machine.
+"""A Write as a plain tuple, which is faster to create. The state machine uses it internally.
 
-All but those that happen once to a key that ends.
+It cannot represent a write that is both deduplicated and expiring.
 """
 
 
 def named_write(fields: WriteFields) -> Write:
-    """Give the fields their names."""
+    """Convert plain fields to a Write."""
     key, value, condition, once = fields
     if isinstance(once, Ends):
         return Write(key, value, condition, None, once)
@@ -119,39 +117,39 @@ def named_write(fields: WriteFields) -> Write:
 
 
 class OpenSession(NamedTuple):
-    """Let there be one more session. Over the maximum, the one unused for longest makes room.
+    """Creates a session. At ``max_sessions``, the least recently used one is evicted.
 
-    None that holds keys does: if all do, this one is IMPOSSIBLE. It has the ``number`` that it is
-    given, or is REUSED if another one has it; 0: its place in the log. The ``owner`` is only kept:
-    whoever lets requests in judges by it.
+    Sessions with attached keys are never evicted; if all have keys, the status is ABORTED. A
+    ``number`` that is in use gives REUSED, and 0 derives the number from the log position.
+    ``owner`` is only stored, for the API layer to authorize requests with.
     """
 
     ttl_ms: int
     token: int
     max_sessions: int
     number: int = 0
-    owner: bytes = b""  # a user's name; empty: nobody's
+    owner: bytes = b""  # a user name, or empty
 
 
 class KeepAlive(NamedTuple):
-    """The session is still used."""
+    """Restarts a session's TTL."""
 
     session: int
     token: int = ANY_TOKEN
 
 
 class CloseSession(NamedTuple):
-    """The session is not needed any more."""
+    """Closes a session and deletes its attached keys."""
 
     session: int
     token: int = ANY_TOKEN
 
 
 class Compact(NamedTuple):
-    """Forget what was before ``revision``, and changes that are beyond the limits; 0 is none.
+    """Compacts the history before ``revision`` and beyond the retention limits. 0 disables each.
 
-    A change is beyond them when it is older than ``kept_ms`` and so many others came after it, or
-    when all that came since take ``kept_bytes``.
+    A change exceeds the limits when it is older than ``kept_ms`` and at least ``kept_revisions``
+    behind, or when the history from it onwards is larger than ``kept_bytes``.
     """
 
     revision: int = 0
@@ -161,19 +159,19 @@ class Compact(NamedTuple):
 
 
 class Leap(NamedTuple):
-    """The state is an older one: the past is forgotten, and revisions go on unseen.
+    """Compacts all history and jumps to an unused revision, after older state was restored.
 
-    ``by_clock`` says where: :mod:`anchor.fsm.mvcc.revision_bump`.
+    ``by_clock`` is the proposed revision: see :mod:`anchor.fsm.mvcc.revision_bump`.
     """
 
     by_clock: int
 
 
 class SetAccess(NamedTuple):
-    """Set access records, if nobody has since there was this ``version`` of them; b"" removes one.
+    """Updates access records atomically if their version is still ``version``.
 
-    Each is a name and what it says. All are set, or none: then the condition has failed. The
-    result's ``version`` is the one there is now.
+    Each change is a name and a record; an empty record deletes the name. On a version mismatch the
+    status is CONDITION_FAILED. The result's ``version`` is the current one.
     """
 
     version: int
@@ -186,43 +184,44 @@ Command: TypeAlias = (
 
 
 class Status(IntEnum):
-    """What became of a command. Whatever is not DONE changed no key.
+    """The status of a command. Only DONE can have changed a key.
 
-    Only the first two are answers that are remembered; the others leave no trace at all. The
-    numbers stand in records: they stay, below 8.
+    DONE, CONDITION_FAILED and ABORTED results are cached for deduplication; the others leave no
+    trace. The numbers are stored in records, so they must not change and must be below 8.
     """
 
     DONE = 0
     CONDITION_FAILED = 1
-    NO_SESSION = 2  # it has ended, or there never was one with this number and token
+    NO_SESSION = 2  # it has expired, or no session had this number and token
     SEQUENCE_GAP = 3  # an earlier write of the session is missing
-    SEQUENCE_FORGOTTEN = 4  # applied, and its answer was acknowledged or is too old
-    REUSED = 5  # the sequence number, or the key, was another request's; or the session's number
-    TOO_MANY_KEYS = 6  # are remembered already
-    IMPOSSIBLE = 7  # ``version`` is one of Impossible
+    SEQUENCE_FORGOTTEN = 4  # applied earlier, but its result is no longer cached
+    REUSED = 5  # another request used this sequence number, idempotency key or session number
+    TOO_MANY_KEYS = 6  # the limit on idempotency keys is reached
+    IMPOSSIBLE = 7  # ``version`` holds an AbortReason
 
 
 class Impossible(IntEnum):
-    """Why nothing of a transaction was done, or of a write of a key that ends."""
+    """Why a transaction, or a put of an expiring key, was aborted."""
 
-    NO_VALUE = 1  # a key that shall keep its value has none
-    TOO_LARGE = 2  # it would look at, or delete, more than one command may
-    FUTURE_REVISION = 3  # it reads what is not there yet
-    COMPACTED = 4  # it reads what is forgotten
-    NO_SESSION = 5  # a key shall end with one that has ended, or never was
-    SESSION_FULL = 6  # a session would hold more keys, or more in them, than one may
+    NO_VALUE = 1  # a put keeps the value or lifetime of a key that does not exist
+    TOO_LARGE = 2  # it would scan or delete more than one command may
+    FUTURE_REVISION = 3  # it reads a future revision
+    COMPACTED = 4  # it reads a compacted revision
+    NO_SESSION = 5  # a key's session does not exist
+    SESSION_FULL = 6  # a session would exceed its limit on attached keys or bytes
 
 
 class Result(NamedTuple):
-    """What one write did. ``existed``: the key had a value before.
+    """The result of a write or transaction.
 
-    ``create_index`` and ``version`` are the key's own now; both are 0 once it is deleted. If the
-    condition failed, all four say how the key was, 0 if it was not there. ``replayed``: this copy
-    of the write did nothing, and the answer is that of the first.
+    ``existed`` is whether the key had a value before. ``create_index`` and ``version`` describe the
+    key afterwards, and are 0 after a delete. If the condition failed, the first four fields
+    describe the unchanged key (0 if absent). ``replayed`` marks a duplicate that received the
+    cached result.
 
-    ``revision`` is that of the change, or of the state if there was none; 0 if none are counted.
-    Of a transaction ``existed`` says that all comparisons held, and ``counts`` what each operation
-    did: see ``decode_counts``.
+    ``revision`` is that of the change, or the current one if nothing changed; 0 if revisions are
+    disabled. For a transaction, ``existed`` is whether all comparisons held, and ``counts`` has the
+    per-operation results (see ``decode_counts``).
     """
 
     existed: bool
@@ -236,11 +235,11 @@ class Result(NamedTuple):
 
 
 ResultFields: TypeAlias = tuple[int, int, int, int, int, bytes]
-"""The same as numbers: twice the status, plus EXISTED if it did and REPLAYED if it was; the others.
+"""A Result as a plain tuple: flags, create_index, mod_index, version, revision and counts.
 
-Sessions remember hundreds of thousands of them. Python's collector passes over tuples of nothing
-but numbers; with a ``Status`` in each, it would hold everything else up for longer than an election
-takes.
+The flags are twice the status, plus EXISTED and REPLAYED. Sessions cache hundreds of thousands of
+results. The garbage collector stops tracking tuples of plain numbers; with a ``Status`` in each, a
+collection would pause the node for longer than an election takes.
 """
 
 EXISTED, REPLAYED = 1, 16
@@ -253,7 +252,7 @@ _FLAGS = {
 
 
 def result_of(did: ResultFields) -> Result:
-    """Give the numbers their names."""
+    """Convert plain fields to a Result."""
     flags, create_index, mod_index, version, revision, counts = did
     existed, status, replayed = _FLAGS[flags]
     fields = (existed, create_index, mod_index, version, status, replayed, revision, counts)
@@ -262,7 +261,7 @@ def result_of(did: ResultFields) -> Result:
 
 
 class SessionResult(NamedTuple):
-    """What a command about a session did: its number and how long it lives unused, or a status."""
+    """The result of a session command: the session's number and TTL, or an error status."""
 
     number: int
     ttl_ms: int
@@ -270,17 +269,18 @@ class SessionResult(NamedTuple):
 
 
 fingerprint_of: Callable[[bytes], int] = crc32
-"""Gives a serialized write's fingerprint, 32 bits: a client that sends another is told so.
+"""Returns a 32-bit fingerprint of an encoded write, to detect a retry with different content.
 
-It guards against mistakes, not against malice, and is taken of every write of a session.
+It guards against mistakes, not attacks, and must be fast because every write in a session needs
+one.
 """
 
 
 def session_id(number: int, token: int = ANY_TOKEN) -> bytes:
-    """What a session is called, 16 bytes: its number, and what makes it hard to guess."""
+    """Return the 16-byte session ID: the number, then the token that makes it hard to guess."""
     return _SESSION_ID.pack(number, token)
 
 
 def digest_of_key(idempotency_key: bytes) -> bytes:
-    """Digest of what a client calls its request, 16 bytes."""
+    """Return the 16-byte digest of an idempotency key."""
     return blake2b(idempotency_key, digest_size=16).digest()

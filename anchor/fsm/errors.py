@@ -1,19 +1,19 @@
-"""Why a state machine cannot go on."""
+"""Fatal errors of the state machine."""
 
 from __future__ import annotations
 
 
 class FsmError(Exception):
-    """This member cannot follow the log; its node must stop."""
+    """This member cannot apply the log, so its node must stop."""
 
 
 class OutOfOrderError(FsmError):
-    """An entry that does not follow the last applied one."""
+    """An entry does not follow the last applied one."""
 
 
 class MalformedPayloadError(FsmError):
-    """A payload that is damaged, or of a newer version than this one."""
+    """A payload is corrupt or was written by a newer version."""
 
 
 class MalformedStateError(FsmError):
-    """A record of the store that is damaged, or of a newer version than this one."""
+    """A stored record is corrupt or was written by a newer version."""

@@ -1,8 +1,7 @@
-"""What keys there are, in order, as they are asked for: below a prefix, a page at a time.
+"""Lists keys in order, by prefix and in pages.
 
-With a delimiter, all keys that have the same beginning up to the first one behind the prefix are
-one :class:`CommonPrefix`. It costs one look, however many they are: the rest is passed over by
-seeking behind it.
+With a delimiter, keys that are equal up to the first delimiter after the prefix collapse into one
+:class:`CommonPrefix`, as in S3. That costs one seek, however many keys it covers.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class KeyRange(NamedTuple):
-    """The keys that begin with ``prefix`` and come behind ``after``."""
+    """Selects the keys that start with ``prefix`` and sort after ``after``."""
 
     prefix: bytes = b""
     after: bytes = b""
@@ -33,7 +32,7 @@ class KeyRange(NamedTuple):
 
 
 class ListedKey(NamedTuple):
-    """One key, and what there is to know of it but for the value."""
+    """A key with its metadata, without the value."""
 
     name: bytes
     mod_index: int
@@ -41,25 +40,25 @@ class ListedKey(NamedTuple):
     size_bytes: int
     create_revision: int
     mod_revision: int
-    ending: Ending | None = None  # it stays
+    ending: Ending | None = None  # None if the key is permanent
 
 
 class CommonPrefix(NamedTuple):
-    """One or more keys that begin like this."""
+    """A prefix that stands for one or more keys in a listing."""
 
     name: bytes
 
 
 class Ordered(Protocol):
-    """The part of a ``StateStore`` that is needed here."""
+    """The part of ``StateStore`` that listing needs."""
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all keys that start with ``prefix``, from ``start`` on, in order, with records."""
+        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         ...
 
 
 def list_keys(store: Ordered, asked: KeyRange) -> Iterator[ListedKey | CommonPrefix]:
-    """Give what comes behind ``asked.after``, in order. Each step costs a few µs."""
+    """Yield the matching keys and common prefixes in order. Each item costs a few µs."""
     prefix, after, delimiter = asked
     stored_prefix = KEY_PREFIX + prefix
     start: bytes | None = KEY_PREFIX + after + b"\0" if after else b""
@@ -80,18 +79,18 @@ def list_keys(store: Ordered, asked: KeyRange) -> Iterator[ListedKey | CommonPre
 
 
 def entries_below(store: Ordered, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """Give all keys that begin with ``prefix`` and stay, in order, with their values.
+    """Yield the permanent keys with ``prefix`` and their values, in order, for an export.
 
-    Whoever writes those that end somewhere else would make them immortal.
+    Expiring keys are omitted, because importing them would make them permanent.
     """
     for stored_key, record in store.iterate(KEY_PREFIX + prefix):
-        unpack_header(record)  # or what it holds is a guess
+        unpack_header(record)  # raises if the record is malformed
         if not ends(record):
             yield stored_key[len(KEY_PREFIX) :], value_of(record)
 
 
 def _common_prefix(key: bytes, prefix: bytes, delimiter: bytes) -> bytes:
-    """Give the beginning that stands for this key; nothing if it stands for itself."""
+    """Return the common prefix that a key collapses into, or ``b""`` if it is listed itself."""
     if not delimiter or not key.startswith(prefix):
         return b""
     at = key.find(delimiter, len(prefix))
@@ -99,6 +98,6 @@ def _common_prefix(key: bytes, prefix: bytes, delimiter: bytes) -> bytes:
 
 
 def _behind(stored_prefix: bytes) -> bytes:
-    """Give the first key behind all that begin with this; they all begin with KEY_PREFIX."""
+    """Return the first stored key after all that start with ``stored_prefix``."""
     kept = stored_prefix.rstrip(b"\xff")
     return kept[:-1] + bytes((kept[-1] + 1,))

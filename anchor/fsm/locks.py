@@ -1,9 +1,9 @@
-"""Which locks are held, by whom, and who waits: the state machine knows keys and sessions alone.
+"""Lists locks with their holders and waiters, derived from keys and sessions.
 
-Whoever wants the lock ``nightly`` opens a session for it, and puts a key that ends with it: below
-``nightly/``, called like the number of the session (:mod:`anchor.client.core.lock_protocol`). So a look at one
-key of each session finds them all, whatever else there is. The keys of a line stand in the order in
-which they were made, and whose is first has the lock.
+To acquire the lock ``nightly``, a client opens a session and attaches the key ``nightly/<session
+number>`` to it (:mod:`anchor.client.core.lock_protocol`). Reading one key per session therefore
+finds all locks, however many other keys exist. A lock's keys form a queue ordered by create
+revision, and the first one holds the lock.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from anchor.fsm.store import StateStore
 
 VALUE_BYTES_MAX = 1024
-"""Of what somebody in line says of himself. A longer value is for who reads that key."""
+"""Longer values of queue entries are omitted from the listing; clients can read the key."""
 
 _KEY_AT = len(HELD_PREFIX) + SESSION_ID_BYTES
 _BEHIND_KEYS = bytes((KEY_PREFIX[0] + 1,))
@@ -29,7 +29,7 @@ _NUMBER_BYTES = 8
 
 
 class PlaceInLine(NamedTuple):
-    """A key that stands in line; ``token`` is the revision that made it.
+    """One key in a lock's queue. ``token``, the fencing token, is its create revision.
 
     ``value`` is None if it is too long.
     """
@@ -41,17 +41,17 @@ class PlaceInLine(NamedTuple):
 
 
 class Lock(NamedTuple):
-    """Who has it, and behind that one who waits, in order."""
+    """A lock's queue: the holder, followed by the waiters in order."""
 
     name: bytes
     line: list[PlaceInLine]
 
 
 def list_locks(store: StateStore, asked: KeyRange) -> Iterator[Lock | None]:
-    """Give the locks whose names are in this range, in order.
+    """Yield the locks whose names match the query, in order.
 
-    Before and between them it gives None, as often as it has looked at something. It costs a few µs
-    for each session that holds keys, however many.
+    None is yielded after each store access, so that the caller can yield to its event loop. The
+    cost is a few µs per session with attached keys, regardless of how many it has.
     """
     lines: dict[bytes, list[bytes]] = {}
     for name, key in _places(store):
@@ -67,16 +67,16 @@ def list_locks(store: StateStore, asked: KeyRange) -> Iterator[Lock | None]:
 
 
 def _places(store: StateStore) -> Iterator[tuple[bytes, bytes]]:
-    """Give the first key of each session that holds any, and before it the name of its lock.
+    """Yield the lock name and first key of each session that has attached keys.
 
-    The name is empty if the key stands in no line.
+    The name is empty if the key is not a lock key.
     """
     start: bytes | None = HELD_PREFIX
     while start is not None:
         begin, start, last = start, None, b""
         for held_key, _ in store.iterate(HELD_PREFIX, begin):
             holder = held_key[:_KEY_AT]
-            if holder == last:  # there may be thousands
+            if holder == last:  # skip this session's other keys; there may be thousands
                 start = holder + _BEHIND_KEYS
                 break
             last = holder

@@ -1,9 +1,9 @@
-"""The state machine itself.
+"""The state machine: applies entries atomically and serves reads.
 
-What entries do is worked out in a :class:`Draft`. Only when the store has taken the whole draft do
-the state machine's own fields follow; an error on the way leaves everything as it was.
+Entries are first executed into a :class:`StagedEntries`. The machine's own fields change only after
+the store has accepted all staged changes, so an error leaves everything unchanged.
 
-A draft may be begun before its entries are committed (``prepare``), while a leader waits for that.
+``prepare`` can stage entries while the leader is still waiting for them to commit.
 """
 
 from __future__ import annotations
@@ -42,11 +42,11 @@ LARGE_ENTRY_PAUSES = 3
 the caller may come back before it has polled its sockets, and after encoding the history."""
 
 MOST_AT_ONCE, MOST_BYTES_AT_ONCE = 500, 1 << 20
-"""So much of a range is read in one go."""
+"""The most keys and bytes that ``get_range`` returns."""
 
 
 class Position(NamedTuple):
-    """How far a store is: the last entry it has, and the configuration that was in force then."""
+    """A store's last applied entry and the configuration at that entry."""
 
     last_index: int
     last_term: int
@@ -55,7 +55,7 @@ class Position(NamedTuple):
 
 
 def position_of(store: StateStore) -> Position:
-    """Read it, and nothing else. Some µs."""
+    """Read a store's position without loading a state machine. Takes a few µs."""
     applied = _applied_of(store)
     index, configuration = _configuration_of(store)
     return Position(applied.last_index, applied.last_term, configuration, index)
@@ -77,9 +77,10 @@ NO_CHANGES: Mapping[bytes, bytes | None] = MappingProxyType({})
 
 
 class StateMachine:
-    """Applies the log to a store, and reads from it. See the package's manual.
+    """Applies the log to a store and reads from it. See :mod:`anchor.fsm`.
 
-    ``entries_a_write``: so many entries may go to the store together, to save it most of the work.
+    Up to ``entries_per_write`` entries are buffered and written to the store together, which is
+    much cheaper.
     """
 
     def __init__(self, store: StateStore, entries_a_write: int = 1) -> None:
@@ -93,11 +94,11 @@ class StateMachine:
         self.load(store)
 
     def load(self, store: StateStore) -> None:
-        """Be as this store has it, and go on with it: a snapshot takes the place of the state."""
+        """Replace all state with that of ``store``, as after installing a snapshot."""
         self._store = Unwritten(store)
         applied = _applied_of(store)
         self._follow(applied)
-        self._stored_index = applied.last_index  # the last entry that the store has
+        self._stored_index = applied.last_index  # the last entry written to the store
         self.configuration_index, self.configuration = _configuration_of(store)
         # Ordered by the index of the last batch, the oldest first: an origin moves to the end
         # when a batch of it is applied.
@@ -106,45 +107,45 @@ class StateMachine:
         self._keys = RememberedKeys.load(applied.remembered_keys)
         self._line = Line.load(store)
         self.access_version = access_version_of(store)
-        # Whether some of what was due is left to the next entry.
+        # Whether some keys or sessions that are due were left for the next entry.
         second_ms = self.clock_ms - self.clock_ms % EXPIRY_MS
         self.has_more_to_end = self.revision > 0 and self.nothing_ends_before_ms <= second_ms
         self._prepared: Draft | None = None
         self._pauses = 0  # since entries were last applied
-        # The digest after index i stands at i % DIGESTS_KEPT, with i beside it.
+        # A ring buffer of (index, digest after that index).
         self._digests: list[tuple[int, bytes]] = [(-1, b"")] * DIGESTS_KEPT
         self._digests[applied.last_index % DIGESTS_KEPT] = (applied.last_index, applied.digest)
         self.recent = RecentChanges(applied.revision)
         self._past = Past(self._store)
 
     def get(self, key: bytes) -> KeyValue | None:
-        """Give what ``key`` holds after the last applied entry. A few µs."""
+        """Return the current value and metadata of ``key``, or None. Takes a few µs."""
         record = self._store.get(b"k" + key)
         return None if record is None else records.decode_value(record)
 
     def get_records(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """Give the records of keys; ``decode_value`` reads them. 1 µs each."""
+        """Return the raw records of keys, for ``decode_value``. Takes 1 µs per key."""
         return self._store.get_many([b"k" + key for key in keys])
 
     def deleted_before(self, key: bytes, revision: int) -> int | None:
-        """Give when a key was deleted last, up to a revision; None if that is forgotten."""
+        """Return the key's last deletion at or before ``revision``; None if none is retained."""
         return self._past.deleted_before(b"k" + key, revision + 1)
 
     def get_first(self, prefix: bytes) -> bytes | None:
-        """Give the first key below a prefix; None if there is none. Some µs."""
+        """Return the first key with ``prefix``, or None. Takes a few µs."""
         found = next(self._store.iterate(b"k" + prefix), None)
         return None if found is None else found[0][1:]
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
-        """Give what ``key`` held at a revision, from ``compacted`` on. At worst some ms."""
+        """Return the value of ``key`` at an uncompacted revision. Takes a few ms at worst."""
         record = self.record_as_of(key, revision)
         return None if record is None else records.decode_value(record)
 
     def record_as_of(self, key: bytes, revision: int) -> bytes | None:
-        """Return what ``get_as_of`` does, as a record that is not decoded."""
+        """Like ``get_as_of``, but return the raw record."""
         stored_key = b"k" + key
         if revision >= self.recent.since:
-            # Before its first change since then it was what it was; there may be none.
+            # Undo the key's changes since that revision, if there are any.
             record = self._store.get(stored_key)
             for changes in self.recent.after(revision):
                 for changed_at, each, _, previous in reversed(changes):
@@ -154,9 +155,9 @@ class StateMachine:
         return self._past.get(stored_key, revision)
 
     def get_between(self, span: Span, revision: int) -> list[tuple[bytes, bytes]] | None:
-        """Give the keys of a span with their records, as of a revision. At most a millisecond.
+        """Return the keys and records in a range as of a revision, within a millisecond.
 
-        None if there is too much of them, or what they were has to be looked for.
+        Returns None if the range is too large or the revision is older than the recent changes.
         """
         undone = self.undone(revision)
         if undone is None:
@@ -174,16 +175,17 @@ class StateMachine:
         return found
 
     def undone(self, revision: int) -> dict[bytes, bytes | None] | None:
-        """Give the records that stored keys had at a revision, of all that have changed since.
+        """Return the records at ``revision`` of all stored keys that have changed since.
 
-        None if they have to be looked for. What is known here the store may have forgotten.
+        Returns None if the revision is older than the recent changes. These may include revisions
+        that are compacted in the store.
         """
         return self.recent.undone(revision) if revision >= self.recent.since else None
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
-        """Give the keys that changed at a revision, in order, with the records that they had.
+        """Return the keys that changed at a revision, in order, with their previous records.
 
-        It has to be remembered, as must be the one before.
+        That revision and the one before it must be readable.
         """
         if revision > self.recent.since:
             for changes in self.recent.after(revision - 1):
@@ -197,11 +199,14 @@ class StateMachine:
         ]
 
     def remembers(self, revision: int) -> bool:
-        """Whether it can be read here, though perhaps nowhere else: what was just done can."""
+        """Return whether this member can read the revision, perhaps only from recent changes."""
         return revision >= min(self.compacted, self.recent.since)
 
     def tells_after(self, revision: int) -> bool:
-        """Whether all changes after one are here: those of ``compacted`` itself may be."""
+        """Return whether all changes after ``revision`` are available.
+
+        The changes at the compaction revision itself may still be stored.
+        """
         if self.remembers(revision) or revision + 1 != self.compacted:
             return self.remembers(revision)
         entry = self._past.entry_after(revision)
@@ -210,9 +215,10 @@ class StateMachine:
     def changes_after(
         self, revision: int, wants: Callable[[bytes], bool]
     ) -> Iterator[tuple[int, list[Change]]]:
-        """Give later changes of wanted keys in order, those of one revision together.
+        """Yield the changes to matching keys after ``revision``, never splitting a revision.
 
-        With them comes the revision up to which these are all. Nothing may be applied meanwhile.
+        Each group comes with the revision up to which the output is complete. No entry may be
+        applied during the iteration.
         """
         if revision < self.recent.since:
             yield from self._past.changes_after(revision, wants)
@@ -224,56 +230,56 @@ class StateMachine:
             )
 
     def forgets_with(self, limits: Compact) -> bool:
-        """Whether this command would forget or remove anything now. Some µs."""
+        """Return whether the command would compact or remove anything now. Takes a few µs."""
         return would_forget(self._store, self._applied, limits)
 
     def history_bytes(self) -> int:
-        """Give what the past takes. Some µs."""
+        """Return the uncompressed size of the history. Takes a few µs."""
         return history_bytes(self._store, self._applied)
 
     def forgotten(self) -> tuple[int, tuple[bytes, bytes]]:
-        """Give what the past took that is removed by now, and the range of keys it was in."""
+        """Return the total bytes of history removed so far, and the key range that held them."""
         applied = self._applied
         return applied.written_bytes - self.history_bytes(), forgotten_keys(applied)
 
     def last_number(self, origin: int) -> int:
-        """Give the number of the last batch of an origin that was applied; 0 if none is known."""
+        """Return the number of an origin's last applied batch, or 0 if none is known."""
         seen = self._origins.get(origin)
         return 0 if seen is None else seen.number
 
     @property
     def session_count(self) -> int:
-        """How many sessions there are."""
+        """The number of sessions."""
         return self._sessions.count
 
     def session(self, number: int) -> KnownSession | None:
-        """Give the session that has this number."""
+        """Return the session with this number, or None."""
         if self._sessions.has_changes:
-            self._put_back()  # or it would be as it may never come to be
+            self._put_back()  # prepared changes may never be committed
         called = self._sessions.id_of(number)
         if called is None:
             return None
         return self._sessions.described(called, self._applied.grace)
 
     def sessions(self) -> list[KnownSession]:
-        """Give all there are, those that end first before others. 1 µs each."""
+        """Return all sessions, ordered by expiry time. Takes 1 µs per session."""
         self._put_back()
         grace = self._applied.grace
         known = [self._sessions.described(each, grace) for each in self._sessions.ids()]
         return sorted(known, key=attrgetter("end_ms", "id"))
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
-        """Give the keys that end with the session of this id, in order: some ms where many do."""
+        """Return the keys attached to a session ID, in order. Takes a few ms if there are many."""
         prefix = records.HELD_PREFIX + session + records.KEY_PREFIX
         return [key[len(prefix) :] for key, _ in self._store.iterate(prefix)]
 
     def access(self) -> dict[bytes, bytes]:
-        """Give all access records by their names: those of ``access_version``. 1 µs each."""
+        """Return all access records by name, as of ``access_version``. Takes 1 µs per record."""
         return access_records(self._store)
 
     @property
     def nothing_ends_before_ms(self) -> int:
-        """Nothing ends, nor is forgotten, before the clock says so; a lower bound."""
+        """A lower bound on the next expiry of a key, session or idempotency key."""
         return min(
             self._sessions.none_ends_before_ms,
             self._keys.none_ends_before_ms,
@@ -287,47 +293,47 @@ class StateMachine:
 
     @property
     def limits_grace(self) -> bool:
-        """Whether an election gives a limited grace period: see :mod:`anchor.fsm.apply.lease_grace`."""
+        """Whether elections give only a limited grace period (``apply/lease_grace.py``)."""
         return self._applied.elected_ms > 0
 
     def ends_at_ms(self, ending: Ending) -> int | None:
-        """Give when a key that has this ends if nothing happens; None if its session has ended."""
+        """Return when a key expires unless it is renewed, or None if its session is gone."""
         grace = self._applied.grace
         if ending.ttl_ms:
             return grace.expiry_ms(ending.since_ms, ending.ttl_ms)
         return self._sessions.end_ms(ending.session, grace)
 
     def digest_at(self, index: int) -> bytes | None:
-        """Give the digest after the entry at ``index``, if that is among the last few thousand.
+        """Return the digest after the entry at ``index``, or None if it is no longer retained.
 
-        After a restart only the newest is known.
+        The last few thousand are retained, but only the newest survives a restart.
         """
         found, digest = self._digests[index % DIGESTS_KEPT]
         return digest if found == index else None
 
     def prepare(self, entries: Sequence[AppliedEntry]) -> None:
-        """Work out what ``apply`` will do with these entries, if they are the next: ahead of time.
+        """Stage the next entries ahead of ``apply``, even if they are not committed yet.
 
-        They may not be committed yet, nor ever be. Nothing shows of it, and nothing is raised:
-        ``apply`` does both, and begins anew if it gets other entries.
+        This has no visible effect and raises nothing. If ``apply`` receives other entries, it
+        discards the staged work.
         """
         if self._prepared is not None or not entries or entries[0].index != self.applied_index + 1:
             return
         try:
             if 2 * (self.applied_index - self._stored_index) >= self._entries_a_write:
-                self.write_out()  # or one of the next would have to, while clients wait for it
+                self.write_out()  # now, rather than later while clients wait
             self._prepared = self._draft()
             self._extend(self._prepared, entries)
-        except Exception:  # noqa: BLE001 - the same will come up again, if it ever matters
+        except Exception:  # noqa: BLE001 - ``apply`` raises it again if the entries commit
             self._put_back()
 
     def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
-        """Apply ``entries``, which follow the last applied one, as one change.
+        """Atomically apply ``entries``, which must follow the last applied one.
 
-        Gives an outcome for each command entry and None for the others. Raises FsmError when an
-        entry cannot be applied, and whatever the store raises; nothing has changed then. Entries
-        beyond ``max_apply_bytes`` are not applied and have no outcome. With ``may_pause``, a
-        call may apply nothing and return no outcome: call it again with the same entries.
+        Returns an outcome for each command entry and None for the others. If an entry cannot be
+        applied (FsmError) or the store raises, nothing changes. Entries beyond ``max_apply_bytes``
+        are not applied and have no outcome. With ``may_pause``, a call may apply nothing and return
+        no outcome: call it again with the same entries.
         """
         if not entries:
             return []
@@ -342,7 +348,7 @@ class StateMachine:
                 return []
             draft.history.complete()
             applied = draft.applied
-            # What is replaced goes into the store once more.
+            # Replaced records are written again, as history.
             size_bytes = applied.written_bytes - self._applied.written_bytes + draft.payload_bytes
             self._change(draft.finish(), applied, size_bytes)
         except BaseException:
@@ -354,7 +360,7 @@ class StateMachine:
         return draft.outcomes
 
     def _pause(self, draft: Draft) -> None:
-        """Keep the draft for the next call. Nothing of it is visible until then."""
+        """Keep the staged entries for the next call. They are not visible until then."""
         self._pauses += 1
         if self._pauses == LARGE_ENTRY_PAUSES:
             draft.history.complete()
@@ -372,15 +378,15 @@ class StateMachine:
         return Draft(self._store, self._applied, self._origins, self._sessions, ends)
 
     def _put_back(self) -> None:
-        """Have nothing prepared. Only the sessions are to be put back: all else is in the draft."""
-        if self._pauses:  # the work starts again only once, so that it always finishes
+        """Discard the prepared entries. Only the sessions need an undo."""
+        if self._pauses:  # the work restarts only once, so that it always finishes
             self._pauses = LARGE_ENTRY_PAUSES
         if self._prepared is not None:
             self._prepared = None
             self._sessions.undo()
 
     def write_out(self) -> None:
-        """Have the store hold all that is applied: before anybody else looks into it."""
+        """Write all buffered changes to the store. Call this before other code reads the store."""
         self._put_back()
         if self._stored_index != self.applied_index:
             self._write(self._applied)
@@ -388,7 +394,7 @@ class StateMachine:
     def _change(
         self, changes: dict[bytes, bytes | None], applied: Applied, size_bytes: int
     ) -> None:
-        """Give the store these changes too, at once or with later ones."""
+        """Buffer the changes, or write them with the earlier ones if the buffer is full."""
         may_wait = applied.last_index - self._stored_index < self._entries_a_write
         if may_wait and self._store.add(changes, size_bytes):
             self._sessions.keep_changes()
@@ -396,14 +402,14 @@ class StateMachine:
             self._write(applied, changes)
 
     def _write(self, applied: Applied, changes: Mapping[bytes, bytes | None] = NO_CHANGES) -> None:
-        """Write all there is, with the record that says how far it goes, or nothing."""
+        """Atomically write the buffered and new changes, the sessions and the applied state."""
         applied_record = {records.APPLIED_KEY: records.encode_applied(applied)}
         self._store.write({**changes, **self._sessions.changes(), **applied_record})
         self._sessions.stored(applied.last_index)
         self._stored_index = applied.last_index
 
     def _accept(self, draft: Draft, applied: Applied) -> None:
-        """Follow the draft, which is kept now."""
+        """Update the in-memory state from staged entries that the store has accepted."""
         for index, digest in draft.digests:
             self._digests[index % DIGESTS_KEPT] = (index, digest)
         if not self.revision:
@@ -432,7 +438,7 @@ class StateMachine:
 
 
 def _load_origins(store: StateStore) -> dict[int, Origin]:
-    """Read the origins, the one heard of longest ago first."""
+    """Read the origins, least recently applied first."""
     start = len(records.ORIGIN_PREFIX)
     loaded = [
         (int.from_bytes(key[start:], "big"), records.decode_origin(record))

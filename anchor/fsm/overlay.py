@@ -1,4 +1,4 @@
-"""A store as it will be, with changes that it has not got yet."""
+"""Iterates over a store merged with changes that have not been written to it yet."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ def overlaid(
     prefix: bytes,
     start: bytes,
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Iterate over a store, from ``start`` on, as if it had the changes; None is a deletion."""
+    """Iterate over ``prefix`` from ``start`` as if ``changes`` were applied; None is a deletion."""
     start = max(prefix, start)
     ours = [key for key in changes if key.startswith(prefix) and key >= start]
     if not ours:

@@ -1,4 +1,4 @@
-"""What the state machine needs of whatever keeps its state."""
+"""The storage protocol that the state machine needs."""
 
 from __future__ import annotations
 
@@ -9,20 +9,20 @@ if TYPE_CHECKING:
 
 
 class StateStore(Protocol):
-    """An ordered map of bytes that takes many changes at once, or none of them."""
+    """An ordered map of bytes with atomic batch writes."""
 
     def get(self, key: bytes) -> bytes | None:
-        """Give the record at ``key``."""
+        """Return the record at ``key``, or None."""
         ...
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Give the records at all these keys, in their order."""
+        """Return the records at ``keys``, in the same order."""
         ...
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Make all changes or none; None deletes, whether it was there or not."""
+        """Apply all changes atomically. None deletes a key, whether or not it exists."""
         ...
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all keys that start with ``prefix``, from ``start`` on, in order, with records."""
+        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         ...

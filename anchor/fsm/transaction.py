@@ -1,7 +1,7 @@
-"""Transactions as they are asked for: comparisons, and one of two lists of operations.
+"""Transaction types, with etcd's semantics, and their validation.
 
-They can do what etcd's can. What makes no sense whatever the keys hold is found here, before
-anything is proposed: all members refuse the same.
+Transactions that are invalid regardless of the stored data are rejected here before they are
+proposed, so that all members reject the same ones.
 """
 
 from __future__ import annotations
@@ -14,20 +14,20 @@ if TYPE_CHECKING:
     from anchor.fsm.commands import ByKey, Ends, InSession
 
 MOST_OPERATIONS = 128
-"""Of each list; a nested transaction gets what the longest list around it leaves."""
+"""The limit per list. A nested transaction gets what its parent's longest list leaves over."""
 
 MOST_STEPS = 8000
-"""Of all lists together, nested ones too: what each did is remembered, in 64 KiB at most."""
+"""The limit on all operations, including nested ones, so that their cached counts fit in 64 KiB."""
 
 MOST_KEYS = 10_000
-"""So many keys one transaction may look at, or delete, by ranges."""
+"""The most keys that one transaction may scan or delete through ranges."""
 
 ALL_BEHIND = b"\0"
-"""The end of a range that has none."""
+"""The ``range_end`` that selects all keys from the start key on, as in etcd."""
 
 
 class Relation(IntEnum):
-    """How what a key has must compare to what is wanted. The numbers are etcd's."""
+    """A comparison operator. The numbers are etcd's."""
 
     EQUAL = 0
     GREATER = 1
@@ -36,9 +36,9 @@ class Relation(IntEnum):
 
 
 class Target(IntEnum):
-    """What of a key is compared. The numbers are etcd's, but for the last.
+    """The attribute of a key to compare. The numbers are etcd's, except for MOD_INDEX.
 
-    LEASE is the number of the session with which it ends, taken as one with a sign; 0: of none.
+    LEASE is the signed number of the session that the key is attached to, or 0.
     """
 
     VERSION = 0
@@ -50,7 +50,7 @@ class Target(IntEnum):
 
 
 class Comparison(NamedTuple):
-    """Holds if it does for all keys of a range; a key that is not there has 0 in all numbers."""
+    """A condition on every key in a range. All numbers of an absent key are 0."""
 
     key: bytes
     target: Target
@@ -60,9 +60,10 @@ class Comparison(NamedTuple):
 
 
 class Store(NamedTuple):
-    """``key`` shall have ``value``; None: the one that it has.
+    """Sets a key. A ``value`` of None keeps the current value.
 
-    It stays, unless it ``ends``. ``keeps_ends``: it is as it was about that, and has to be there.
+    The key is permanent unless it has a ``lifetime``. With ``keeps_lifetime``, the key must exist
+    and keeps its current TTL or session.
     """
 
     key: bytes
@@ -72,7 +73,7 @@ class Store(NamedTuple):
 
 
 class DeleteRange(NamedTuple):
-    """Delete a key, or all from it up to ``range_end``: of these the first ``limit``, if any."""
+    """Deletes a key or the range up to ``range_end``; at most ``limit`` keys unless that is 0."""
 
     key: bytes
     range_end: bytes = b""
@@ -80,7 +81,7 @@ class DeleteRange(NamedTuple):
 
 
 class Range(NamedTuple):
-    """Read a key, or all from it up to ``range_end``; 0: as of the transaction."""
+    """Reads a key or the range up to ``range_end``. Revision 0 reads within the transaction."""
 
     key: bytes
     range_end: bytes = b""
@@ -88,7 +89,7 @@ class Range(NamedTuple):
 
 
 class Transaction(NamedTuple):
-    """If all comparisons hold, do what ``success`` says, else ``failure``: all of it, in order."""
+    """Atomically runs the ``success`` operations if all comparisons hold, else ``failure``."""
 
     comparisons: tuple[Comparison, ...] = ()
     success: tuple[Operation, ...] = ()
@@ -100,7 +101,7 @@ Operation: TypeAlias = Union[Store, DeleteRange, Range, Transaction]  # noqa: UP
 
 
 class InvalidTransactionError(Exception):
-    """It makes no sense, and why: ``place`` leads there, as indexes and names of fields."""
+    """A transaction is invalid. ``path`` locates the error, as field names and list indexes."""
 
     def __init__(self, place: tuple[int | str, ...], why: str) -> None:
         super().__init__(why)
@@ -109,7 +110,7 @@ class InvalidTransactionError(Exception):
 
 
 def check_transaction(transaction: Transaction) -> None:
-    """Raise InvalidTransactionError if it could not be done whatever the keys hold."""
+    """Raise InvalidTransactionError if it is too large or writes a key twice."""
     _check_sizes(transaction, MOST_OPERATIONS, ())
     if _count_operations(transaction) > MOST_STEPS:
         raise InvalidTransactionError((), f"more than {MOST_STEPS} operations in all")
@@ -136,18 +137,18 @@ def _count_operations(transaction: Transaction) -> int:
 
 
 Span: TypeAlias = "tuple[bytes, bytes | None]"
-"""From the first key up to the second, which is not among them; None: to the end."""
+"""A half-open key range (start, end). An end of None is unbounded."""
 
 
 def span_of(key: bytes, range_end: bytes) -> Span:
-    """Give what a key and the end of its range stand for."""
+    """Convert an etcd-style key and ``range_end`` to a half-open range."""
     if not range_end:
         return key, key + b"\0"
     return key, None if range_end == ALL_BEHIND else range_end
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """Give the ``range_end`` with which a range has all keys that begin with ``prefix``."""
+    """Return the ``range_end`` that selects all keys with ``prefix``."""
     kept = prefix.rstrip(b"\xff")
     return kept[:-1] + bytes((kept[-1] + 1,)) if kept else ALL_BEHIND
 
@@ -155,7 +156,7 @@ def prefix_end(prefix: bytes) -> bytes:
 def _writes_of(
     operations: tuple[Operation, ...], place: tuple[int | str, ...]
 ) -> tuple[set[bytes], list[Span]]:
-    """Give what these store and delete; nothing may be stored twice, or stored and deleted."""
+    """Return the keys put and the ranges deleted. Raises if a put overlaps another write."""
     stored: set[bytes] = set()
     deleted: list[Span] = []
     for number, operation in enumerate(operations):
@@ -183,7 +184,7 @@ def _writes_of_one(
         return set(), []
     stored, deleted = _writes_of(operation.success, (*place, "success"))
     more_stored, more_deleted = _writes_of(operation.failure, (*place, "failure"))
-    return stored | more_stored, deleted + more_deleted  # only one of the two is done
+    return stored | more_stored, deleted + more_deleted  # only one branch runs
 
 
 def _any_within(keys: set[bytes], spans: list[Span]) -> bool:
@@ -191,7 +192,7 @@ def _any_within(keys: set[bytes], spans: list[Span]) -> bool:
 
 
 def keys_of(transaction: Transaction) -> frozenset[bytes] | None:
-    """Give the keys that it may write; None if they cannot be told."""
+    """Return the keys that a transaction may write, or None if it deletes a range."""
     keys: set[bytes] = set()
     for operation in (*transaction.success, *transaction.failure):
         if isinstance(operation, Transaction):
@@ -207,9 +208,9 @@ def keys_of(transaction: Transaction) -> frozenset[bytes] | None:
 
 
 def spans_of(transaction: Transaction) -> tuple[list[Span], list[Span]]:
-    """Give the keys that it may look at, and those that it may write: whichever way it goes.
+    """Return the ranges that a transaction may read and may write, over both branches.
 
-    A key that keeps something of what it has is looked at: it has to be there.
+    A put that keeps the key's value or lifetime also counts as a read, because the key must exist.
     """
     reads = [span_of(each.key, each.range_end) for each in transaction.comparisons]
     writes: list[Span] = []
@@ -229,7 +230,7 @@ def spans_of(transaction: Transaction) -> tuple[list[Span], list[Span]]:
 
 
 def stores_values(transaction: Transaction) -> bool:
-    """Whether it may store a value, rather than free what one took."""
+    """Return whether a transaction contains a put, and so may need disk space."""
     return any(
         isinstance(each, Store) or (isinstance(each, Transaction) and stores_values(each))
         for each in (*transaction.success, *transaction.failure)
@@ -237,13 +238,14 @@ def stores_values(transaction: Transaction) -> bool:
 
 
 def encode_counts(counts: list[int]) -> bytes:
-    """Write what each operation did, in order."""
+    """Encode the per-operation results of a transaction."""
     return struct.pack(f">{len(counts)}Q", *counts)
 
 
 def decode_counts(encoded: bytes) -> tuple[int, ...]:
-    """Read it: the version a key has now, how many were deleted, nothing of a range.
+    """Decode the per-operation results: a put's new version, a delete's count, 0 for a range.
 
-    Of a nested transaction 1 if its comparisons held, else 0; then what its operations did.
+    A nested transaction has 1 if its comparisons held and otherwise 0, followed by the results of
+    its operations.
     """
     return struct.unpack(f">{len(encoded) // 8}Q", encoded)

@@ -1,8 +1,8 @@
-"""Changes on their way to a store.
+"""Buffers the changes of several entries and writes them to the store together.
 
-The store of a node is not durable by the entry: after a crash it is as of its last flush, and the
-log replays the rest. So nothing is lost by writing many entries' changes at once, and what they
-share is written once.
+The store is not synced per entry: after a crash it reverts to its last flush, and the log is
+replayed. Buffering therefore loses nothing, and a record that several entries change is written
+once.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
     from anchor.fsm.store import StateStore
 
 MOST_CHANGES, MOST_BYTES = 2000, 2 << 20
-"""More of them would hold everything else up for milliseconds when they are written."""
+"""The buffer's limits. A larger write would block the event loop for milliseconds."""
 
 
 class Unwritten:
-    """A store as it will be: what it has, and the changes that are kept for it here."""
+    """A store with buffered changes. Reads see the buffered changes."""
 
     def __init__(self, store: StateStore) -> None:
         self._store = store
@@ -29,31 +29,34 @@ class Unwritten:
         self._size_bytes = 0
 
     def get(self, key: bytes) -> bytes | None:
-        """Give the record at ``key``."""
+        """Return the record at ``key``, or None."""
         changes = self._changes
         return changes[key] if key in changes else self._store.get(key)
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Give the records at all these keys."""
+        """Return the records at ``keys``, in the same order."""
         found = self._store.get_many(keys)
         if not self._changes:
             return found
         return [self._changes.get(key, record) for key, record in zip(keys, found, strict=True)]
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all keys that start with ``prefix``, from ``start`` on, in order, with records."""
+        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         return overlaid(self._store.iterate, self._changes, prefix, start)
 
     def changed(self, prefix: bytes) -> dict[bytes, bytes | None]:
-        """Give the changes below a prefix that the store has not got yet."""
+        """Return the buffered changes to keys with ``prefix``."""
         return {key: record for key, record in self._changes.items() if key.startswith(prefix)}
 
     def iterate_stored(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Do what ``iterate`` does, but without these changes."""
+        """Like ``iterate``, but without the buffered changes."""
         return self._store.iterate(prefix, start)
 
     def add(self, changes: Mapping[bytes, bytes | None], size_bytes: int) -> bool:
-        """Keep them for the next ``write``, if they are not too many: then it is due."""
+        """Buffer the changes.
+
+        Return False if they do not fit; the caller must then ``write`` them.
+        """
         self._size_bytes += size_bytes
         if len(self._changes) + len(changes) > MOST_CHANGES or self._size_bytes > MOST_BYTES:
             return False
@@ -61,7 +64,7 @@ class Unwritten:
         return True
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Write these and all that were kept, as one change; if that fails, nothing has changed."""
+        """Atomically write the buffered changes and ``changes``. On failure nothing changes."""
         self._store.write({**self._changes, **changes})
         self._changes = {}
         self._size_bytes = 0

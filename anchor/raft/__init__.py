@@ -1,95 +1,90 @@
-"""The Raft consensus core: decides everything, touches nothing.
+"""The Raft consensus algorithm as a deterministic state machine without I/O.
 
-:class:`Raft` is a deterministic state machine. It knows no clock, no disk, no network and no
-chance but the ``random.Random`` it is given; the same calls in the same order always give the
-same output, so one seed replays a whole cluster. Somebody else, *the shell*, acts for it. This
-page is the shell's manual.
+:class:`Raft` uses no clock, disk or network, and its only source of randomness is the
+``random.Random`` passed to it. The same calls in the same order produce the same output, so one
+seed replays a whole cluster. The caller performs all I/O, as with etcd-io/raft.
 
-Theory of operation
-===================
-
-The shell turns whatever happens into calls:
+Inputs
+======
 
 ``tick(elapsed_ticks)``
-    Time passed. The lease clock advances by all of it; election and heartbeat timers by one tick
-    only, because a process that was paused heard nothing *because it was not listening*.
+    Time has passed. The lease clock advances by the full amount. The election and heartbeat timers
+    advance by at most one heartbeat interval, because a paused process could not have received
+    messages.
 ``step(message)``
-    A message arrived. Who may speak to this member (cluster, identity, incarnation) has been
-    checked outside; whether what it says makes sense is checked here.
+    A message has arrived. The caller has authenticated the sender (cluster, ID, incarnation);
+    ``step`` validates the content.
 ``propose(payloads)``, ``propose_configuration(configuration)``, ``read_index(context)``,
-``transfer_leadership(member_id)``, ``campaign()``, ``found(configuration)``
-    Somebody wants something. Each raises a :class:`Refused` that says why not.
+``transfer_leadership(member_id)``, ``campaign()``, ``bootstrap(configuration)``
+    Requests. One that is rejected raises a subclass of :class:`RejectedError`.
 ``persisted(number)``, ``applied(index)``, ``snapshot_sent(...)``, ``disconnected(member_id)``
-    What the shell was told to do has been done, or went wrong.
-``told_removed()``
-    The shell found out, with proof, that this member was removed while it was away.
+    The caller reports the result of its I/O.
+``mark_removed()``
+    The caller has proof that this member was removed while it was offline.
 
-After any of them, while ``has_ready()``, it takes one ``ready()`` and owes it the following.
+After any input, the caller takes ``ready()`` while ``has_ready()`` is true.
 
-The shell's duties, in order
-============================
+The caller's duties, in order
+=============================
 
-1. **Persist** ``hard_state`` and ``entries`` of a Ready together, after those of every Ready
-   before it. Appending ``entries`` first drops what the log holds from ``entries[0].index`` on.
-   When they are durable (fsynced), and not before, call ``persisted(ready.number)``; numbers may
-   be reported in one call, the highest covers all below it. A failed write or fsync is final:
-   stop the node, never retry.
-2. **Send at once** ``messages``: they promise nothing that is not already durable. A leader's
-   entries are among them, so followers write while the leader's own disk still does (thesis
-   §10.2.1); the leader counts itself only in ``persisted``.
-3. **Send once persisted** ``messages_after_persist``: votes and acknowledgements are promises
-   about this member's disk (paper, Figure 2: "updated on stable storage before responding").
-   A Ready with nothing to persist has its messages in ``messages`` unless an earlier Ready is
-   still being written; then they wait in ``messages_after_persist`` like the others, and the
-   Ready counts as having something to persist (``must_persist``).
-4. **Apply** ``committed``, in order, each exactly once, then call ``applied(index)``. Applying may
-   lag behind; a Ready never repeats what an earlier one handed out.
-5. **Install** ``snapshot`` if there is one, before anything else of that Ready, durably and
-   atomically; then report ``persisted`` and ``applied`` as usual.
-6. **Answer reads**: ``reads`` holds a ReadState for each question now confirmed; serve it from a
-   state machine that has applied at least its ``index``. ``aborted_reads`` holds contexts whose
-   question this member can no longer answer: ask again, elsewhere.
-7. **Lease reads**: call ``tick`` with all the time that has passed, *then* ask ``lease_valid()``.
-   A lease never asked about with fresh time is not a lease. It assumes clocks that drift from
-   each other by less than ``Options.lease_ticks`` leaves of the election timeout.
-8. **Say when the disk fills up**: ``set_room`` with what it has room for, early. With ``LITTLE``
-   a member goes on as ever; but where too few have more, the leader takes only what is proposed
-   with ``takes_space=False``. So what makes room gets through as long as there is any. With
-   ``VOTES`` it acknowledges what it has, appends no commands, and campaigns after the others. With
-   ``NOTHING`` it had better take no part. Who leads and has less room than others had better hand
-   over. Once there is room again, say so, and all goes on by itself.
-9. **Ask before taking part**: whoever starts on a disk that has a past asks the others what they
-   have ``remembered`` of it, and takes no part if it has forgotten any: an older copy was put back.
-10. **Say whether it can be dialled**: ``set_reachable(False)`` for a member that is not where the
-   configuration says, until another has reached it. It votes and follows, and does not campaign:
-   nobody could forward anything to it.
-11. **Say whether it is eager**: ``set_eager(True)`` while somebody waits to see here what others
-   write. A quiet leader tells it of each commit then, and not with the next heartbeat.
-12. **Say whether members share a machine**: ``set_sparing(True)`` where they take its processors
-   from each other. A leader asks no more of them at once then than it needs.
-13. **Apply back-pressure** when the storage falls behind: while ``log.is_apply_paused`` is set, no
-   Ready has ``committed`` entries, and after ``log.limit_acknowledgements`` the leader sends at
-   most one more window of entries. Heartbeats and votes continue.
+1. **Persist** a Ready's ``hard_state`` and ``entries`` together, after those of all earlier Readys.
+   Appending ``entries`` first truncates the log from ``entries[0].index``. Call
+   ``persisted(ready.number)`` only after the fsync; a number covers all lower ones. A failed write
+   or fsync is fatal: stop the node and never retry.
+2. **Send** ``messages`` **immediately**. They depend only on state that is already durable. They
+   include the leader's entries, so followers write in parallel with the leader (thesis §10.2.1).
+   The leader counts itself towards a quorum only in ``persisted``.
+3. **Send** ``messages_after_persist`` **after the fsync**. Votes and acknowledgements guarantee
+   that state is durable (paper, Figure 2: "updated on stable storage before responding"). A Ready
+   with nothing to persist has them in ``messages``, unless an earlier Ready is still being written.
+   In that case they go in ``messages_after_persist`` and ``must_persist`` is set.
+4. **Apply** ``committed`` in order, each entry exactly once, then call ``applied(index)``. Applying
+   may lag; a Ready never repeats entries from an earlier one.
+5. **Install** ``snapshot``, if present, durably and atomically before anything else in that Ready.
+   Then report ``persisted`` and ``applied`` as usual.
+6. **Serve reads.** ``reads`` has a ReadState for each confirmed ReadIndex request. Serve it once
+   the state machine has applied its ``index``. ``aborted_reads`` has the contexts of requests that
+   this member can no longer confirm; retry them with the new leader.
+7. **Tick before a lease read.** Call ``tick`` with all elapsed time and only then check
+   ``lease_valid()``. The lease assumes that clock drift is less than the election timeout minus
+   ``Options.lease_ticks``.
+8. **Report free disk space** early with ``set_free_space``, and again when it recovers. At ``LOW``
+   a member works normally, but if no quorum has more, the leader accepts only proposals with
+   ``takes_space=False``, so that commands which free space still commit. At ``VOTES_ONLY`` a member
+   acknowledges the entries it has, appends no commands and campaigns later than its peers. At
+   ``NONE`` the caller should stop it from participating. A leader with less space than its
+   followers should transfer leadership.
+9. **Check for a stale data directory.** A member that starts with existing state requests
+   ``acked_state`` for its incarnation from its peers. It must not participate if it has lost any of
+   that state, which means that an older copy of the directory was restored.
+10. **Report reachability.** Call ``set_reachable(False)`` while the member is not at its configured
+    address and no peer has reached it. It votes and follows but does not campaign, because peers
+    could not forward requests to it.
+11. **Request prompt commit updates** with ``set_eager(True)`` while local clients wait for writes
+    made through other members. An idle leader then sends each new commit index immediately instead
+    of with the next heartbeat.
+12. **Apply back-pressure** when storage falls behind. While ``log.is_apply_paused`` is set, no
+    Ready has ``committed`` entries. After ``log.limit_acknowledgements`` the leader sends at most
+    one more window of entries. Heartbeats and votes continue.
 
-Messages may be lost, repeated, reordered and delayed at will: nothing here relies on delivery.
+Messages may be lost, duplicated, reordered and delayed.
 
-The pieces
-==========
+Modules
+=======
 
-====================  ===========================================================================
-``raft.py``           the machine itself: terms, roles, what each message means, the Ready
-``leader.py``     what a member does while it leads
-``follower.py``      what a member does with what a leader sends
-``elections.py``      timers and votes; ``candidacy.py``: the votes of one campaign
-``log.py``            the log: what is stored, what is still in memory, what is committed
-``progress.py``       the leader's view of one member: probe, replicate, snapshot; the window
-``configuration.py``  members, joint quorums, which change may follow which
-``reads.py``          ReadIndex rounds and the lease
-``sparing.py``        whom a leader asks first, where members share a machine
-``peer_acks.py``         what others have promised: an old copy of a disk is found out by it
-``messages.py``       everything members say to each other; ``validation.py``: what none may say
-``interface.py``      options, storage, the Ready
-====================  ===========================================================================
+====================  ==========================================================================
+``raft.py``           terms, roles, message dispatch and the Ready
+``leader.py``         replication, commitment, reads and leadership transfer on the leader
+``follower.py``       handling of AppendEntries and InstallSnapshot
+``elections.py``      election timers and voting; ``candidacy.py``: the vote tally
+``log.py``            the stored and in-memory parts of the log; ``entry.py``: one entry
+``progress.py``       the leader's replication state and flow control for one follower
+``configuration.py``  members, joint quorums and membership changes
+``reads.py``          ReadIndex rounds and the leader lease
+``peer_acks.py``      what peers have acknowledged, to detect a stale data directory
+``messages.py``       message types; ``validation.py``: stateless checks of received messages
+``interface.py``      options, the storage protocol and Ready; ``errors.py``: exceptions
+====================  ==========================================================================
 
 Sources: Ongaro & Ousterhout, *In Search of an Understandable Consensus Algorithm* ("paper");
 Ongaro, *Consensus: Bridging Theory and Practice* ("thesis").

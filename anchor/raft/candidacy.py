@@ -1,4 +1,4 @@
-"""The votes of one campaign, pre-vote or vote (§5.2; thesis §9.6)."""
+"""The vote tally of one election or pre-vote (§5.2; thesis §9.6)."""
 
 from __future__ import annotations
 
@@ -9,23 +9,23 @@ if TYPE_CHECKING:
 
 
 class Candidacy:
-    """Who has granted a vote, and who has refused one."""
+    """Records which voters have granted or rejected a vote request."""
 
     def __init__(self) -> None:
         self._granted: set[str] = set()
         self._refused: set[str] = set()
 
     def count(self, voter: str, *, granted: bool) -> None:
-        """Count a voter's answer, the first one only."""
+        """Record a voter's response. Only its first response counts."""
         if voter not in self._granted and voter not in self._refused:
             (self._granted if granted else self._refused).add(voter)
 
     def is_won(self, configuration: Configuration) -> bool:
-        """A majority said yes."""
+        """Return whether a quorum has granted its vote."""
         return configuration.is_quorum(self._granted)
 
     def is_lost(self, configuration: Configuration) -> bool:
-        """So many said no that no majority can say yes any more."""
+        """Return whether so many voters have rejected the request that no quorum is possible."""
         return not configuration.is_quorum(
             (configuration.voters | configuration.voters_outgoing) - self._refused
         )

@@ -1,7 +1,7 @@
-"""Timers and votes: when a member campaigns, whom it elects, and how votes are counted.
+"""Leader election: timers, vote requests and vote counting.
 
-§5.2 and §5.4.1, with the pre-vote of thesis §9.6 before each campaign. All but the timers and the
-count is the core's state.
+Implements §5.2 and §5.4.1, with a pre-vote (thesis §9.6) before each election. This module owns the
+timers and the tally; all other state belongs to :class:`Raft`.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _FOR_EVER = 1 << 40  # ticks
 
 
 class Elections:
-    """The timers and votes of one member, in any role."""
+    """The election timer and voting rules of one member, in any role."""
 
     def __init__(self, core: Raft, rng: random.Random) -> None:
         self._core = core
@@ -32,38 +32,39 @@ class Elections:
         self._elapsed_ticks = 0
         self._timeout_ticks = 0
         self.start_timer()
-        # §6, thesis §4.2.3: for an election timeout after it has heard a leader, a member gives
-        # nobody its vote, itself included; leases count on it (§6.4.1), whatever term others
-        # talk of meanwhile. It may have heard one just before it was restarted.
+        # Leader stickiness (§6, thesis §4.2.3): for one election timeout after a message from a
+        # leader, a member votes for no candidate, not even itself, regardless of term. Leases
+        # depend on this (§6.4.1). A restarted member may have received such a message just before
+        # it stopped, so it waits too.
         self._withholding_ticks = self._options.election_timeout_ticks if core.term else 0
 
     # ----------------------------------------------------------------- time
 
     def start_timer(self) -> None:
-        """§5.2: randomised, so that splits are rare and do not repeat.
+        """Restart the election timer with a random timeout, which makes split votes rare (§5.2).
 
-        Who has no room for commands lets the others try first.
+        A member without disk space for commands waits twice as long, so that others campaign first.
         """
         least = self._options.election_timeout_ticks
         if self._core.room <= Room.VOTES:
             least *= 2
         self._elapsed_ticks = 0
-        # Drawn with each message of a leader, where ``randrange`` would take the longest of all.
+        # This runs for every message from the leader, and ``randrange`` would dominate its cost.
         self._timeout_ticks = least + int(least * self._rng.random())
 
     def heard_leader(self) -> None:
-        """A leader sent something: no election for now, and no vote for others."""
+        """Restart the election timer and withhold votes for one election timeout."""
         self.start_timer()
         self._withholding_ticks = self._options.election_timeout_ticks
 
     @property
     def patience_ticks(self) -> int:
-        """After how many ticks it will campaign, if nothing else happens."""
+        """The ticks until this member campaigns, unless a message arrives first."""
         is_leading = self._core.role is Role.LEADER
         return _FOR_EVER if is_leading else self._timeout_ticks - self._elapsed_ticks
 
     def tick(self) -> None:
-        """Time passed; who leads holds no elections."""
+        """Advance the timers by one tick, and campaign on an election timeout."""
         if self._withholding_ticks:
             self._withholding_ticks -= 1
         core = self._core
@@ -72,23 +73,23 @@ class Elections:
         self._elapsed_ticks += 1
         if self._elapsed_ticks >= self._timeout_ticks:
             if core.role is Role.FOLLOWER:
-                # Its leader is lost, also where it has no vote and cannot do more about it.
+                # Clear the leader ID, even on a learner that cannot campaign.
                 core.become_follower(core.term, None)
             self.campaign()
 
     def _hasten_next(self) -> None:
-        """Somebody has voted for another: this term may stay without a leader.
+        """Shorten the election timeout after a rejected vote, which suggests a split vote.
 
-        Waiting a whole timeout for one would double the time a cluster is without. If somebody is
-        elected after all, it is heard before, or the pre-vote disturbs nobody.
+        Waiting a full timeout would double the time without a leader. If another candidate does
+        win, its heartbeat arrives first, or the pre-vote fails without disrupting it.
         """
         soon = self._elapsed_ticks + self._rng.randrange(self._options.election_timeout_ticks)
         self._timeout_ticks = min(self._timeout_ticks, soon)
 
-    # ----------------------------------------------------------------- asking
+    # ----------------------------------------------------------------- campaigning
 
     def campaign(self) -> None:
-        """Try to become leader, if this member has a vote itself and may give it."""
+        """Start a pre-vote, if this member is eligible and is not withholding its vote."""
         core = self._core
         self.start_timer()
         if core.role is Role.LEADER or not self._may_campaign():
@@ -97,11 +98,12 @@ class Elections:
             self._ask_for_pre_votes()
 
     def _may_campaign(self) -> bool:
-        """Whether it has a vote, or loses it by a change that is not committed.
+        """Return whether this member is eligible to become leader.
 
-        Thesis §4.2.2: such a member may hold the only log that can win, and finishes the change.
-        Its own vote then counts in no majority it is not part of. One that nobody can dial would
-        lead alone.
+        A voter that an uncommitted change removes is still eligible: it may have the only log that
+        can win, and must finish the change (thesis §4.2.2). Its own vote counts only in voter sets
+        that include it. An unreachable member is not eligible, because peers could not forward
+        requests to it.
         """
         core = self._core
         if core.is_told_removed or core.room is Room.NOTHING or not core.is_reachable:
@@ -124,7 +126,7 @@ class Elections:
         core.become_candidate()
         self._candidacy = Candidacy()
         self.start_timer()
-        # Its own vote counts like any other: once it is on disk.
+        # The candidate's own vote counts only once it is durable, like any other.
         core.promise(RequestVoteResponse(core.term, core.id, core.id, vote_granted=True))
         self._request_votes(core.term, pre_vote=False, leadership_transfer=leadership_transfer)
 
@@ -133,9 +135,9 @@ class Elections:
     ) -> None:
         core = self._core
         configuration = core.configuration
-        # A candidate asks once its term and its own vote are on disk: otherwise it could lead,
-        # crash, forget that, be elected in the same term again, and fill the same index twice.
-        # A pre-vote changes nothing, so it need not wait.
+        # A candidate requests votes only after its term and vote are durable. Otherwise it could
+        # win, crash, win the same term again and write two different entries at one index. A
+        # pre-vote changes no state, so it is sent immediately.
         hand_out = core.send if pre_vote else core.promise
         for voter in sorted((configuration.voters | configuration.voters_outgoing) - {core.id}):
             hand_out(
@@ -151,26 +153,26 @@ class Elections:
                 )
             )
 
-    # ----------------------------------------------------------------- being asked, and answered
+    # ----------------------------------------------------------------- message handlers
 
     def on_request_vote(self, message: RequestVote) -> None:
-        """Figure 2, RequestVote; anybody may ask.
+        """Handle RequestVote (Figure 2).
 
-        Whether the candidate is a member, or this one itself, is not looked at: either of them
-        may know a newer configuration than the other, and a vote withheld for that can block a
-        cluster for good (thesis §4.2.2).
+        Neither the candidate nor this member has to be in the local configuration. One of them may
+        have a newer configuration, and withholding the vote could block the cluster permanently
+        (thesis §4.2.2).
         """
         core = self._core
         if not message.pre_vote:
             core.memory.promised(message.incarnation, term=message.term)
         withholds = self._withholding_ticks > 0 or core.role is Role.LEADER
         if withholds and not message.leadership_transfer:
-            return  # §6, thesis §4.2.3: nobody may disturb a working leader, its term least
+            return  # §6, thesis §4.2.3: do not disrupt a working leader or raise the term
         if message.term > core.term and not message.pre_vote:
             core.become_follower(message.term, None)
         up_to_date = core.log.is_up_to_date(message.last_log_index, message.last_log_term)
         if message.pre_vote:
-            # A promise of nothing, so nothing is remembered of it.
+            # A pre-vote is not binding, so no state changes.
             granted = up_to_date and message.term > core.term
             term = message.term if granted else core.term
         else:
@@ -187,7 +189,7 @@ class Elections:
         )
 
     def on_vote_response(self, message: RequestVoteResponse) -> None:
-        """§5.2: count it, if it answers what is being asked now."""
+        """Count a response if it belongs to the current election or pre-vote (§5.2)."""
         core = self._core
         if not message.pre_vote:
             core.memory.promised(message.incarnation, term=message.term)
@@ -217,7 +219,7 @@ class Elections:
             core.become_follower(core.term, None)
 
     def on_timeout_now(self, message: TimeoutNow) -> None:
-        """Thesis §3.10: the leader asks for it, so no pre-vote, and voters need not wait."""
+        """Start an election without a pre-vote, for a leadership transfer (thesis §3.10)."""
         core = self._core
         if message.term < core.term or core.role is Role.LEADER:
             return

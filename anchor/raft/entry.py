@@ -1,4 +1,4 @@
-"""One slot of the replicated log, and the bytes it is everywhere: on disk and on the wire."""
+"""A log entry and its encoding, which is the same on disk and on the wire."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _HEADER = struct.Struct(">BQ")  # kind, term; the payload follows
 
 
 class EntryKind(IntEnum):
-    """What an entry's payload is for. The numbers are part of the disk and wire format."""
+    """The type of an entry's payload. The numbers are part of the disk and wire formats."""
 
     NOOP = 0
     COMMAND = 1
@@ -27,7 +27,7 @@ _KINDS = {int(kind): kind for kind in EntryKind}
 
 @frozen
 class Entry:
-    """A log entry. ``payload`` means something only to whom ``kind`` says it is for."""
+    """A log entry. ``kind`` determines how ``payload`` is interpreted."""
 
     index: int
     term: int
@@ -36,30 +36,30 @@ class Entry:
 
     @property
     def size_bytes(self) -> int:
-        """How many bytes ``encode`` gives."""
+        """The length of the encoded entry."""
         return _HEADER.size + len(self.payload)
 
     def encode(self) -> bytes:
-        """One byte kind, eight bytes big-endian term, then the payload.
+        """Encode the kind (1 byte), the term (8 bytes, big-endian) and the payload.
 
-        The index is not part of it: it is the key on disk, and follows from
-        ``prev_log_index`` on the wire.
+        The index is omitted: it is the key on disk, and follows from ``prev_log_index`` on the
+        wire.
         """
         return _HEADER.pack(self.kind, self.term) + self.payload
 
     @classmethod
     def decode(cls, index: int, encoded: bytes) -> Entry:
-        """Read what ``encode`` wrote; raises ValueError for anything else."""
+        """Parse the output of ``encode``. Raises ValueError for invalid input."""
         if len(encoded) < _HEADER.size:
             raise ValueError(f"entry {index}: {len(encoded)} bytes are too few for an entry")
         kind, term = _HEADER.unpack_from(encoded)
         if kind not in _KINDS:
-            raise ValueError(f"entry {index}: {kind} is no kind of entry")
+            raise ValueError(f"entry {index}: unknown entry kind {kind}")
         return cls(index, term, _KINDS[kind], encoded[_HEADER.size :])
 
 
 def size_of(entries: Sequence[Entry]) -> int:
-    """How many bytes all of them take when encoded."""
+    """Return the total encoded size of the entries in bytes."""
     size_bytes = _HEADER.size * len(entries)
     for entry in entries:
         size_bytes += len(entry.payload)
@@ -67,7 +67,7 @@ def size_of(entries: Sequence[Entry]) -> int:
 
 
 def first_that_fit(entries: Iterable[Entry], max_bytes: int) -> list[Entry]:
-    """Give as many of the first ones as fit, and at least one if there is any."""
+    """Return the longest prefix that fits in ``max_bytes``, but at least one entry if any."""
     found: list[Entry] = []
     size_bytes = 0
     for entry in entries:

@@ -1,38 +1,38 @@
-"""Why the core says no."""
+"""Exceptions raised by the Raft core."""
 
 from __future__ import annotations
 
 
 class RaftError(Exception):
-    """The root of everything the core raises on purpose."""
+    """Base class of all Raft errors."""
 
 
-class InvalidMessage(RaftError):  # noqa: N818 - named for what it is, as the others are
-    """``step`` got something no correct member sends. Nothing has changed."""
+class InvalidMessage(RaftError):  # noqa: N818 - named like the other errors here
+    """``step`` received a message that no correct member sends. The state is unchanged."""
 
 
 class Refused(RaftError):  # noqa: N818
-    """What was asked for cannot be had now. Nothing has changed."""
+    """A request was rejected. The state is unchanged."""
 
 
 class NotLeader(Refused):
-    """Only the leader can do this; ``leader_id`` may be it."""
+    """This member is not the leader. ``leader_id`` is the last known leader, if any."""
 
     def __init__(self, leader_id: str | None = None) -> None:
-        super().__init__(f"not the leader; {leader_id or 'nobody known'} is")
+        super().__init__(f"not the leader; the leader is {leader_id or 'unknown'}")
         self.leader_id = leader_id
 
 
 class TransferInProgress(Refused):
-    """Leadership is being handed over; whoever gets it will take this."""
+    """A leadership transfer is in progress. Retry with the new leader."""
 
 
 class Overloaded(Refused):
-    """Too much is appended and not committed yet."""
+    """The size of the uncommitted entries has reached its limit."""
 
 
 class NoRoom(Refused):
-    """This member (``own``), or too many of all, have no room for such an entry."""
+    """This member (if ``is_local``) or too many members lack the disk space for the entry."""
 
     def __init__(self, message: str, *, own: bool = False) -> None:
         super().__init__(message)
@@ -40,28 +40,28 @@ class NoRoom(Refused):
 
 
 class ChangeInProgress(Refused):
-    """One change of membership at a time (thesis §4.1)."""
+    """The previous membership change is not complete (thesis §4.1)."""
 
 
 class NotReady(Refused):
-    """A new leader must commit an entry of its own term first."""
+    """The request is premature, for example before a new leader has committed in its term."""
 
 
 class InvalidConfiguration(Refused):
-    """Such a configuration cannot be."""
+    """The configuration is inconsistent or has no voters."""
 
 
 class UnknownMember(Refused):
-    """No such member, or not one that can do this."""
+    """The member does not exist or is not eligible for this operation."""
 
 
 class LogError(RaftError):
-    """The log cannot give what was asked for."""
+    """The log does not contain the requested entry."""
 
 
 class Compacted(LogError):  # noqa: N818
-    """The entry was there and has been dropped in favour of a snapshot."""
+    """The entry was discarded by log compaction."""
 
 
 class Unavailable(LogError):  # noqa: N818
-    """The entry is beyond the log's end."""
+    """The index is beyond the end of the log."""

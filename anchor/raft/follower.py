@@ -1,7 +1,4 @@
-"""What a member does with what a leader sends: append, commit, acknowledge, install.
-
-The rules for all servers that have to do with the leader's messages (Figure 2; §7).
-"""
+"""The follower's handling of AppendEntries and InstallSnapshot (Figure 2; §7)."""
 
 from __future__ import annotations
 
@@ -24,11 +21,11 @@ if TYPE_CHECKING:
 
     from anchor.raft.raft import Raft
 
-NO_ROOM_PROTOCOL = 2  # the first in which an answer can say so
+NO_ROOM_PROTOCOL = 2  # the first version whose responses can report a full disk
 
 
 class Following:
-    """The follower's rules; all state is the core's."""
+    """Handles messages from the leader. All state belongs to :class:`Raft`."""
 
     def __init__(self, core: Raft) -> None:
         self._core = core
@@ -37,7 +34,7 @@ class Following:
     # ----------------------------------------------------------------- entries
 
     def on_append_entries(self, message: AppendEntries) -> None:
-        """Figure 2, AppendEntries."""
+        """Handle AppendEntries (Figure 2)."""
         core = self._core
         if message.term < core.term:
             self._refuse_append(message, 0, 0)
@@ -45,10 +42,10 @@ class Following:
         self._check_against_committed(message)
         core.follow(message)
         has_room = core.room > Room.VOTES
-        # In force will do: all were asked before it was proposed, and after a restart nobody knows
-        # what is committed until such members answer.
+        # The latest configuration suffices even if uncommitted: all members confirmed the version
+        # before it was proposed, and after a restart the commit index may depend on this response.
         if not has_room and core.configuration.protocol_version < NO_ROOM_PROTOCOL:
-            return  # the leader would press on after any answer it understands
+            return  # an older leader would keep sending entries after any response
         prev = message.prev_log_index
         if prev > self._log.commit_index and not self._log.matches(prev, message.prev_log_term):
             hint = self._log.last_not_after(min(prev, self._log.last_index), message.prev_log_term)
@@ -62,7 +59,10 @@ class Following:
         self._acknowledge(message, last_new_index)
 
     def _check_against_committed(self, message: AppendEntries) -> None:
-        """Leader Completeness (§5.4): no leader contradicts what is committed."""
+        """Raise InvalidMessage if the message contradicts a committed entry or our own leadership.
+
+        Leader Completeness (§5.4) and Election Safety (§5.2) rule out both.
+        """
         core = self._core
         if core.role is Role.LEADER and message.term == core.term:
             raise InvalidMessage(f"{message.sender} claims to lead term {core.term} too")
@@ -73,7 +73,7 @@ class Following:
                 index, term = entry.index, entry.term
             if index > commit_index:
                 break
-            # What is compacted cannot be compared, and need not be.
+            # Compacted entries cannot be compared, and are committed anyway.
             if self._term_or_zero(index) not in {0, term}:
                 raise InvalidMessage(f"{message.sender} contradicts committed entry {index}")
 
@@ -84,7 +84,7 @@ class Following:
             return 0
 
     def _that_fit(self, entries: Sequence[Entry]) -> Sequence[Entry]:
-        """Without room: those that are in the log already, and then what is as small as a vote."""
+        """Return the entries to accept when the disk is full: all before the first new command."""
         if not entries:
             return entries
         known = max(0, self._log.commit_index - entries[0].index + 1)
@@ -98,7 +98,7 @@ class Following:
 
     def _append_from_leader(self, entries: Sequence[Entry]) -> None:
         if entries and entries[0].index <= self._log.commit_index:
-            # Entries up to the commit index are here, or compacted: they need no comparing.
+            # Entries up to the commit index are already in the log or compacted.
             entries = entries[self._log.commit_index - entries[0].index + 1 :]
         position = self._log.first_conflict(entries)
         if position is None:
@@ -112,10 +112,10 @@ class Following:
                 self._core.put_into_force(entry.index, Configuration.decode(entry.payload))
 
     def _acknowledge(self, message: AppendEntries, match_index: int) -> None:
-        """Figure 2: answer once what is acknowledged is on disk.
+        """Send a success response once the acknowledged entries are durable (Figure 2).
 
-        A heartbeat is answered at once, with as much as is on disk already: otherwise a slow disk
-        would look like a dead member.
+        A heartbeat gets an immediate response that acknowledges only what is already durable.
+        Otherwise a slow disk would look like a dead member.
         """
         core = self._core
         hand_out = core.promise
@@ -145,8 +145,8 @@ class Following:
         self, message: AppendEntries, conflict_index: int, conflict_term: int
     ) -> None:
         core = self._core
-        # Epochs and rounds are counted anew in each term: under a later one the echo of a
-        # message of an old term could pass for an answer to the present.
+        # Epochs and read rounds restart in each term. If they were echoed from an old term, the
+        # leader could mistake this for a response to a current message.
         is_present = message.term == core.term
         core.promise(
             AppendEntriesResponse(
@@ -166,7 +166,7 @@ class Following:
     # ----------------------------------------------------------------- snapshots
 
     def on_install_snapshot(self, message: InstallSnapshot) -> None:
-        """§7. The shell has the files; this decides whether they become the state."""
+        """Decide whether to install a snapshot whose files the caller has received (§7)."""
         core = self._core
         if message.term < core.term:
             self._answer_snapshot(message, success=False, match_index=0)
@@ -179,7 +179,7 @@ class Following:
         if index <= self._log.commit_index:
             self._answer_snapshot(message, success=True, match_index=self._log.commit_index)
         elif self._log.matches(index, snapshot.last_included_term):
-            core.commit_to(index)  # the log has it all, and goes on after it
+            core.commit_to(index)  # the log already contains the snapshot's entries
             self._answer_snapshot(message, success=True, match_index=index)
         else:
             core.install(message)

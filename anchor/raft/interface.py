@@ -1,4 +1,4 @@
-"""What goes in and out of the core beside messages: options, storage, and the Ready."""
+"""The core's interface apart from messages: options, storage and Ready."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Role(Enum):
-    """What a member is at the moment. Learner is no role: it is a follower without a vote."""
+    """A member's current role. A learner is a follower without a vote."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre_candidate"  # thesis §9.6
@@ -26,7 +26,7 @@ class Role(Enum):
 
 @frozen
 class HardState:
-    """What must survive a crash beside the log (Figure 2: persistent state)."""
+    """The state that must be durable in addition to the log (Figure 2: persistent state)."""
 
     term: int = 0
     voted_for: str | None = None
@@ -34,22 +34,22 @@ class HardState:
 
 @frozen
 class Options:
-    """Times in ticks, sizes in bytes."""
+    """Timeouts in ticks and size limits in bytes."""
 
     election_timeout_ticks: int = 50  # randomised in [n, 2n)
     heartbeat_ticks: int = 5
-    # How long after sending what a quorum acknowledged the leader may answer without asking.
-    # What is left of the election timeout is the allowance for clocks that drift.
+    # How long the leader may serve reads locally after sending a heartbeat that a quorum
+    # acknowledged. The rest of the election timeout is the allowance for clock drift.
     lease_ticks: int = 40
-    max_append_bytes: int = 1 << 20  # entries in one AppendEntries; one always fits
-    max_inflight_appends: int = 256  # sent and not acknowledged, for one member
+    max_append_bytes: int = 1 << 20  # per AppendEntries, which has at least one entry
+    max_inflight_appends: int = 256  # unacknowledged appends per follower
     max_inflight_bytes: int = 8 << 20
-    max_uncommitted_bytes: int = 64 << 20  # beyond that, proposals are refused
-    max_committed_bytes: int = 4 << 20  # handed out in one Ready
-    max_log_cache_bytes: int = 16 << 20  # entries kept in memory though stored and applied
+    max_uncommitted_bytes: int = 64 << 20  # proposals beyond this are rejected
+    max_committed_bytes: int = 4 << 20  # committed entries per Ready
+    max_log_cache_bytes: int = 16 << 20  # durable entries cached in memory
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work: ValueError."""
+        """Raise ValueError if the timeouts are inconsistent."""
         if not 0 < self.heartbeat_ticks < self.election_timeout_ticks:
             raise ValueError("heartbeats must be more frequent than elections")
         if not 0 <= self.lease_ticks < self.election_timeout_ticks:
@@ -57,33 +57,39 @@ class Options:
 
 
 class LogStorage(Protocol):
-    """What the shell has stored, for reading. The core never writes."""
+    """Read access to the state that the caller has persisted. The core never writes to it."""
 
     def hard_state(self) -> HardState:
-        """The newest one that was persisted."""
+        """Return the most recently persisted hard state."""
 
     def snapshot(self) -> SnapshotMetadata | None:
-        """The newest snapshot, if there is one."""
+        """Return the newest snapshot's metadata, or None."""
 
     def first_index(self) -> int:
-        """The first entry the log still holds; 1 for a fresh log."""
+        """Return the index of the oldest stored entry; 1 for a new log."""
 
     def last_index(self) -> int:
-        """The last entry; ``first_index() - 1`` if there is none."""
+        """Return the index of the last entry; ``first_index() - 1`` if the log is empty."""
 
     def term(self, index: int) -> int:
-        """The term of an entry, or of the snapshot's last one. Raises Compacted, Unavailable."""
+        """Return the term of an entry, including the last one in the snapshot.
+
+        Raises Compacted or Unavailable.
+        """
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """Entries from low to high, both included; at least one. Raises Compacted, Unavailable."""
+        """Return entries ``low`` to ``high`` inclusive, up to ``max_bytes`` but at least one.
+
+        Raises Compacted or Unavailable.
+        """
 
     def configuration_entries(self) -> list[Entry]:
-        """All CONFIGURATION entries in the log, oldest first."""
+        """Return all CONFIGURATION entries in the log, oldest first."""
 
 
 @frozen
 class ReadState:
-    """``context`` may be answered by a state machine that has applied ``index``."""
+    """The read identified by ``context`` may be served once ``index`` has been applied."""
 
     context: Hashable
     index: int
@@ -91,7 +97,7 @@ class ReadState:
 
 @frozen
 class Proposed:
-    """Where proposals were appended. Only while the term lasts is that where they stay."""
+    """The log position of proposed entries. A leader of a later term may overwrite them."""
 
     term: int
     first_index: int
@@ -100,7 +106,7 @@ class Proposed:
 
 @dataclass(slots=True)
 class Ready:
-    """Everything to do now; the duties are in :mod:`anchor.raft`."""
+    """The work that the caller must do next; see the duties in :mod:`anchor.raft`."""
 
     number: int
     hard_state: HardState | None = None
@@ -112,4 +118,4 @@ class Ready:
     reads: list[ReadState] = field(default_factory=list)
     aborted_reads: list[Hashable] = field(default_factory=list)
     must_persist: bool = False
-    role_changed: bool = False  # role, term or leader differ from the last Ready
+    role_changed: bool = False  # the role, term or leader differs from the previous Ready

@@ -1,6 +1,6 @@
-"""What a member does while it leads: replicate, commit, confirm reads, hand over.
+"""The leader's rules: replication, commitment, ReadIndex and leadership transfer.
 
-It exists for one term of leadership and is gone with it, and so is everything only a leader knows.
+A :class:`Leader` holds all leader-only state and exists for one term of leadership.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class Portion:
-    """The entries of an append, from ``next_index`` on."""
+    """The entries of one AppendEntries message, starting at ``next_index``."""
 
     next_index: int
     prev_log_term: int
@@ -53,7 +53,7 @@ class Portion:
 NO_PORTION = Portion(0, 0, (), 0)
 
 MAX_READ_BYTES = 1 << 20
-"""One Ready reads this much from the storage for a member that catches up, or an append more."""
+"""Bytes read from storage per Ready for a lagging follower. One append may exceed the limit."""
 
 
 class Leadership:
@@ -66,12 +66,12 @@ class Leadership:
         self._epochs = 0
         self.progress: dict[str, Progress] = {}
         self._incarnations: dict[str, int] = {}
-        # Removed members, until they know: they get the log up to the entry that removes them.
+        # Removed members keep receiving the log until they learn that their removal is committed.
         self._departing: dict[str, tuple[int, Progress]] = {}
-        self._everybody: list[tuple[str, Progress]] = []  # members and departing ones
-        self.may_owe = True  # whether anything has happened that ``replicate`` has not seen
+        self._everybody: list[tuple[str, Progress]] = []  # includes departing members
+        self.may_owe = True  # whether anything changed since the last ``replicate``
         self._spares_nobody = True  # until ``replicate`` has sent to all of them
-        self._portion = NO_PORTION  # what one member lacked, and others may too
+        self._portion = NO_PORTION  # cached, since followers usually need the same entries
         self._rounds = ReadRounds()
         self._uncommitted: deque[tuple[int, int]] = deque()  # last index and size of proposals
         self._uncommitted_bytes = 0
@@ -80,34 +80,34 @@ class Leadership:
         self.transferring_to: str | None = None
         self._transfer_elapsed_ticks = 0
         self._asked_to_take_over = False
-        self._first_index = self._log.last_index + 1  # of this term: the no-op below
+        self._first_index = self._log.last_index + 1  # the index of this term's no-op
         self.configuration_changed()
 
-    # ----------------------------------------------------------------- taking office
+    # ----------------------------------------------------------------- start and membership
 
     def take_office(self) -> None:
-        """§8: commit an entry of this term at once, and with it all that came before."""
+        """Append a no-op, whose commit also commits all entries of earlier terms (§8)."""
         self._append([b""], EntryKind.NOOP)
         self._start_round()
 
     @property
     def has_committed_in_term(self) -> bool:
-        """Whether this leader knows what is committed (§8)."""
+        """Whether an entry of this term is committed, so that the commit index is current (§8)."""
         return self._log.commit_index >= self._first_index
 
     def configuration_changed(self) -> None:
-        """Another configuration is in force: whom to replicate to."""
+        """Update the set of replication targets after a configuration change."""
         configuration = self._core.configuration
         for member_id, member in configuration.members.items():
             if member_id == self._core.id:
                 continue
-            # Another data directory under the same id has nothing of what the first one had.
+            # A new incarnation under the same ID has none of the previous one's entries.
             if self._incarnations.get(member_id) != member.incarnation:
                 self._incarnations[member_id] = member.incarnation
                 self._departing.pop(member_id, None)
                 next_index = self._log.last_index + 1
                 self.progress[member_id] = Progress(self._options, next_index, self._next_epoch())
-        # Sorted: the order of a set differs from one process to the next.
+        # Sorted for determinism: set order differs between processes.
         for member_id in sorted(self.progress.keys() - configuration.members.keys()):
             left_at = self._core.configuration_index
             self._departing[member_id] = (left_at, self.progress.pop(member_id))
@@ -115,7 +115,7 @@ class Leadership:
         self._list_everybody()
 
     def remember(self) -> None:
-        """Put down what the others have acknowledged so far; it outlives this leadership."""
+        """Copy the followers' match indexes to ``peer_acks``, which outlives this term."""
         commit_index = self._log.commit_index
         for member_id, progress in self.progress.items():
             if progress.match_index:
@@ -127,7 +127,7 @@ class Leadership:
                 )
 
     def holders_of(self, index: int) -> list[int]:
-        """The incarnations of the disks that have acknowledged this entry."""
+        """Return the incarnations of the followers that have acknowledged ``index``."""
         return [
             self._incarnations[member_id]
             for member_id, progress in self.progress.items()
@@ -135,7 +135,7 @@ class Leadership:
         ]
 
     def take_denied(self) -> dict[str, int]:
-        """Who has denied an entry that it had acknowledged, and which one, since the last call."""
+        """Return and clear, by member ID, the acknowledged indexes that followers have lost."""
         denied = {i: each.denied_index for i, each in self.progress.items() if each.denied_index}
         for member_id in denied:
             self.progress[member_id].denied_index = 0
@@ -146,7 +146,7 @@ class Leadership:
         return self._epochs
 
     def _list_everybody(self) -> None:
-        """Whom to replicate to has changed."""
+        """Rebuild the list of replication targets."""
         departing = [(member_id, progress) for member_id, (_, progress) in self._departing.items()]
         self._everybody = [*self.progress.items(), *departing]
         self._spare_nobody()
@@ -166,7 +166,7 @@ class Leadership:
     # ----------------------------------------------------------------- time
 
     def tick(self) -> None:
-        """One tick of the timers."""
+        """Advance the heartbeat, transfer and check-quorum timers by one tick."""
         self._spare_nobody()
         self._heartbeat_elapsed_ticks += 1
         if self._heartbeat_elapsed_ticks >= self._options.heartbeat_ticks:
@@ -175,7 +175,7 @@ class Leadership:
         if self.transferring_to is not None:
             self._transfer_elapsed_ticks += 1
             if self._transfer_elapsed_ticks >= self._options.election_timeout_ticks:
-                self.transferring_to = None  # thesis §3.10: give up, lead on
+                self.transferring_to = None  # thesis §3.10: abort the transfer
         self._quorum_elapsed_ticks += 1
         if self._quorum_elapsed_ticks >= self._options.election_timeout_ticks:
             self._quorum_elapsed_ticks = 0
@@ -187,20 +187,21 @@ class Leadership:
         self.confirm_reads()  # a single voter is a quorum
 
     def _ask_everybody(self) -> None:
-        """Have each member hear of the round that began, entries or not."""
+        """Schedule an AppendEntries to every follower, with or without entries."""
         for _, progress in self._everybody:
             progress.must_send = True
         self.may_owe = True
 
     def _check_quorum(self) -> None:
-        """Thesis §6.2: a leader that no majority hears steps down, so clients look elsewhere."""
+        """Step down if no quorum has responded recently, so that clients move on (thesis §6.2)."""
         active = {member_id for member_id, each in self.progress.items() if each.recently_active}
         if not self._core.configuration.is_quorum(active | {self._core.id}):
             self._core.step_down()
             return
         for _, progress in self._everybody:
             progress.recently_active = False
-        # Who was removed long ago and never listened will find out when it asks somebody.
+        # Stop replicating to members whose removal is committed. One that never responded learns of
+        # its removal when it contacts a peer.
         self._departing = {
             member_id: (left_at, progress)
             for member_id, (left_at, progress) in self._departing.items()
@@ -211,9 +212,12 @@ class Leadership:
     # ----------------------------------------------------------------- proposals
 
     def propose(self, payloads: Sequence[bytes], room: Room) -> Proposed:
-        """Append commands that need such room; raises TransferInProgress, NoRoom or Overloaded."""
+        """Append commands that require the given level of free disk space.
+
+        Raises TransferInProgress, NoSpace or Overloaded.
+        """
         if self.transferring_to is not None:
-            raise TransferInProgress(f"{self.transferring_to} is taking over")
+            raise TransferInProgress(f"transferring leadership to {self.transferring_to}")
         self._check_room(room)
         size_bytes = sum(map(len, payloads))
         if self._uncommitted and (
@@ -226,7 +230,7 @@ class Leadership:
         return proposed
 
     def _check_room(self, needed: Room) -> None:
-        """Raise NoRoom for what should not be written here, or could not be committed."""
+        """Raise NoSpace unless both the leader and a quorum have the ``needed`` free space."""
         core, cramped = self._core, set()
         for member_id, each in self.progress.items():
             if each.room < needed:
@@ -253,30 +257,30 @@ class Leadership:
         return Proposed(term, first_index, log.last_index)
 
     def propose_configuration(self, target: Configuration) -> Proposed:
-        """Begin a change of membership; raises a Refused."""
+        """Start a membership change. Raises a subclass of RejectedError."""
         if self.transferring_to is not None:
-            raise TransferInProgress(f"{self.transferring_to} is taking over")
+            raise TransferInProgress(f"transferring leadership to {self.transferring_to}")
         if not self.has_committed_in_term:
-            # Two leaders could otherwise each add a member to the same old configuration, and
-            # then have majorities without a common member (Ongaro's note of 2015 on thesis §4.1).
+            # Otherwise two leaders could each change the same old configuration and end up with
+            # disjoint majorities (Ongaro's 2015 correction to thesis §4.1).
             raise NotReady("no entry of this term is committed yet")
         core = self._core
         if core.configuration_index > self._log.commit_index or core.configuration.is_joint:
-            raise ChangeInProgress("the last change of membership is not complete yet")
+            raise ChangeInProgress("the previous membership change is not complete yet")
         return self._append_configuration(core.configuration.towards(target))
 
     def _append_configuration(self, configuration: Configuration) -> Proposed:
         proposed = self._append([configuration.encode()], EntryKind.CONFIGURATION)
-        # §6: in force from now on, committed or not.
+        # §6: a configuration takes effect when it is appended.
         self._core.put_into_force(proposed.last_index, configuration)
         return proposed
 
     # ----------------------------------------------------------------- replication
 
     def replicate(self) -> None:
-        """Send each member what it lacks and may get now.
+        """Send each follower the entries, heartbeat or commit index that is due.
 
-        Due after whatever happens, and mostly there is nothing: ``may_owe`` says so beforehand.
+        Callers can skip this while ``needs_replication`` is false, which is the usual case.
         """
         self.may_owe = False
         sent = False
@@ -311,8 +315,8 @@ class Leadership:
         return sent
 
     def _is_news_due(self, progress: Progress) -> bool:
-        """Whether it waits to hear that something is committed, and may hear it now."""
-        # Of entries the window keeps back there is no news: it will travel with them.
+        """Return whether the follower waits for a commit index that can be sent now."""
+        # The commit index for entries that flow control holds back is sent with those entries.
         newest_to_tell = min(self._log.commit_index, progress.next_index - 1)
         wanted = newest_to_tell if progress.eager else progress.commit_wanted
         return (
@@ -321,7 +325,7 @@ class Leadership:
         )
 
     def _send_entries(self, member_id: str, progress: Progress) -> bool:
-        """Whether it could be done: not if what it needs is compacted."""
+        """Send the follower's next entries. Return False if they have been compacted."""
         next_index = progress.next_index
         try:
             portion = self._portion_from(next_index)
@@ -333,9 +337,10 @@ class Leadership:
         return True
 
     def _portion_from(self, next_index: int) -> Portion:
-        """What follows there, as much as one append has. Raises Compacted.
+        """Return the entries for one append, starting at ``next_index``. Raises Compacted.
 
-        Mostly all members lack the same, so it is kept until all have got theirs.
+        The result is cached until the end of ``replicate``, because followers usually need the same
+        entries.
         """
         portion = self._portion
         if portion.next_index != next_index:
@@ -346,7 +351,10 @@ class Leadership:
         return portion
 
     def _send_empty(self, member_id: str, progress: Progress) -> None:
-        """A heartbeat. It asks whether all that was sent has arrived, so losses are noticed."""
+        """Send a heartbeat.
+
+        Its previous index is the last one sent, so lost appends are detected.
+        """
         prev_log_index, prev_log_term = progress.next_index - 1, 0
         if progress.state is not ProgressState.SNAPSHOT:
             try:
@@ -354,7 +362,7 @@ class Leadership:
             except Compacted:
                 self._send_snapshot(member_id, progress)
         if progress.state is ProgressState.SNAPSHOT:
-            # It matches once that is installed, so the answer to the snapshot may get lost.
+            # This matches once the snapshot is installed, even if the snapshot's response is lost.
             prev_log_index = progress.snapshot_index
             prev_log_term = progress.snapshot_term
         self._send_append(member_id, progress, prev_log_index, prev_log_term, ())
@@ -386,7 +394,7 @@ class Leadership:
         )
 
     def _send_snapshot(self, member_id: str, progress: Progress) -> None:
-        """§7: what it needs next is compacted."""
+        """Send a snapshot, because the follower's next entry has been compacted (§7)."""
         snapshot = self._log.snapshot()
         progress.become_snapshot(
             snapshot.last_included_index, snapshot.last_included_term, self._next_epoch()
@@ -394,19 +402,19 @@ class Leadership:
         core = self._core
         core.send(InstallSnapshot(core.term, core.id, member_id, snapshot, progress.epoch))
 
-    # ----------------------------------------------------------------- answers
+    # ----------------------------------------------------------------- responses
 
     def on_append_response(self, message: AppendEntriesResponse) -> None:
-        """Count what a member acknowledges, or find out where its log departs from ours."""
+        """Record an acknowledgement, or back off after a rejection."""
         progress = self._progress_of(message.sender)
-        # An answer to what was sent before something broke proves nothing any more.
+        # Ignore responses to messages sent before the last disconnect or rejection.
         if progress is None or message.epoch != progress.epoch:
             return
         self.may_owe = True
         if message.match_index > self._log.last_index or message.read_round > self._rounds.current:
             raise InvalidMessage(f"{message.sender} acknowledges what was never sent")
         progress.recently_active = True
-        # First what it confirms, then what it commits: that may end this leadership.
+        # Confirm reads before advancing the commit index, which may make this leader step down.
         if message.read_round > progress.acked_round:
             progress.acked_round = message.read_round
             self.confirm_reads()
@@ -420,7 +428,7 @@ class Leadership:
         news = progress.matched(match_index)
         if not progress.has_room and progress.state is not ProgressState.SNAPSHOT:
             progress.hold(self._next_epoch())
-            # Of what it lacks, this entry it takes (§8); linearizable reads wait for that.
+            # A full follower still accepts this term's no-op (§8), which linearizable reads need.
             progress.paused = progress.next_index != self._first_index
         elif progress.state is ProgressState.PROBE:
             progress.become_replicate()
@@ -434,7 +442,7 @@ class Leadership:
             self._say_goodbye(member_id)
 
     def _say_goodbye(self, member_id: str) -> None:
-        """A removed member that has the entry, and was told that it is committed, needs no more."""
+        """Stop replicating to a removed member once it was sent the commit of its removal."""
         left_at, progress = self._departing[member_id]
         progress.commit_wanted = left_at
         if progress.match_index >= left_at and progress.commit_sent >= left_at:
@@ -442,16 +450,16 @@ class Leadership:
             self._list_everybody()
 
     def _on_conflict(self, progress: Progress, message: AppendEntriesResponse) -> None:
-        """§5.3: back off, a whole term at a time, to where the logs may meet."""
+        """Move ``next_index`` back, a whole term at a time, to where the logs may match (§5.3)."""
         if 0 < message.rejected_index <= progress.confirmed_index:
-            # An older copy of its disk was put back. It gets all of it again, and until then what
-            # it has lost must not be committed by counting it (§5.3).
+            # The follower has lost acknowledged entries: an older copy of its data directory was
+            # restored. Resend them, and do not count them towards a quorum meanwhile (§5.3).
             self.remember()
             progress.forgot(message.rejected_index)
         if progress.state is ProgressState.SNAPSHOT or (
             message.rejected_index <= progress.match_index
         ):
-            return  # overtaken by an acknowledgement
+            return  # superseded by a later acknowledgement
         if (
             progress.state is ProgressState.PROBE
             and message.rejected_index != progress.next_index - 1
@@ -464,7 +472,7 @@ class Leadership:
         progress.next_index = max(progress.match_index + 1, min(message.rejected_index, hint + 1))
 
     def on_snapshot_response(self, message: InstallSnapshotResponse) -> None:
-        """A member has installed the snapshot, or did not need it."""
+        """Handle a follower's response to InstallSnapshot."""
         progress = self._progress_of(message.sender)
         if progress is None or message.epoch != progress.epoch:
             return
@@ -475,49 +483,49 @@ class Leadership:
         if message.success:
             self._on_match(message.sender, progress, message.match_index)
         if progress.state is ProgressState.SNAPSHOT:
-            progress.snapshot_index = 0  # it has none: back to where the logs last met
+            progress.snapshot_index = 0  # not installed: probe from the match index
             progress.become_probe(self._next_epoch())
 
     def snapshot_sent(self, member_id: str, *, success: bool) -> None:
-        """The snapshot has reached the member whole, or could not be sent.
+        """Record that a snapshot transfer has completed or failed.
 
-        Either way the next heartbeat finds out how far the member is: after a success it may have
-        crashed before the snapshot was durable there.
+        In both cases the next heartbeat probes the follower, which may have crashed before the
+        snapshot became durable.
         """
         progress = self._progress_of(member_id)
         if progress is None or progress.state is not ProgressState.SNAPSHOT:
             return
         self.may_owe = True
         if not success:
-            progress.snapshot_index = 0  # back to where the logs last met
+            progress.snapshot_index = 0  # probe from the match index
         progress.become_probe(self._next_epoch())
         progress.paused, progress.must_send = True, False
 
     def disconnected(self, member_id: str) -> None:
-        """What was on its way may be lost."""
+        """Return the follower to the probe state, because in-flight messages may be lost."""
         progress = self._progress_of(member_id)
         if progress is not None and progress.state is not ProgressState.SNAPSHOT:
             progress.become_probe(self._next_epoch())
             self._spare_nobody()
         if member_id == self.transferring_to:
-            self.transferring_to = None  # it died, most likely: proposals need not wait for it
+            self.transferring_to = None  # the target has probably failed; accept proposals again
 
     # ----------------------------------------------------------------- commitment
 
     def advance_commit(self) -> None:
-        """§5.3: an entry is committed once a majority has it on disk."""
+        """Commit the highest index that is durable on a quorum (§5.3)."""
         index = self._core.configuration.quorum_value(self._match_index_of)
-        # §5.4.2: only entries of its own term are committed by counting (Figure 8).
+        # §5.4.2: only entries of the current term are committed by counting replicas (Figure 8).
         if index > self._log.commit_index and self._log.term(index) == self._core.term:
             self._core.commit_to(index)
 
     def _match_index_of(self, member_id: str) -> int:
         if member_id == self._core.id:
-            return self._log.persisted_index  # the leader too counts only what its disk has
+            return self._log.persisted_index  # the leader also counts only durable entries
         return self.progress[member_id].match_index
 
     def committed(self) -> None:
-        """The commit index has advanced, and so has come to an entry of this term (§5.4.2)."""
+        """Handle a new commit index, which is always in the current term (§5.4.2)."""
         self.may_owe = True
         commit_index = self._log.commit_index
         while self._uncommitted and self._uncommitted[0][0] <= commit_index:
@@ -534,11 +542,11 @@ class Leadership:
             # Thesis §4.3: C_old,new is committed, so C_new can be appended.
             self._append_configuration(configuration.after_joint())
         elif core.id not in configuration.voters:
-            self.replicate()  # let the others know first
-            core.step_down()  # thesis §4.2.2: not a voter of C_new, now that it is committed
+            self.replicate()  # send the new commit index before stepping down
+            core.step_down()  # thesis §4.2.2: C_new is committed and excludes this leader
 
     def want_commit(self, member_id: str, index: int) -> None:
-        """Tell this member as soon as that much is committed, with or without new entries."""
+        """Send the member the commit index as soon as it reaches ``index``."""
         progress = self.progress.get(member_id)
         if progress is not None:
             progress.await_commit(index, self._log.commit_index)
@@ -547,7 +555,7 @@ class Leadership:
     # ----------------------------------------------------------------- reads
 
     def read_index(self, context: Hashable) -> None:
-        """Thesis §6.4: find an index at which a read may be answered."""
+        """Start a ReadIndex request (thesis §6.4)."""
         if not self.has_committed_in_term:
             self._rounds.hold(context)
             return
@@ -560,7 +568,7 @@ class Leadership:
         self.confirm_reads()
 
     def confirm_reads(self) -> None:
-        """Settle the questions whose round a quorum has answered."""
+        """Complete the ReadIndex requests whose round a quorum has acknowledged."""
         if self._rounds.is_any_open:
             round_ = self._core.configuration.quorum_value(self._acked_round_of)
             self._core.answer_reads(self._rounds.confirm(round_))
@@ -571,28 +579,28 @@ class Leadership:
         return self.progress[member_id].acked_round
 
     def lease_valid(self) -> bool:
-        """Thesis §6.4.1: whether nobody else can lead yet, as far as clocks can be trusted."""
+        """Return whether no other leader can exist, given bounded clock drift (thesis §6.4.1)."""
         return (
             self.has_committed_in_term
-            # Whoever was asked to take over may campaign at any time from then on, and the
-            # others will not withhold their votes from it.
+            # After TimeoutNow the target may campaign at any time, and voters will not withhold
+            # their votes from it.
             and self.transferring_to is None
             and not self._asked_to_take_over
             and self._rounds.lease_covers(self._core.now_ticks, self._options.lease_ticks)
         )
 
     def abort(self) -> list[Hashable]:
-        """The end of this leadership: the questions that stay unanswered."""
+        """Return the contexts of the unconfirmed reads, when stepping down."""
         return self._rounds.abort()
 
-    # ----------------------------------------------------------------- handing over
+    # ----------------------------------------------------------------- leadership transfer
 
     def transfer_to(self, member_id: str) -> None:
-        """Thesis §3.10: stop taking proposals, bring the target up to date, let it campaign."""
+        """Reject proposals, catch the target up, then send it TimeoutNow (thesis §3.10)."""
         if member_id == self._core.id or member_id not in self._core.configuration.voters:
             raise UnknownMember(f"{member_id} is not another voter")
         if self.transferring_to is not None:
-            raise TransferInProgress(f"{self.transferring_to} is taking over")
+            raise TransferInProgress(f"transferring leadership to {self.transferring_to}")
         self.transferring_to = member_id
         self._spare_nobody()
         self._transfer_elapsed_ticks = 0
@@ -602,7 +610,8 @@ class Leadership:
         target = self.transferring_to
         if target is None or progress.match_index != self._log.last_index:
             return
-        # Else it was out of touch: an older copy of its disk may have been put back meanwhile.
+        # In other states the match index is not reliable: the target was disconnected, and its data
+        # directory may have been rolled back meanwhile.
         if progress.state is ProgressState.REPLICATE:
             self._asked_to_take_over = True
             self._core.send(TimeoutNow(self._core.term, self._core.id, target))

@@ -1,15 +1,15 @@
-"""The log as the core sees it: stored entries, and those still in memory on their way there.
+"""The Raft log: stored entries followed by an in-memory tail.
 
-Indexes, from left to right; each is at most the next::
+The indexes satisfy::
 
-    applied <= handed_out <= min(commit, persisted)      commit <= last      persisted <= last
+    applied <= applying <= min(commit, persisted)      commit <= last      persisted <= last
 
-``persisted`` may lag behind ``commit``: a majority may have an entry before this member does.
-Nothing is handed out for applying before it is durable here too, so the state on disk is never
-ahead of the log it came from.
+``persisted`` may lag behind ``commit``, because a quorum may store an entry before this member
+does. An entry is applied only after it is durable locally, so the state machine is never ahead of
+the log on disk.
 
-Entries live in memory until they are durable, and a while longer for applying and for followers
-that are a little behind; older ones are read from the storage.
+Entries stay in memory until they are durable, and then as a cache for applying and for slightly
+lagging followers. Older entries are read from storage.
 """
 
 from __future__ import annotations
@@ -41,18 +41,18 @@ class Log:
         self._cached_bytes = 0
         # Index and term of the entry before those in memory.
         self._before = (last_index, storage.term(last_index) if last_index else 0)
-        self._restored_index = 0  # what is below may be stored yet, but is no part of the log
-        self._unwritten = last_index + 1  # the first entry no Ready has handed out for writing
-        self._writes: deque[tuple[int, int]] = deque()  # Ready, last entry durable with it
+        self._restored_index = 0  # stored entries below this were superseded by a snapshot
+        self._unwritten = last_index + 1  # the first entry not yet included in a Ready
+        self._writes: deque[tuple[int, int]] = deque()  # (Ready number, last index it persists)
         self.persisted_index = last_index
-        self.commit_index = applied_index  # what was applied was committed
+        self.commit_index = applied_index  # applied entries are known to be committed
         self.handed_out_index = applied_index
         self.applied_index = applied_index
-        self.read_bytes = 0  # of the entries that were read from the storage to be sent
-        self.is_apply_paused = False  # set by the shell: committed entries are not handed out
+        self.read_bytes = 0  # total read from storage for replication
+        self.is_apply_paused = False  # set by the caller to withhold committed entries
         self.acknowledgement_limit: int | None = None  # see ``limit_acknowledgements``
 
-    # ----------------------------------------------------------------- looking
+    # ----------------------------------------------------------------- queries
 
     @property
     def last_term(self) -> int:
@@ -62,7 +62,7 @@ class Log:
         return self._before[1]
 
     def term(self, index: int) -> int:
-        """The term of an entry; 0 for the place before the first. Raises Compacted, Unavailable."""
+        """Return the term of an entry, or 0 for index 0. Raises Compacted or Unavailable."""
         position = index - self._offset
         if position >= len(self._entries):
             raise Unavailable(f"entry {index} is beyond the last, {self.last_index}")
@@ -75,24 +75,24 @@ class Log:
         return self._storage.term(index) if index else 0
 
     def matches(self, index: int, term: int) -> bool:
-        """Whether the entry there is of that term, and so the same one (Log Matching, §5.3)."""
+        """Return whether the entry at ``index`` has this term (Log Matching, §5.3)."""
         try:
             return self.term(index) == term
         except Unavailable:
             return False
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """§5.4.1: whether a log that ends so is at least as up-to-date as this one."""
+        """Return whether a log with this last entry is at least as up-to-date as ours (§5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
     def last_not_after(self, index: int, term: int) -> int:
-        """The last entry up to ``index`` whose term is at most ``term``; 0 if there is none.
+        """Return the highest index up to ``index`` whose term is at most ``term``, or 0.
 
-        The back-off after a conflict skips a whole term at a time (§5.3). Where the log was
-        compacted, all before is committed and needs no comparing.
+        This lets the back-off after a conflict skip whole terms (§5.3). Compacted entries are
+        committed, so the search stops there.
 
-        Terms never fall along a log, so few entries are looked at, however far back it is: whoever
-        refuses an append says where to look, and could hold everybody up otherwise.
+        Terms never decrease along the log, so an exponential search works. A linear scan would let
+        a follower's conflict hint stall the leader.
         """
         low, high, step = index, index + 1, 1
         while self._is_after(low, term):
@@ -112,7 +112,7 @@ class Log:
             return False
 
     def entries(self, low: int, max_bytes: int) -> Sequence[Entry]:
-        """From ``low``, which is in the log, on: as many as fit, and at least one; or Compacted."""
+        """Return entries from ``low``, up to ``max_bytes`` but at least one. Raises Compacted."""
         if low < self._offset:
             stored = self._storage.entries(low, self._offset - 1, max_bytes)
             self.read_bytes += size_of(stored)
@@ -120,19 +120,19 @@ class Log:
         return self._slice(low, self.last_index, max_bytes)
 
     def _slice(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """From memory, ``high`` included."""
-        if low == high:  # as for a client that is alone
+        """Return in-memory entries from ``low`` to ``high`` inclusive, up to ``max_bytes``."""
+        if low == high:  # the common case with a single client
             return [self._entries[low - self._offset]]
         positions = range(low - self._offset, high - self._offset + 1)
         return first_that_fit(map(self._entries.__getitem__, positions), max_bytes)
 
     def snapshot(self) -> SnapshotMetadata:
-        """The newest snapshot: for a member whose next entry is compacted."""
+        """Return the newest snapshot, for a follower whose next entry has been compacted."""
         snapshot = self._storage.snapshot()
-        assert snapshot is not None  # noqa: S101 - what is compacted is in a snapshot
+        assert snapshot is not None  # noqa: S101 - compaction implies a snapshot
         return snapshot
 
-    # ----------------------------------------------------------------- growing
+    # ----------------------------------------------------------------- changes
 
     def append(self, entries: Sequence[Entry]) -> None:
         """Add entries at the end."""
@@ -141,22 +141,22 @@ class Log:
         self._cached_bytes += size_of(entries)
 
     def first_conflict(self, entries: Sequence[Entry]) -> int | None:
-        """The position of the first entry that is missing here or differs; None if all are here.
+        """Return the position in ``entries`` of the first missing or conflicting one, or None.
 
-        Figure 2, AppendEntries rules 3 and 4: only a conflict truncates; what is here already
-        stays, since a message may be old and the log longer by now.
+        Only a conflict truncates the log (Figure 2, AppendEntries rules 3 and 4). Matching entries
+        stay, because the message may be old and the log longer by now.
         """
         if entries and entries[0].index == self.last_index + 1:
-            return 0  # as nearly always
+            return 0  # the common case
         for position, entry in enumerate(entries):
             if not self.matches(entry.index, entry.term):
                 return position
         return None
 
     def truncate(self, first_dropped: int) -> None:
-        """Drop everything from there on: an uncommitted tail that another leader overrules."""
+        """Drop the uncommitted entries from ``first_dropped`` on, after a conflict."""
         if first_dropped < self._offset:
-            # The tail is stored: the shell drops it there when it appends what comes instead.
+            # The caller truncates the stored entries when it appends their replacements.
             self._before = (first_dropped - 1, self.term(first_dropped - 1))
             self._entries.clear()
             self._offset = first_dropped
@@ -165,15 +165,15 @@ class Log:
         self.last_index = first_dropped - 1
         self._cached_bytes = size_of(self._entries)
         self.persisted_index = min(self.persisted_index, first_dropped - 1)
-        # What is being written beyond will be dropped again by a later write, even if some
-        # leader should restore the very same entries.
+        # Pending writes no longer count beyond this index. A later write truncates those entries on
+        # disk, even if another leader sends identical ones.
         self._writes = deque(
             (number, min(last_index, first_dropped - 1)) for number, last_index in self._writes
         )
         self._unwritten = min(self._unwritten, first_dropped)
 
     def restore(self, snapshot: SnapshotMetadata) -> None:
-        """Start again after a snapshot, with nothing of what was there."""
+        """Discard the whole log and continue after the snapshot."""
         index, term = snapshot.last_included_index, snapshot.last_included_term
         self._entries.clear()
         self._cached_bytes = 0
@@ -182,16 +182,16 @@ class Log:
         self._unwritten = index + 1
         self._before = (index, term)
         self._restored_index = index
-        # Nothing is durable until the snapshot is, and what is being written will be dropped then.
+        # Nothing is durable until the snapshot is, and installing it discards pending writes.
         self.persisted_index = 0
         self._writes = deque((number, 0) for number, _ in self._writes)
         self.commit_index = index
         self.handed_out_index = index
 
-    # ----------------------------------------------------------------- on its way to the disk
+    # ----------------------------------------------------------------- persistence
 
     def take_unwritten(self) -> Sequence[Entry]:
-        """Hand out what is to be written, once."""
+        """Return the entries to persist. Each is returned only once."""
         if self._unwritten > self.last_index:
             return ()
         taken = self._entries[self._unwritten - self._offset :]
@@ -199,31 +199,31 @@ class Log:
         return taken
 
     def writing(self, number: int) -> None:
-        """The Ready of this number takes everything up to now to the disk."""
+        """Record that Ready ``number`` persists the log up to its current end."""
         self._writes.append((number, self.last_index))
 
     def persisted(self, number: int) -> None:
-        """All Readys up to this number are durable."""
+        """Record that all Readys up to ``number`` are durable."""
         while self._writes and self._writes[0][0] <= number:
             self.persisted_index = max(self.persisted_index, self._writes.popleft()[1])
         if self._cached_bytes > self._max_cache_bytes:
             self._shrink()
 
     def limit_acknowledgements(self, *, is_limited: bool) -> None:
-        """Start or stop acknowledging no more than is durable now.
+        """Cap acknowledgements at the currently persisted index, or lift the cap.
 
-        The leader then runs out of window and sends only heartbeats, as it does to a slow disk.
-        To acknowledge less than the log holds is always safe.
+        The leader's window then fills and it sends only heartbeats, as it does for a slow disk.
+        Acknowledging less than the log contains is always safe.
         """
         if not is_limited:
             self.acknowledgement_limit = None
         elif self.acknowledgement_limit is None:
             self.acknowledgement_limit = self.persisted_index
 
-    # ----------------------------------------------------------------- on its way to be applied
+    # ----------------------------------------------------------------- commitment and applying
 
     def commit_to(self, index: int) -> bool:
-        """Commit up to there; whether that is news. A commit index never goes back."""
+        """Raise the commit index to ``index`` and return whether it advanced."""
         if index <= self.commit_index:
             return False
         self.commit_index = index
@@ -231,7 +231,7 @@ class Log:
 
     @property
     def has_news(self) -> bool:
-        """Whether there is something to write, or something to apply."""
+        """Whether there are entries to persist or to apply."""
         handed_out_index = self.handed_out_index
         return self._unwritten <= self.last_index or (
             handed_out_index < self.commit_index
@@ -240,7 +240,7 @@ class Log:
         )
 
     def take_committed(self, max_bytes: int) -> Sequence[Entry]:
-        """Hand out what is to be applied, in order, once."""
+        """Return the next entries to apply. Each is returned only once."""
         low = self.handed_out_index + 1
         high = min(self.commit_index, self.persisted_index)
         if low > high or self.is_apply_paused:
@@ -253,11 +253,11 @@ class Log:
         return taken
 
     def applied(self, index: int) -> None:
-        """The state machine has got so far."""
+        """Record that the state machine has applied ``index``."""
         self.applied_index = index
 
     def _shrink(self) -> None:
-        """Drop the oldest durable entries, a quarter at a time, until the rest fits the cache."""
+        """Evict the oldest durable entries, a quarter at a time, until the cache fits."""
         most = min(self.persisted_index, self._unwritten - 1)
         while self._cached_bytes > self._max_cache_bytes and self._offset <= most:
             count = min(len(self._entries) // 4 + 1, most - self._offset + 1)

@@ -1,7 +1,4 @@
-"""Everything members say to each other, one frozen dataclass a message.
-
-The names are those of the paper's Figure 2. What the paper leaves out is said beside it.
-"""
+"""The messages that members exchange. Field names follow Figure 2 of the paper."""
 
 from __future__ import annotations
 
@@ -16,17 +13,17 @@ if TYPE_CHECKING:
 
 
 class Room(IntEnum):
-    """What a member's disk has room for; each has also what is above it."""
+    """A member's level of free disk space. Each level permits everything that lower ones do."""
 
     NOTHING = 0
-    VOTES = 1  # terms, votes, and what no client asked for: some bytes each
-    LITTLE = 2  # commands that take no space
+    VOTES = 1  # hard state, no-ops and configurations, which are all small
+    LITTLE = 2  # also commands that do not grow the state
     PLENTY = 3
 
 
 @frozen
 class Message:
-    """What every message carries: who speaks to whom, and in which term."""
+    """The fields common to all messages."""
 
     term: int
     sender: str
@@ -35,9 +32,10 @@ class Message:
 
 @frozen
 class RequestVote(Message):
-    """§5.2, §5.4.1. With ``pre_vote``, ``term`` is the one it would campaign in (thesis §9.6).
+    """A vote request (§5.2, §5.4.1).
 
-    ``incarnation`` is that of the sender's disk; 0 if configurations have none.
+    In a pre-vote, ``term`` is the term that the sender would campaign in (thesis §9.6).
+    ``incarnation`` identifies the sender's data directory, or is 0 if incarnations are not used.
     """
 
     last_log_index: int
@@ -49,9 +47,9 @@ class RequestVote(Message):
 
 @frozen
 class RequestVoteResponse(Message):
-    """A granted pre-vote repeats the asked term; a refusal carries the voter's own term.
+    """A granted pre-vote echoes the requested term; other responses carry the voter's term.
 
-    ``incarnation`` as in the question.
+    ``incarnation`` identifies the voter's data directory.
     """
 
     vote_granted: bool
@@ -61,7 +59,7 @@ class RequestVoteResponse(Message):
 
 @frozen
 class AppendEntries(Message):
-    """§5.3. Empty ``entries`` make it a heartbeat, a probe, or news of the commit index."""
+    """Log replication (§5.3). Without entries it is a heartbeat, probe or commit update."""
 
     prev_log_index: int
     prev_log_term: int
@@ -73,10 +71,10 @@ class AppendEntries(Message):
 
 @frozen
 class AppendEntriesResponse(Message):
-    """Success acknowledges all up to ``match_index``; a refusal says where to probe next.
+    """Acknowledges entries up to ``match_index``, or rejects them with a hint where to probe.
 
-    ``room``: with none for commands, send none until an answer says otherwise. ``eager``: tell it
-    of what is committed without waiting for more to send.
+    If ``free_space`` is too low for commands, the leader sends none until a later response reports
+    more. ``eager`` asks the leader to send each new commit index immediately.
     """
 
     success: bool
@@ -92,9 +90,9 @@ class AppendEntriesResponse(Message):
 
 @frozen
 class SnapshotMetadata:
-    """What a snapshot stands for: all entries up to ``last_included_index`` (§7).
+    """Describes a snapshot that covers all entries up to ``last_included_index`` (§7).
 
-    ``configuration`` is the newest *committed* one at that index, appended at
+    ``configuration`` is the newest committed one at that index, from the entry at
     ``configuration_index``.
     """
 
@@ -106,7 +104,7 @@ class SnapshotMetadata:
 
 @frozen
 class InstallSnapshot(Message):
-    """§7. The shell sends the files; the core sees only what they amount to."""
+    """Announces a snapshot (§7). The caller transfers the files; the core sees only metadata."""
 
     snapshot: SnapshotMetadata
     epoch: int
@@ -114,7 +112,7 @@ class InstallSnapshot(Message):
 
 @frozen
 class InstallSnapshotResponse(Message):
-    """The snapshot was installed (or was not needed any more): the member is at ``match_index``."""
+    """On success, the follower has installed the snapshot or already had ``match_index``."""
 
     success: bool
     match_index: int
@@ -123,4 +121,4 @@ class InstallSnapshotResponse(Message):
 
 @frozen
 class TimeoutNow(Message):
-    """Thesis §3.10: the leader asks the recipient to campaign at once."""
+    """Tells the target of a leadership transfer to campaign immediately (thesis §3.10)."""

@@ -1,56 +1,56 @@
-"""What a member remembers of the others' promises, so that a disk which has forgotten is found out.
+"""Tracks the terms and entries that peers have acknowledged, to detect stale data directories.
 
 Theory of operation
 ===================
 
-Raft rests on disks that never forget: a term, a vote, an acknowledged entry. An older copy of a
-data directory that is put back has forgotten some of it, and does not know. Whom it was promised
-does: each member keeps, in memory and since its own start, the newest promises of each *disk*,
-which is what an incarnation stands for. Whoever starts asks the others for those of its own disk
-before it takes part (:mod:`anchor.node.bootstrap.stale_directory`).
+Raft assumes that a durable term, vote or acknowledged entry is never lost. A data directory
+restored from an older copy breaks that assumption, and only its peers can tell. Each member
+therefore records, in memory, the latest state acknowledged by each incarnation (data directory). A
+starting member requests the records for its own incarnation before it participates
+(:mod:`anchor.node.bootstrap.stale_directory`).
 
-A disk has forgotten something if, when the answer arrives,
+A directory is stale if, when the response arrives,
 
-1. the member's term is less than the newest one in which it promised anything;
-2. that is its term still, and its log ends before what it acknowledged in that term; or
-3. its log ends before an entry that it had and that is committed.
+1. the member's term is lower than the latest term in which it voted or acknowledged anything;
+2. the terms are equal, and its log ends before the index it acknowledged in that term; or
+3. its log ends before a committed entry that it acknowledged.
 
-Why no other disk is ever accused
-=================================
+Why there are no false positives
+================================
 
-What is promised is durable before the promise leaves (duties 2 and 3 of :mod:`anchor.raft`). So a
-crash or a torn end of the log takes nothing of it, and after a failed fsync nothing is promised. An
-answer may be old by the time it arrives, or count promises made since the question: either way the
-member has had all it speaks of, and only moves on from there.
+State is durable before it is acknowledged (duties 2 and 3 in :mod:`anchor.raft`), so a crash or a
+torn log tail loses none of it, and nothing is acknowledged after a failed fsync. A response may be
+outdated or may include acknowledgements made after the request. Either way the member once had that
+state, and it cannot regress:
 
-1. Terms never fall.
-2. In one term only its leader makes others truncate, and only what contradicts its log; what it
-   counts as acknowledged is equal to its log (§5.3).
-3. All later leaders have what is committed (§5.4.3), so none makes anybody truncate it. A snapshot
-   takes the place of a log only if the log lacks the snapshot's last entry (``follower.py``); a
-   log that has a committed entry has all before it, so it is never cut short like that.
+1. Terms never decrease.
+2. Within a term only the leader causes truncation, and only of entries that conflict with its log.
+   Acknowledged entries match its log (§5.3).
+3. All later leaders have the committed entries (§5.4.3), so none truncates them. A snapshot
+   replaces a log only if the log lacks the snapshot's last entry (``follower.py``), so it never
+   shortens a log below a committed entry.
 
-``recover`` keeps the log and raises the term; a restored backup, and whoever takes a lost disk's
-place, has an incarnation of its own, of which nobody remembers anything.
+``recover`` keeps the log and raises the term. A restored backup or a replacement for a lost disk
+has a new incarnation, for which no records exist.
 """
 
 from __future__ import annotations
 
 from anchor.frozen import frozen
 
-DISKS_MAX = 100  # nobody has so many members; strangers may ask for votes, too
+DISKS_MAX = 100  # more than any cluster has; bounded because non-members can request votes
 
 
 @frozen
 class Remembered:
-    """The newest promises of one disk."""
+    """The latest state that one incarnation has acknowledged."""
 
-    term: int = 0  # it took part in this one
-    match_index: int = 0  # and had, in that term, all of the leader's log up to here
-    committed_index: int = 0  # it had this entry, and all before it; they are committed
+    term: int = 0  # the latest term in which it participated
+    match_index: int = 0  # its log matched the leader's up to here in that term
+    committed_index: int = 0  # the highest committed entry that it had
 
     def is_forgotten_by(self, term: int, last_log_index: int) -> bool:
-        """Whether a member with this term and log has lost any of it."""
+        """Return whether a member with this term and last log index has lost any of this state."""
         return (
             term < self.term
             or (term == self.term and last_log_index < self.match_index)
@@ -62,21 +62,21 @@ NOTHING = Remembered()
 
 
 class Memory:
-    """What one member was promised, by incarnation of the disks."""
+    """The state that each peer incarnation has acknowledged to this member."""
 
     def __init__(self) -> None:
         self._by_disk: dict[int, Remembered] = {}
 
     def of(self, incarnation: int) -> Remembered:
-        """Give the newest promises of this disk."""
+        """Return the latest state acknowledged by an incarnation."""
         return self._by_disk.get(incarnation, NOTHING)
 
     def promised(
         self, incarnation: int, *, term: int = 0, match_index: int = 0, committed_index: int = 0
     ) -> None:
-        """Put down what a disk has promised; older promises take nothing back."""
+        """Record an acknowledgement. An older one never lowers the recorded state."""
         if not incarnation:
-            return  # configurations without any cannot tell one disk from the next
+            return  # without incarnations, data directories cannot be told apart
         before = self._by_disk.pop(incarnation, NOTHING)
         if term < before.term:
             term, match_index = before.term, before.match_index

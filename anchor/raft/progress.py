@@ -1,4 +1,4 @@
-"""The leader's view of one member: how far it is, and how much may be on its way to it."""
+"""The leader's replication state and flow control for one follower."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ if TYPE_CHECKING:
 
 
 class ProgressState(Enum):
-    """How to talk to a member."""
+    """How the leader replicates to a follower, as in etcd-io/raft."""
 
-    PROBE = "probe"  # where its log meets ours is not known: one append, then heartbeats only
-    REPLICATE = "replicate"  # it follows: send ahead, as far as the window allows
-    SNAPSHOT = "snapshot"  # what it needs is compacted: it gets a snapshot first
+    PROBE = "probe"  # the match point is unknown: one append, then only heartbeats
+    REPLICATE = "replicate"  # pipeline appends up to the in-flight limits
+    SNAPSHOT = "snapshot"  # the next entry is compacted: wait for a snapshot to be installed
 
 
 class Progress:
-    """§5.3 ``matchIndex`` and ``nextIndex``, and the flow control around them.
+    """A follower's ``matchIndex`` and ``nextIndex`` (§5.3), with flow control.
 
-    ``epoch`` is drawn anew whenever what was sent may be lost or was refused. Answers carry it
-    back, so one that belongs to an earlier epoch changes nothing.
+    ``epoch`` changes whenever in-flight messages may have been lost or were rejected. Responses
+    echo it, and those from an earlier epoch are ignored.
 
-    All up to ``confirmed_index`` was acknowledged before the epoch began: whoever denies that in
-    an answer of this epoch has a disk that has forgotten it.
+    ``confirmed_index`` was acknowledged before the epoch began. A follower that rejects it during
+    this epoch has lost durable entries.
     """
 
     __slots__ = (
@@ -62,45 +62,45 @@ class Progress:
         self.match_index = 0
         self.next_index = next_index
         self.epoch = epoch
-        self.paused = False  # PROBE: entries were sent once; heartbeats ask from here on
-        self.must_send = True  # a heartbeat, a read round or news is due, entries or not
-        self.room = Room.PLENTY  # on its disk, as far as it has said
-        self.recently_active = True  # since the last check of the quorum
+        self.paused = False  # in PROBE: entries were sent once, so send only heartbeats
+        self.must_send = True  # an AppendEntries is due even if there are no entries
+        self.room = Room.PLENTY  # as last reported by the follower
+        self.recently_active = True  # since the last check-quorum
         self.acked_round = 0
         self.confirmed_index = 0
-        self.denied_index = 0  # it had this entry and then had not; 0: no news of that kind
+        self.denied_index = 0  # an acknowledged entry that the follower has lost, or 0
         self.snapshot_index = 0
         self.snapshot_term = 0
         self.commit_sent = 0
-        self.commit_wanted = 0  # the newest committed entry that it was to hear of
-        self.awaited: deque[int] = deque()  # those it is to hear of once they are, in rising order
-        self.eager = False  # whether it wants all of them, as it has said
+        self.commit_wanted = 0  # the highest committed index that it must be notified of
+        self.awaited: deque[int] = deque()  # uncommitted indexes to notify it of, ascending
+        self.eager = False  # whether it asked to be notified of every commit
         self.spared = False  # whether it gets entries and questions with the next tick only
 
     def await_commit(self, index: int, commit_index: int) -> None:
-        """Let it hear of this entry as soon as it is committed, if it is not already."""
+        """Notify the follower as soon as ``index`` is committed, which it may be already."""
         if index > commit_index:
             self.awaited.append(index)
         else:
             self.commit_wanted = max(self.commit_wanted, index)
 
     def committed(self, commit_index: int) -> None:
-        """So much is: it may have waited for some of that, and may go on to wait for more."""
+        """Mark the awaited indexes up to ``commit_index`` as due for notification."""
         while self.awaited and self.awaited[0] <= commit_index:
             self.commit_wanted = self.awaited.popleft()
 
     @property
     def has_room(self) -> bool:
-        """Whether it takes commands."""
+        """Whether the follower has disk space for commands."""
         return self.room > Room.VOTES
 
     @property
     def inflight(self) -> int:
-        """Appends sent and not acknowledged."""
+        """The number of unacknowledged appends."""
         return len(self._inflight)
 
     def become_probe(self, epoch: int) -> None:
-        """Find out where the logs meet; forget what is on its way."""
+        """Enter the PROBE state and discard the in-flight window."""
         if self.state is ProgressState.SNAPSHOT:
             self.next_index = max(self.match_index, self.snapshot_index) + 1
         else:
@@ -109,27 +109,27 @@ class Progress:
         self._start_epoch(epoch)
 
     def become_replicate(self) -> None:
-        """The logs meet at the probe, though its disk may not have all of that yet: send ahead."""
+        """Start pipelining after a successful probe, even if the entries are not durable yet."""
         self.state = ProgressState.REPLICATE
         self.paused = False
         self.next_index = max(self.next_index, self.match_index + 1)
         self._forget_inflight()
 
     def hold(self, epoch: int) -> None:
-        """It has no room: heartbeats only, until it has. What is on its way gets no answer."""
+        """Send only heartbeats until the follower has disk space. Discard the in-flight window."""
         if self.state is ProgressState.REPLICATE:
             self.become_probe(epoch)
         self.paused = True
 
     def become_snapshot(self, snapshot_index: int, snapshot_term: int, epoch: int) -> None:
-        """Wait until it has installed that snapshot."""
+        """Pause replication until the follower has installed the snapshot."""
         self.state = ProgressState.SNAPSHOT
         self.snapshot_index = snapshot_index
         self.snapshot_term = snapshot_term
         self._start_epoch(epoch)
 
     def forgot(self, index: int) -> None:
-        """It denies an entry that it acknowledged: nothing that it ever did counts any more."""
+        """Reset the match index, because the follower has lost the acknowledged entry ``index``."""
         self.denied_index = max(self.denied_index, index)
         self.match_index = self.confirmed_index = 0
 
@@ -146,7 +146,7 @@ class Progress:
 
     @property
     def may_send_entries(self) -> bool:
-        """Whether the window has room."""
+        """Whether flow control allows another append with entries."""
         if self.state is ProgressState.REPLICATE:
             return (
                 len(self._inflight) < self._options.max_inflight_appends
@@ -155,7 +155,7 @@ class Progress:
         return self.state is ProgressState.PROBE and not self.paused
 
     def sent(self, last_index: int, size_bytes: int) -> None:
-        """An append with entries up to there is on its way."""
+        """Record an append whose entries end at ``last_index``."""
         if self.state is ProgressState.PROBE:
             self.paused = True
             return
@@ -164,7 +164,7 @@ class Progress:
         self._inflight_bytes += size_bytes
 
     def matched(self, index: int) -> bool:
-        """It has acknowledged up to there; whether that is news."""
+        """Record an acknowledgement of ``index`` and return whether the match index advanced."""
         while self._inflight and self._inflight[0][0] <= index:
             self._inflight_bytes -= self._inflight.popleft()[1]
         if index <= self.match_index:

@@ -1,4 +1,4 @@
-"""The machine itself: terms, roles, what each message means, and the Ready that comes of it."""
+"""The Raft state machine: terms, roles, message dispatch and Ready."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ NO_PROGRESS: Mapping[str, Progress] = MappingProxyType({})
 
 @dataclass(slots=True)
 class Write:
-    """A Ready that is being persisted, and what its being durable means."""
+    """A Ready that is being persisted, with the member's own messages to deliver afterwards."""
 
     number: int
     term: int
@@ -56,9 +56,9 @@ class Write:
 
 
 class Raft:
-    """One member's core. The manual is in :mod:`anchor.raft`."""
+    """The Raft state of one member. See :mod:`anchor.raft` for how to drive it."""
 
-    def __init__(  # noqa: PLR0913 - who it is, what it has, how it shall be
+    def __init__(  # noqa: PLR0913 - identity, storage, options and restart state
         self,
         member_id: str,
         storage: LogStorage,
@@ -68,7 +68,7 @@ class Raft:
         applied_index: int = 0,
         incarnation: int = 0,
     ) -> None:
-        """``incarnation`` is that of its data directory; 0 if configurations have none."""
+        """``incarnation`` identifies the data directory, or is 0 if incarnations are not used."""
         self.id = member_id
         self.incarnation = incarnation
         self.options = options
@@ -94,11 +94,11 @@ class Raft:
         self._elections = Elections(self, rng)
         self._number = 0
         self._writes: deque[Write] = deque()
-        self._hard_state = hard_state  # the last one handed out
+        self._hard_state = hard_state  # the last one returned in a Ready
         self._durable_term = hard_state.term
         self._snapshot: InstallSnapshot | None = None
         self._messages: list[Message] = []
-        self._promises: list[Message] = []  # messages that wait for the disk
+        self._promises: list[Message] = []  # sent only after the next fsync
         self._confirmed_reads: list[ReadState] = []
         self._aborted_reads: list[Hashable] = []
         self._reported: tuple[Role, int, str | None] = (self.role, self.term, self.leader_id)
@@ -120,62 +120,62 @@ class Raft:
         return configurations
 
     def _note_configurations(self) -> None:
-        """They are asked for with each message and each request, and change with few."""
+        """Copy the configurations to plain attributes, which every message and request reads."""
         known = self._configurations
         self.configuration = known.in_force  # the newest in the log, committed or not (§6)
         self.configuration_index = known.in_force_index
         self.committed_configuration = known.committed
 
-    # ----------------------------------------------------------------- views
+    # ----------------------------------------------------------------- queries
 
     @property
     def commit_index(self) -> int:
-        """The last entry known to be committed."""
+        """The highest index known to be committed."""
         return self.log.commit_index
 
     @property
     def last_applied(self) -> int:
-        """The last entry the state machine is known to have applied."""
+        """The highest index that the state machine has reported as applied."""
         return self.log.applied_index
 
     @property
     def last_log_index(self) -> int:
-        """The last entry of the log, durable or not."""
+        """The index of the last log entry, durable or not."""
         return self.log.last_index
 
     @property
     def progress(self) -> Mapping[str, Progress]:
-        """As leader: how far each other member is. Otherwise empty."""
+        """The replication progress of each other member. Empty unless this is the leader."""
         return self._leadership.progress if self._leadership else NO_PROGRESS
 
     @property
     def transferring_to(self) -> str | None:
-        """As leader: who is taking over."""
+        """The target of the leadership transfer in progress, if any."""
         return self._leadership.transferring_to if self._leadership else None
 
     def cluster_speaks(self, protocol_version: int) -> bool:
-        """Whether all members are known to understand what this protocol brought, for good."""
+        """Return whether the committed cluster protocol is at least ``protocol_version``."""
         return self.committed_configuration.protocol_version >= protocol_version
 
     def has_vote_in(self, configuration: Configuration) -> bool:
-        """Whether this member has a vote there, and not another disk that had its id before.
+        """Return whether this member, with its current incarnation, is a voter in a configuration.
 
-        A newcomer in the place of a lost disk gets a log that still speaks of the old one.
+        A member that replaces a lost disk receives old configurations that list its predecessor.
         """
         return self.is_in(configuration) and configuration.has_vote(self.id)
 
     def is_in(self, configuration: Configuration) -> bool:
-        """Whether it is one of these members, and not another disk under the id of one."""
+        """Return whether a configuration lists this member with its current incarnation."""
         return configuration.has_disk(self.id, self.incarnation)
 
     @property
     def is_learner(self) -> bool:
-        """Whether it gets the log and has no vote."""
+        """Whether this member is a learner."""
         return self.id in self.configuration.learners
 
     @property
     def is_removed(self) -> bool:
-        """Whether it was a member once, and a committed configuration has it no more."""
+        """Whether this node was a member and a committed configuration has removed it."""
         return self.is_told_removed or (
             self._was_member
             and self.id not in self.committed_configuration.members
@@ -183,40 +183,41 @@ class Raft:
         )
 
     def remembered(self, incarnation: int) -> Remembered:
-        """What the disk of this incarnation has promised, as far as this member knows."""
+        """Return the latest state that an incarnation has acknowledged to this member."""
         if self._leadership is not None:
             self._leadership.remember()
         return self.memory.of(incarnation)
 
     def take_denied(self) -> dict[str, int]:
-        """As leader: who denied an entry that it had acknowledged, and which, since last asked."""
+        """Return and clear, by member ID, the acknowledged indexes that followers have lost."""
         return {} if self._leadership is None else self._leadership.take_denied()
 
     def holders_of(self, index: int) -> list[int]:
-        """As leader: the incarnations of the others' disks that have this entry."""
+        """Return the incarnations of the followers that have ``index``. Empty unless leader."""
         return [] if self._leadership is None else self._leadership.holders_of(index)
 
     def lease_valid(self) -> bool:
-        """Whether reads may be answered without asking; see duty 7 of the manual."""
+        """Return whether reads may be served without a quorum round; see duty 7."""
         return self._leadership is not None and self._leadership.lease_valid()
 
     @property
     def is_whole_cluster(self) -> bool:
-        """Whether there is no other member, and it knows what is committed: reads ask nobody."""
+        """Whether this is the only member and has committed in its term, so reads are local."""
         members, leadership = self.configuration.members, self._leadership
         return (
             len(members) == 1
-            and self.id in members  # a leader that is being removed is none
+            and self.id in members  # false for a leader that is being removed
             and leadership is not None
             and leadership.has_committed_in_term
         )
 
-    # ----------------------------------------------------------------- what the shell asks
+    # ----------------------------------------------------------------- inputs
 
     def tick(self, elapsed_ticks: int = 1) -> None:
-        """Time passed.
+        """Advance the clock by ``elapsed_ticks``.
 
-        The timers advance by a heartbeat's ticks at most: who was paused was not listening.
+        The timers advance by at most one heartbeat interval, because a paused process could not
+        have received messages.
         """
         self.now_ticks += elapsed_ticks
         for _ in range(min(elapsed_ticks, self.options.heartbeat_ticks)):
@@ -227,17 +228,17 @@ class Raft:
 
     @property
     def patience_ticks(self) -> int:
-        """After how many ticks it will campaign, if nothing else happens; who leads never does."""
+        """The ticks until this member campaigns unless a message arrives. Huge on the leader."""
         return self._elections.patience_ticks
 
     def campaign(self) -> None:
-        """Try to become leader, if this member has a vote itself and may give it."""
+        """Start a pre-vote, if this member is eligible and is not withholding its vote."""
         self._elections.campaign()
 
     def propose(self, payloads: Sequence[bytes], *, takes_space: bool = True) -> Proposed:
-        """Append commands, each an entry. ``takes_space``: what they store stays, or may.
+        """Append one entry per payload. ``takes_space`` is whether they may grow the state.
 
-        Raises NotLeader, NotReady, TransferInProgress, NoRoom, Overloaded.
+        Raises NotLeader, NotReady, TransferInProgress, NoSpace or Overloaded.
         """
         leadership = self._lead()
         if self.rejects_proposals:
@@ -252,28 +253,28 @@ class Raft:
         return self._lead().propose_configuration(target)
 
     def read_index(self, context: Hashable) -> None:
-        """Ask for a linearizable read point; answered in ``Ready.reads``. Raises NotLeader."""
+        """Request a ReadIndex, which is returned in ``Ready.reads``. Raises NotLeader."""
         self._lead().read_index(context)
 
     def want_commit(self, member_id: str, index: int) -> None:
-        """Let this member know as soon as ``index`` is committed. Nothing if not the leader."""
+        """Notify a member as soon as ``index`` is committed. Ignored unless this is the leader."""
         if self._leadership is not None:
             self._leadership.want_commit(member_id, index)
 
     def transfer_leadership(self, member_id: str) -> None:
-        """Hand over. Raises NotLeader, UnknownMember, TransferInProgress."""
+        """Start a leadership transfer. Raises NotLeader, UnknownMember or TransferInProgress."""
         self._lead().transfer_to(member_id)
 
     def set_room(self, room: Room) -> None:
-        """Say what the disk has room for; see duty 8 of the manual."""
+        """Report the level of free disk space; see duty 8."""
         self.room = room
 
-    def set_reachable(self, is_reachable: bool) -> None:  # noqa: FBT001 - one fact
-        """Whether others can dial this member; see duty 10 of the manual."""
+    def set_reachable(self, is_reachable: bool) -> None:  # noqa: FBT001 - a setter
+        """Report whether peers can connect to this member; see duty 10."""
         self.is_reachable = is_reachable
 
-    def set_eager(self, is_eager: bool) -> None:  # noqa: FBT001 - one fact
-        """Whether this member wants to hear of each commit at once; see duty 11 of the manual."""
+    def set_eager(self, is_eager: bool) -> None:  # noqa: FBT001 - a setter
+        """Set whether the leader should send each commit index immediately; see duty 11."""
         self.is_eager = is_eager
 
     def set_sparing(self, is_sparing: bool) -> None:  # noqa: FBT001 - one fact
@@ -281,12 +282,12 @@ class Raft:
         self.is_sparing = is_sparing
 
     def found(self, configuration: Configuration) -> Proposed:
-        """Begin a cluster: its first configuration is entry 1, in term 1, as if it had led then.
+        """Create a cluster by appending its first configuration as entry 1 of term 1.
 
-        Raises NotReady unless log and term are empty: who has any past belongs to a cluster.
+        Raises NotReady if the member has a term or a log, since it then belongs to a cluster.
         """
         if self.term or self.log.last_index:
-            raise NotReady("only a member without any past can found a cluster")
+            raise NotReady("only a member without Raft state can bootstrap a cluster")
         configuration.validate()
         self.become_follower(1, None)
         self.log.append([Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())])
@@ -295,37 +296,37 @@ class Raft:
         return Proposed(1, 1, 1)
 
     def told_removed(self) -> None:
-        """The shell has proof that a committed configuration has this member no more.
+        """Record that the caller has proof of this member's committed removal.
 
-        For one that was away while it was removed: nobody sends it the entry. It campaigns no
-        more, until a leader speaks to it again, whose configuration has it then. A leader knows
-        better, and does not listen.
+        A member that was offline during its removal never receives that entry. It stops campaigning
+        until a leader contacts it, which shows that it is a member again. A leader ignores this
+        call, because its own configuration is current.
         """
         if self._leadership is None:
             self.is_told_removed = True
             self.become_follower(self.term, None)
 
     def step_down(self) -> None:
-        """Stop leading, if it does; another may be better off."""
+        """Become a follower if this member is the leader."""
         if self._leadership is not None:
             self.become_follower(self.term, None)
 
     def disconnected(self, member_id: str) -> None:
-        """The connection broke; what was sent may be lost."""
+        """Report that the connection to a member broke, so in-flight messages may be lost."""
         if self._leadership is not None:
             self._leadership.disconnected(member_id)
 
-    def snapshot_sent(self, member_id: str, success: bool) -> None:  # noqa: FBT001 - one fact
-        """The snapshot for this member went out whole, or did not."""
+    def snapshot_sent(self, member_id: str, success: bool) -> None:  # noqa: FBT001 - a single flag
+        """Report whether the snapshot transfer to a member completed."""
         if self._leadership is not None:
             self._leadership.snapshot_sent(member_id, success=success)
 
     def applied(self, index: int) -> None:
-        """The state machine has applied up to there."""
+        """Report that the state machine has applied ``index``."""
         self.log.applied(index)
 
     def persisted(self, number: int) -> None:
-        """All Readys up to this number are durable."""
+        """Report that all Readys up to ``number`` are durable."""
         self.log.persisted(number)
         while self._writes and self._writes[0].number <= number:
             write = self._writes.popleft()
@@ -343,13 +344,13 @@ class Raft:
     # ----------------------------------------------------------------- roles
 
     def become_follower(self, term: int, leader_id: str | None) -> None:
-        """§5.2: follow a leader, or whoever will be elected."""
+        """Become a follower of ``leader_id``, or of no leader yet if it is None (§5.2)."""
         if self._leadership is not None:
             self._leadership.remember()
             self._aborted_reads += self._leadership.abort()
             self._leadership = None
             self._elections.start_timer()
-        # Otherwise the timer runs on: only a leader, or a vote given, puts the election off.
+        # Otherwise the timer keeps running: only a leader's message or a granted vote resets it.
         if term > self.term:
             self.term = term
             self.voted_for = None
@@ -357,19 +358,19 @@ class Raft:
         self.leader_id = leader_id
 
     def become_pre_candidate(self) -> None:
-        """Thesis §9.6: ask whether a campaign could succeed, before disturbing anybody's term."""
+        """Enter the pre-vote phase, which does not change the term (thesis §9.6)."""
         self.role = Role.PRE_CANDIDATE
         self.leader_id = None
 
     def become_candidate(self) -> None:
-        """§5.2: a new term, and a vote for itself."""
+        """Increment the term and vote for this member (§5.2)."""
         self.role = Role.CANDIDATE
         self.leader_id = None
         self.term += 1
         self.voted_for = self.id
 
     def become_leader(self) -> None:
-        """§5.2: a majority wants it."""
+        """Become the leader after winning an election (§5.2)."""
         self.role = Role.LEADER
         self.leader_id = self.id
         self._leadership = Leadership(self)
@@ -378,11 +379,11 @@ class Raft:
     # ----------------------------------------------------------------- messages
 
     def send(self, message: Message) -> None:
-        """Hand a message out with the next Ready, at once."""
+        """Queue a message for the next Ready, to be sent without waiting for an fsync."""
         self._messages.append(message)
 
     def step(self, message: Message) -> None:
-        """A message arrived. Raises InvalidMessage, and then nothing has changed."""
+        """Process a received message. Raises InvalidMessage without changing any state."""
         check(message, self.term)
         match message:
             case AppendEntries():
@@ -402,35 +403,35 @@ class Raft:
             case TimeoutNow():
                 self._elections.on_timeout_now(message)
             case _:
-                raise InvalidMessage(f"{message.sender}: {type(message).__name__} is no message")
+                raise InvalidMessage(f"{message.sender}: unknown message {type(message).__name__}")
 
     def _led_in(self, message: Message) -> Leadership | None:
-        """The leadership that an answer is for, if it lasts; §5.1 for one of a later term."""
+        """Return the leader state if a response is for this term. Step down on a higher (§5.1)."""
         if message.term > self.term:
             self.become_follower(message.term, None)
         return self._leadership if message.term == self.term else None
 
-    # ----------------------------------------------------------------- what the roles need
+    # ----------------------------------------------------------------- used by the role classes
 
     def vote_for(self, candidate: str) -> None:
-        """§5.2: nobody else gets its vote in this term."""
+        """Record this term's only vote (§5.2)."""
         self.voted_for = candidate
 
     def answer_reads(self, reads: Sequence[ReadState]) -> None:
-        """Hand these out with the next Ready: a quorum has confirmed them."""
+        """Queue reads that a quorum has confirmed for the next Ready."""
         self._confirmed_reads += reads
 
     def promise(self, message: Message) -> None:
-        """Hand a message out once everything before it is durable."""
+        """Queue a message to be sent once all earlier state changes are durable."""
         self._promises.append(message)
 
     @property
     def durable_term(self) -> int:
-        """The newest term that the disk knows of."""
+        """The highest term that has been persisted."""
         return self._durable_term
 
     def follow(self, message: Message) -> None:
-        """Whoever sends this leads the message's term (§5.2)."""
+        """Accept the sender as the leader of the message's term (§5.2)."""
         if message.term > self.term or self.role is not Role.FOLLOWER:
             self.become_follower(message.term, message.sender)
         self.leader_id = message.sender
@@ -438,25 +439,25 @@ class Raft:
         self._elections.heard_leader()
 
     def put_into_force(self, index: int, configuration: Configuration) -> None:
-        """§6: a configuration counts from the moment it is appended."""
+        """Make an appended configuration take effect, before it is committed (§6)."""
         self._configurations.append(index, configuration)
         self._note_configurations()
         if self._leadership is not None:
             self._leadership.configuration_changed()
 
     def truncate(self, index: int) -> None:
-        """§5.3: forget what contradicts the leader, from here on."""
+        """Drop the entries from ``index`` on, which conflict with the leader's log (§5.3)."""
         self.log.truncate(index)
         self._configurations.truncate(index)
         self._note_configurations()
 
     def commit_to(self, index: int) -> None:
-        """Commit up to there, if that is news."""
+        """Raise the commit index to ``index``, if it is lower."""
         if not self.log.commit_to(index):
             return
         if self.configuration is not self.committed_configuration:
-            # All of them: after a restart the one it was in may be committed together with the
-            # one that has it no more.
+            # Check each one: after a restart, the configurations that add and remove this member
+            # may be committed in the same step.
             for configuration in self._configurations.commit(index):
                 self._was_member |= self.is_in(configuration)
             self._note_configurations()
@@ -464,7 +465,7 @@ class Raft:
             self._leadership.committed()
 
     def install(self, message: InstallSnapshot) -> None:
-        """§7: begin anew with this snapshot, in place of log and state."""
+        """Replace the log and the configuration with those of a snapshot (§7)."""
         snapshot = message.snapshot
         self._snapshot = message
         self.log.restore(snapshot)
@@ -475,7 +476,10 @@ class Raft:
     # ----------------------------------------------------------------- Ready
 
     def has_ready(self) -> bool:
-        """Whether there is anything to do."""
+        """Return whether ``ready`` has work for the caller.
+
+        On a leader, this queues due appends.
+        """
         leadership, hard_state = self._leadership, self._hard_state
         if leadership is not None and leadership.may_owe:
             leadership.replicate()
@@ -492,7 +496,7 @@ class Raft:
         )
 
     def ready(self) -> Ready:
-        """Take everything that ``has_ready`` has found; the duties are in the manual."""
+        """Return the pending work. Call ``has_ready`` first; see :mod:`anchor.raft` for duties."""
         self._number += 1
         ready, hard_state = Ready(self._number), self._hard_state
         ready.reads, self._confirmed_reads = self._confirmed_reads, []
@@ -520,7 +524,7 @@ class Raft:
             ready.entries
             or ready.hard_state
             or ready.snapshot
-            # Something these promise may still be on its way to the disk.
+            # The state that these messages acknowledge may be in an earlier, unfinished write.
             or (promises and self._writes)
         )
         if ready.must_persist:

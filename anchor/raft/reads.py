@@ -1,18 +1,17 @@
-"""How a leader knows that it still leads: ReadIndex rounds, and the lease (thesis §6.4).
+"""ReadIndex rounds and the leader lease (thesis §6.4).
 
 Theory of operation
 ===================
 
-Rounds are numbered. Every AppendEntries carries the newest round's number at the time it is sent,
-every answer brings it back. An answer with round *r* to a message of this term proves that its
-sender followed this leader at some moment after round *r* began. Once a quorum has proved that,
-no newer leader existed when round *r* began, so
+Every AppendEntries carries the number of the current round, and the response echoes it. A response
+with round *r* in this term proves that its sender followed this leader at some time after round *r*
+began. Once a quorum has responded, no newer leader existed when the round began. Therefore:
 
-- a question asked before the round began may be answered from the commit index of that time
-  (ReadIndex), whatever the clocks do; appends already on their way do not count for it, all that
-  are sent later do;
-- for ``lease_ticks`` after the round began nobody else can have been elected: who followed then
-  withholds its vote for an election timeout (§6.4.1). This one trusts clocks not to drift too far.
+- A read requested before the round began may be served at the commit index of that time
+  (ReadIndex), regardless of clocks. Appends already in flight do not count towards the round; all
+  later ones do.
+- No other leader can be elected for ``lease_ticks`` after the round began, because those followers
+  withhold their votes for an election timeout (§6.4.1). This assumes bounded clock drift.
 """
 
 from __future__ import annotations
@@ -27,18 +26,18 @@ if TYPE_CHECKING:
 
 
 class ReadRounds:
-    """The rounds of one leader in one term, the questions that wait for them, and the lease."""
+    """One term's heartbeat rounds, the reads that wait for them, and the lease."""
 
     def __init__(self) -> None:
         self.current = 0
-        self._sent = True  # whether any message went out with the current round's number
-        self._began: deque[tuple[int, int]] = deque()  # round, tick; those that may confirm yet
-        self._confirmed_began: int | None = None  # the tick the newest confirmed round began at
-        self._waiting: deque[tuple[int, ReadState]] = deque()  # by round
-        self._held: list[Hashable] = []  # until the first commit of the term
+        self._sent = True  # whether any message has carried the current round
+        self._began: deque[tuple[int, int]] = deque()  # (round, start tick) if unconfirmed
+        self._confirmed_began: int | None = None  # start tick of the last confirmed round
+        self._waiting: deque[tuple[int, ReadState]] = deque()  # ordered by round
+        self._held: list[Hashable] = []  # reads deferred until the term's first commit
 
     def begin(self, now_ticks: int) -> None:
-        """Start a round, unless the current one has not been sent to anybody yet."""
+        """Start a new round, unless the current one has not been sent yet."""
         if self._sent:
             self.current += 1
             self._sent = False
@@ -50,32 +49,32 @@ class ReadRounds:
         return bool(self._waiting)
 
     def sent(self) -> None:
-        """The current round's number went out."""
+        """Record that a message has carried the current round."""
         self._sent = True
 
     def hold(self, context: Hashable) -> None:
-        """Keep a question until this leader knows what is committed (thesis §6.4, step 1)."""
+        """Defer a read until the leader has committed in its term (thesis §6.4, step 1)."""
         self._held.append(context)
 
     def take_held(self) -> list[Hashable]:
-        """The questions that were held."""
+        """Return and clear the deferred reads."""
         held, self._held = self._held, []
         return held
 
     def ask(self, context: Hashable, commit_index: int, now_ticks: int) -> None:
-        """Let a question wait for a round that begins now."""
+        """Queue a read at ``commit_index`` until a round that starts now is confirmed."""
         self.begin(now_ticks)
         self._waiting.append((self.current, ReadState(context, commit_index)))
 
     @property
     def is_any_open(self) -> bool:
-        """Whether an answer could still confirm a round: mostly a quorum was faster."""
+        """Whether any round or read still waits for a quorum."""
         return bool(self._began or self._waiting)
 
     def confirm(self, round_: int) -> list[ReadState]:
-        """A quorum has answered this round or a later one; which questions that settles."""
+        """Record that a quorum has acknowledged ``round_``; return the reads that this confirms."""
         if round_ == self.current:
-            self._sent = True  # or nobody need be asked: a single voter is a quorum
+            self._sent = True  # a single voter confirms the round without sending it
         while self._began and self._began[0][0] <= round_:
             self._confirmed_began = self._began.popleft()[1]
         settled = []
@@ -84,10 +83,10 @@ class ReadRounds:
         return settled
 
     def lease_covers(self, now_ticks: int, lease_ticks: int) -> bool:
-        """Whether nobody else can have been elected yet, clocks permitting."""
+        """Return whether the last confirmed round started less than ``lease_ticks`` ago."""
         began = self._confirmed_began
         return began is not None and now_ticks < began + lease_ticks
 
     def abort(self) -> list[Hashable]:
-        """All questions that were never settled."""
+        """Return the contexts of all unconfirmed reads."""
         return self._held + [state.context for _, state in self._waiting]

@@ -1,4 +1,4 @@
-"""What no correct member ever says, whatever its state: refused before anything else happens."""
+"""Rejects messages that no correct member would send, before they can change any state."""
 
 from __future__ import annotations
 
@@ -14,17 +14,18 @@ from anchor.raft.messages import (
     RequestVote,
 )
 
-LIMIT = 1 << 63  # for terms and indexes: what fits everywhere as a signed number
-# One wrong message must not take all members to the last term there is, for good. So it may name
-# any in the lower half; beyond, only what elections lead to: one each millisecond for 50 days.
+LIMIT = 1 << 63  # terms and indexes must fit in a signed 64-bit integer
+# One bad message must not push the cluster to the maximum term permanently. Any term in the lower
+# half of the range is accepted. Above that, a term may jump only as far as elections could take it:
+# one per millisecond for 50 days.
 FREE_TERMS = LIMIT >> 1
 LEAP_MAX = 1 << 32
 
 
 def check(message: Message, own_term: int) -> None:
-    """Raises InvalidMessage for nonsense; ``own_term`` is the hearer's."""
+    """Raise InvalidMessage if the message is malformed. ``own_term`` is the recipient's term."""
     if not 0 < message.term < LIMIT:
-        raise InvalidMessage(f"{message.sender}: term {message.term} cannot be")
+        raise InvalidMessage(f"{message.sender}: term {message.term} is out of range")
     if message.term - LEAP_MAX > FREE_TERMS and message.term - LEAP_MAX > own_term:
         raise InvalidMessage(f"{message.sender}: term {message.term} is too far from {own_term}")
     match message:
@@ -42,7 +43,7 @@ def check(message: Message, own_term: int) -> None:
 
 def _check_position(message: Message, index: int, term: int) -> None:
     if not (0 <= index < LIMIT and 0 <= term < LIMIT):
-        raise InvalidMessage(f"{message.sender}: no entry is at {index} with term {term}")
+        raise InvalidMessage(f"{message.sender}: invalid log position: index {index}, term {term}")
 
 
 def _check_candidate(message: RequestVote) -> None:
@@ -60,16 +61,16 @@ def _check_answer(message: AppendEntriesResponse) -> None:
         and 0 <= conflict_index < LIMIT
         and 0 <= conflict_term < LIMIT
     ):
-        raise InvalidMessage(f"{message.sender}: answers with a place that no log ever gets to")
+        raise InvalidMessage(f"{message.sender}: the response has an index or term out of range")
 
 
 def _check_snapshot(message: InstallSnapshot) -> None:
     snapshot = message.snapshot
     _check_position(message, snapshot.last_included_index, snapshot.last_included_term)
     if not snapshot.last_included_index or snapshot.last_included_term > message.term:
-        raise InvalidMessage(f"{message.sender}: such a snapshot cannot be")
+        raise InvalidMessage(f"{message.sender}: the snapshot has an invalid index or term")
     if not 0 <= snapshot.configuration_index <= snapshot.last_included_index:
-        raise InvalidMessage(f"{message.sender}: a snapshot older than its configuration")
+        raise InvalidMessage(f"{message.sender}: the snapshot is older than its configuration")
     try:
         snapshot.configuration.validate()
     except InvalidConfiguration as error:
@@ -79,20 +80,20 @@ def _check_snapshot(message: InstallSnapshot) -> None:
 def _check_append(message: AppendEntries) -> None:
     index, term = message.prev_log_index, message.prev_log_term
     if not 0 <= message.commit_index < LIMIT:
-        raise InvalidMessage(f"{message.sender}: no entry is at {message.commit_index}")
+        raise InvalidMessage(f"{message.sender}: invalid commit index {message.commit_index}")
     if not (0 <= index < LIMIT and 0 <= term < LIMIT) or (index == 0) != (term == 0):
-        raise InvalidMessage(f"{message.sender}: no entry is at {index} with term {term}")
+        raise InvalidMessage(f"{message.sender}: invalid log position: index {index}, term {term}")
     for entry in message.entries:
         index += 1
         if entry.index != index:
-            raise InvalidMessage(f"{message.sender}: entry {entry.index} where {index} belongs")
+            raise InvalidMessage(f"{message.sender}: expected entry {index}, got {entry.index}")
         if entry.term < term or not entry.term:
-            raise InvalidMessage(f"{message.sender}: terms fall at entry {index}")
+            raise InvalidMessage(f"{message.sender}: the term decreases at entry {index}")
         term = entry.term
         if entry.kind is EntryKind.CONFIGURATION:
             _check_configuration(message, entry.payload)
     if term > message.term:
-        raise InvalidMessage(f"{message.sender}: entry {index} is of a term to come")
+        raise InvalidMessage(f"{message.sender}: entry {index} has a higher term than the message")
 
 
 def _check_configuration(message: AppendEntries, payload: bytes) -> None:

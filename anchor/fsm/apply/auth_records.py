@@ -1,8 +1,8 @@
-"""Access records: who may do what, as bytes that mean nothing to the state machine.
+"""Stores access records (users, roles and tokens) as opaque bytes.
 
-They are judged by where requests enter, never by where entries are applied: members of two versions
-would judge differently. Here they are only kept, all under one version, so that whoever changes
-them has seen what is there.
+Requests are authorized when they enter the cluster, never at apply time, where members of different
+versions might decide differently. All records share one version number, and an update is a
+compare-and-swap on it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 
 def access_version_of(store: StateStore) -> int:
-    """Read how often they were changed; 0: there never were any."""
+    """Return the number of updates to the access records so far."""
     return _version_in(store.get(ACCESS_VERSION_KEY))
 
 
@@ -37,13 +37,13 @@ def _version_in(record: bytes | None) -> int:
 
 
 def access_records(store: Readable) -> dict[bytes, bytes]:
-    """Give all of them by their names."""
+    """Return all access records by name."""
     start = len(ACCESS_PREFIX)
     return {key[start:]: decode_access(record) for key, record in store.iterate(ACCESS_PREFIX)}
 
 
 def set_access(command: SetAccess, values: ValuesDraft, context: EntryContext) -> ResultFields:
-    """Set some, if the version is still the one that the command knows."""
+    """Update the records, unless their version differs from the one in the command."""
     version = _version_in(values.record(ACCESS_VERSION_KEY))
     if command.version != version:
         return Status.CONDITION_FAILED << 1, 0, 0, version, values.revision, b""

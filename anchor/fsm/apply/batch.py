@@ -1,7 +1,7 @@
-"""What entries do, worked out before anything is changed.
+"""Executes log entries against staged state, without changing the store.
 
-Each entry sees what those before it did. Sessions alone change in place: whoever drops a draft has
-them undone.
+Each entry sees the effects of earlier ones. Only sessions are modified in place, so a caller that
+discards the staged entries must call ``Sessions.undo``.
 """
 
 from __future__ import annotations
@@ -54,21 +54,21 @@ _Once = TypeVar("_Once", Write, Transaction)
 
 ORIGINS_KEPT = 256
 
-# With a larger piece hashlib lets go of the GIL, and to get it back from a busy thread takes longer
-# than to hash hundreds of them.
+# hashlib releases the GIL for larger inputs. Reacquiring it from a busy thread takes longer than
+# hashing hundreds of chunks of this size.
 HASHED_BYTES = 2047
 
-# What has run out ends with the first entry of each second of the clock, or the next ones.
+# Expiry runs in the first entry of each second of the clock, and in later ones if work remains.
 EXPIRY_MS = 1000
 
 
-# So many writes look all their keys up at once. For fewer it would not pay: RocksDB's binding lets
-# go of the GIL meanwhile, and to get it back from a busy thread may take milliseconds.
+# From this many writes on, all keys are fetched in one lookup. For fewer it does not pay: the
+# RocksDB binding releases the GIL, and reacquiring it from a busy thread may take milliseconds.
 MANY_WRITES = 250
 
 
 class EntryKind(IntEnum):
-    """The kinds of entries, by the same numbers as the log's own."""
+    """Entry types, with the same numbers as in the Raft log."""
 
     NOOP = 0
     COMMAND = 1
@@ -76,31 +76,31 @@ class EntryKind(IntEnum):
 
 
 class AppliedEntry(Protocol):
-    """A committed log entry (``raft.Entry`` is one)."""
+    """A committed log entry, such as ``raft.Entry``."""
 
     @property
     def index(self) -> int:
-        """Its place in the log."""
+        """The log index."""
         ...
 
     @property
     def term(self) -> int:
-        """The term of the leader that appended it."""
+        """The term of the leader that appended the entry."""
         ...
 
     @property
     def kind(self) -> int:
-        """One of EntryKind's numbers."""
+        """An EntryKind value."""
         ...
 
     @property
     def payload(self) -> bytes:
-        """A batch, a configuration or nothing: its kind says which."""
+        """A batch, a configuration or empty, depending on ``kind``."""
         ...
 
 
 class BatchOutcome(NamedTuple):
-    """What a batch did. ``did`` has its results as fields: most members never look at them."""
+    """The results of a batch. They are kept as plain tuples, since most members never read them."""
 
     origin: int
     number: int
@@ -109,12 +109,12 @@ class BatchOutcome(NamedTuple):
 
     @property
     def revision(self) -> int:
-        """That of the last write, or of the state then; 0 if none are counted."""
+        """The revision after the batch's last write; 0 if revisions are disabled."""
         writes = (each for each in reversed(self.did) if not isinstance(each, SessionResult))
         return next((revision for _, _, _, _, revision, _ in writes), 0)
 
     def first_impossible(self) -> tuple[int, int] | None:
-        """Give the place of the first that could not be done, and why; None if all were."""
+        """Return the position and reason of the first aborted command, or None."""
         impossible = Status.IMPOSSIBLE << 1
         for place, each in enumerate(self.did):
             if len(each) > 4 and each[0] == impossible:
@@ -123,12 +123,12 @@ class BatchOutcome(NamedTuple):
 
     @property
     def results(self) -> list[Result | SessionResult]:
-        """A result for each command, in order; none if it was ``replayed``."""
+        """One result per command, in order. Empty if the batch was ``replayed``."""
         return [each if isinstance(each, SessionResult) else result_of(each) for each in self.did]
 
 
 class Draft:
-    """The changes that some entries make, before anything is changed."""
+    """The effects of entries that have been executed but not yet written to the store."""
 
     def __init__(
         self,
@@ -150,14 +150,14 @@ class Draft:
         self.history = HistoryDraft(applied, self._values)
         self._transactions = Transactions(self._values, self.history, sessions)
         self.configuration: tuple[int, bytes] | None = None
-        self.access_version: int | None = None  # if they tried to change it
+        self.access_version: int | None = None  # set if an entry contained SetAccess
         self.digests: list[tuple[int, bytes]] = []
         self.entries: list[AppliedEntry] = []
-        self.payload_bytes = 0  # of all of them
+        self.payload_bytes = 0  # total over all entries
         self.outcomes: list[BatchOutcome | None] = []
 
     def extend(self, entries: Sequence[AppliedEntry]) -> None:
-        """Add what these do."""
+        """Execute more entries."""
         for entry in entries:
             self.history.complete()
             self.outcomes.append(self._apply(entry))
@@ -165,12 +165,12 @@ class Draft:
             self.payload_bytes += len(entry.payload)
 
     def begins(self, entries: Sequence[AppliedEntry]) -> bool:
-        """Whether these are the entries that it has, and perhaps more."""
+        """Return whether the staged entries are a prefix of ``entries``."""
         return self.entries == list(entries[: len(self.entries)])
 
     @property
     def applied(self) -> Applied:
-        """How far it goes, and what goes with it."""
+        """The applied state after the staged entries."""
         return Applied(
             self.applied_index,
             self.applied_term,
@@ -203,7 +203,7 @@ class Draft:
         return outcome
 
     def finish(self) -> dict[bytes, bytes | None]:
-        """Give all changes, but for the sessions and how far they go."""
+        """Return all store changes except the session records and the applied state."""
         if self.configuration is not None:
             self._changes[records.CONFIGURATION_KEY] = records.encode_configuration(
                 *self.configuration
@@ -218,7 +218,7 @@ class Draft:
         if entry.term < self.applied_term:
             raise OutOfOrderError(
                 f"entry {entry.index} is of term {entry.term}, "
-                f"the one before it of {self.applied_term}"
+                f"but the previous entry is of term {self.applied_term}"
             )
 
     def _apply_batch(self, entry: AppliedEntry, trace: list[bytes]) -> BatchOutcome:
@@ -229,7 +229,7 @@ class Draft:
             raise MalformedPayloadError(f"entry {index}: {error}") from None
         origin, number, clock_ms, writes, others, *_ = batch
         before_ms = self._clock_ms
-        self._clock_ms = max(before_ms, clock_ms)  # whatever a leader says, it does not go back
+        self._clock_ms = max(before_ms, clock_ms)  # the clock never goes back
         if batch.limits_grace:
             self._grace = self._grace.limited()
         context = EntryContext(index, self._clock_ms, self._grace, trace)
@@ -253,7 +253,7 @@ class Draft:
 
     @property
     def line(self) -> Line:
-        """What is known of the keys that end by themselves."""
+        """The state of the TTL queue after the staged entries."""
         return self._values.line
 
     @property
@@ -264,7 +264,7 @@ class Draft:
         clock_ms = context.clock_ms
         if self._values.revision:
             self.has_more_to_end = self._ending.end(clock_ms - clock_ms % EXPIRY_MS, context)
-        else:  # as the released version has it
+        else:  # without revisions, behave like the first release
             for called in self.sessions.due(clock_ms, context.grace):
                 self.sessions.end(called, context)
 
@@ -291,7 +291,7 @@ class Draft:
     def _do(
         self, command: Command, place: int, context: EntryContext
     ) -> ResultFields | SessionResult:
-        """Do one command of any kind, which has this place in its batch."""
+        """Execute a command of any type. ``position`` is its index in the batch."""
         if isinstance(command, Write):
             if command.ends is None:
                 return self._do_writes([command[:4]], context)[0]
@@ -314,7 +314,8 @@ class Draft:
     def _use_session(
         self, command: KeepAlive | CloseSession, context: EntryContext
     ) -> SessionResult:
-        if command.token == ANY_TOKEN and self._values.revision:  # the released version finds none
+        # the first release requires the token
+        if command.token == ANY_TOKEN and self._values.revision:
             command = self.sessions.with_token(command)
         if isinstance(command, CloseSession):
             return self._ending.close(command, context)
@@ -334,7 +335,7 @@ class Draft:
         return self.keys.write(command, once, do, context)
 
     def _is_new(self, origin: int, number: int, index: int) -> bool:
-        """Whether this batch was not applied before; if so, remember that it is now."""
+        """Return whether the batch has not been applied before, and record it as applied."""
         if not origin:
             return True
         origins = self._known_origins if self.origins is None else self.origins
@@ -353,7 +354,7 @@ class Draft:
         return True
 
     def _advance(self, entry: AppliedEntry, trace: Sequence[bytes]) -> None:
-        """Extend the digest's chain by the entry and by what it did."""
+        """Extend the digest's hash chain with the entry and its effects."""
         chain = blake2b(self.digest, digest_size=records.DIGEST_BYTES)
         head = b"%d %d %d %d " % (entry.index, entry.term, entry.kind, len(entry.payload))
         content = b"".join((head, entry.payload, *trace))

@@ -1,4 +1,4 @@
-"""What all parts of the state machine know of the entry that is being applied."""
+"""The per-entry context that is passed to every command."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class EntryContext:
-    """Made once for each entry with commands, and handed to whatever does one of them."""
+    """Created once for each entry that contains commands."""
 
     index: int
-    clock_ms: int  # the state machine's
+    clock_ms: int  # the state machine's clock
     grace: Grace
-    trace: list[bytes]  # what the entry does, for the digest
+    trace: list[bytes]  # the entry's effects, which are hashed into the digest

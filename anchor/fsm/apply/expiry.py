@@ -1,21 +1,23 @@
-"""Keys that end: by themselves, some time after they were written last, or with a session.
+"""Expires keys that have a TTL or are attached to a session (lease).
 
 Theory of operation
 ===================
 
-What ends lies in the store alone, so room is all that bounds it. The record of such a key says by
-what it ends, and a small record beside it finds the key when that happens.
+Expiry state is kept only in the store, so it is bounded only by disk space. A key's record says how
+it expires, and a small index record finds the key when the time comes.
 
-- Keys that end by themselves stand in line, by time (``t``). To write one again leaves its place as
-  it is, so that costs one plain write. When its time comes, the key is looked at: if it was written
-  meanwhile, or a term began, it gets a new place; else it ends, with a revision of its own. So the
-  place is never later than the end, and the key's record knows it, for whoever deletes the key.
-- Keys of a session stand below its id (``l``), and end together, in one revision. The session
-  counts them, and what their records take: no more than one command may do at once.
+- Keys with a TTL are in a queue ordered by due time (prefix ``t``). Rewriting a key leaves its
+  queue entry alone, so a renewal costs one plain write. When the entry is due, the key is checked.
+  If it was rewritten or an election has extended it, it is requeued; otherwise it is deleted, at a
+  revision of its own. The due time is thus never later than the expiry time. The key's record
+  includes the due time, so that a delete can remove the queue entry.
+- Keys attached to a session are indexed under its ID (prefix ``l``) and are deleted together, at
+  one revision. The session tracks their count and size, and limits both to what one command may
+  delete.
 
-What is due ends before anything else that an entry does, and a bounded number at a time: the rest
-waits for the next entry. Time counts in whole seconds here (:data:`EXPIRY_MS`), so that not every
-key has an entry of its own.
+Expiry runs before an entry's commands and does a bounded amount of work; the rest waits for the
+next entry. Time is rounded to whole seconds (``EXPIRY_INTERVAL_MS``), so that many keys share one
+log entry.
 """
 
 from __future__ import annotations
@@ -46,10 +48,10 @@ if TYPE_CHECKING:
     from anchor.fsm.store import StateStore
 
 MOST_HELD = Held(10_000, 16 << 20)
-"""By one session: they end together."""
+"""The limit for the keys of one session, which are all deleted by one command."""
 
 MOST_AT_ONCE = Held(250, 1 << 20)
-"""So much ends with one entry, or a single session: that takes some milliseconds."""
+"""The work per entry, which takes a few milliseconds. One larger session may exceed it."""
 
 NEVER_MS = 2**63
 _TIME_END = len(TIMED_PREFIX) + 8
@@ -57,21 +59,21 @@ _MARK = b"\x01"
 
 
 class Line(NamedTuple):
-    """What is known of the line without a look into the store."""
+    """Cached bounds on the head of the TTL queue, which avoid reading the store."""
 
     none_ends_before_ms: int
-    # Nobody stands before that: where many have left, the store is slow to find the first.
+    # No queue entry precedes this key. Seeking to it skips RocksDB tombstones, which are slow.
     begins_at: bytes = b""
 
     @classmethod
     def load(cls, store: StateStore) -> Line:
-        """Look for its beginning."""
+        """Read the head of the queue from the store."""
         first = next(iter(store.iterate(TIMED_PREFIX)), None)
         return cls(NEVER_MS if first is None else _time_of(first[0]))
 
 
 class Places:
-    """Where the keys that end are found, as some entries leave it."""
+    """Stages changes to the TTL queue and to the index of keys by session."""
 
     def __init__(self, line: Line, changes: dict[bytes, bytes | None], sessions: Sessions) -> None:
         self.none_ends_before_ms, self.begins_at = line
@@ -80,11 +82,11 @@ class Places:
 
     @property
     def line(self) -> Line:
-        """What is known now."""
+        """The current bounds on the head of the TTL queue."""
         return Line(self.none_ends_before_ms, self.begins_at)
 
     def enter(self, stored_key: bytes, ending: Ending, size_bytes: int) -> None:
-        """A key has a record that ends so, and takes so much."""
+        """Index an expiring key whose record has ``size_bytes``."""
         if ending.ttl_ms:
             self._changes[_timed_key(ending.due_ms, stored_key)] = _MARK
             self.none_ends_before_ms = min(self.none_ends_before_ms, ending.due_ms)
@@ -93,7 +95,7 @@ class Places:
             self._sessions.hold(ending.session, 1, size_bytes)
 
     def leave(self, stored_key: bytes, record: bytes) -> None:
-        """It has this record no more."""
+        """Remove the index entry for this record of a key."""
         ending = ending_of(record)
         if ending.ttl_ms:
             self._changes[_timed_key(ending.due_ms, stored_key)] = None
@@ -102,7 +104,7 @@ class Places:
             self._sessions.hold(ending.session, -1, -len(record))
 
     def leave_many(self, records: Mapping[bytes, bytes]) -> None:
-        """Do what ``leave`` does for each stored key, but update each session only once."""
+        """Like ``remove`` for each stored key, but update each session only once."""
         sizes: dict[bytes, list[int]] = {}
         for stored_key, record in records.items():
             if session := session_of(record):
@@ -114,7 +116,7 @@ class Places:
             self._sessions.hold(session, -len(each), -sum(each))
 
     def change(self, stored_key: bytes, previous: bytes | None, record: bytes) -> None:
-        """Do both, or nothing where the place is the same; both records end."""
+        """Replace a key's index entry, unless it is unchanged. ``record`` must be expiring."""
         ending = ending_of(record)
         if previous is not None and ends(previous):
             before = ending_of(previous)
@@ -128,16 +130,16 @@ class Places:
 
 
 class KeysThatEnd:
-    """Writes them, and ends them."""
+    """Writes and expires keys that have a TTL or a session."""
 
     def __init__(self, values: ValuesDraft, sessions: Sessions) -> None:
         self._values = values
         self._sessions = sessions
 
     def write(self, write: Write, context: EntryContext) -> ResultFields:
-        """Write a key that ends, if it is as it shall be, and what it ends with is there."""
+        """Put an expiring key, if its condition holds and its session exists and can take it."""
         key, value, condition, _, by = write
-        assert value is not None  # noqa: S101 - narrows the types: it is a put that says so
+        assert value is not None  # noqa: S101 - only a put has a lifetime
         by = self._sessions.with_whole_id(by)
         assert by is not None  # noqa: S101
         if why := self.refusal([(key, len(value), by)]):
@@ -145,10 +147,10 @@ class KeysThatEnd:
         return self._values.write_ending((key, value, condition, None), by, context)
 
     def refusal(self, wanted: Iterable[tuple[bytes, int, Ends]]) -> Impossible | None:
-        """Say why keys with values of these sizes cannot all end so; None if they can."""
+        """Return why these (key, value size, lifetime) puts must be aborted, or None."""
         more: dict[bytes, Held] = {}
         for key, value_bytes, by in wanted:
-            if not self._values.revision:  # no leader lets it come to that
+            if not self._values.revision:  # leaders never propose this without revisions
                 return Impossible.NO_SESSION
             if not by.session:
                 continue
@@ -168,14 +170,14 @@ class KeysThatEnd:
         return None
 
     def close(self, command: CloseSession, context: EntryContext) -> SessionResult:
-        """End a session and its keys."""
+        """Close a session and delete its keys."""
         self._end_keys_of([session_id(*command)], context)
         return self._sessions.close(command, context)
 
-    # ----------------------------------------------------------------- what is due
+    # ----------------------------------------------------------------- expiry
 
     def end(self, due_ms: int, context: EntryContext) -> bool:
-        """End what ends by then, or a part of it: True if more may be left."""
+        """Expire a bounded part of what is due by ``due_ms``. Return True if more may remain."""
         due = self._sessions.due(due_ms, context.grace, MOST_AT_ONCE)
         if due:
             self._end_keys_of(due, context)
@@ -187,11 +189,11 @@ class KeysThatEnd:
         return first_ms <= due_ms
 
     def _end_timed(self, due_ms: int, context: EntryContext) -> None:
-        """Look at the keys whose time has come, so many at most."""
+        """Process a bounded number of due entries of the TTL queue."""
         places, most = self._values.places, MOST_AT_ONCE
         places.none_ends_before_ms = NEVER_MS
         in_line = self._values.iterate(TIMED_PREFIX, places.begins_at)
-        places.begins_at = _timed_key(due_ms, b"")  # whoever comes has a later place
+        places.begins_at = _timed_key(due_ms, b"")  # all later insertions sort after this
         size_bytes = 0
         for place, (timed_key, _) in enumerate(list(islice(in_line, most.keys + 1))):
             time_ms = _time_of(timed_key)
@@ -202,7 +204,7 @@ class KeysThatEnd:
             size_bytes += self._look_at(timed_key, due_ms, context)
 
     def _look_at(self, timed_key: bytes, due_ms: int, context: EntryContext) -> int:
-        """End the key that has this place, or give it another; the size of its record."""
+        """Delete or requeue the key of a due queue entry. Return the size of its record."""
         stored_key = timed_key[_TIME_END:]
         record = self._values.record(stored_key) or b""
         ending = ending_of(record)
@@ -215,7 +217,7 @@ class KeysThatEnd:
         return len(record)
 
     def _end_keys_of(self, sessions: Sequence[bytes], context: EntryContext) -> None:
-        """End the keys of sessions that end now, those of each in one revision."""
+        """Delete the keys attached to these sessions, at one revision per session."""
         holding = [
             (called, held.keys)
             for called in sessions
@@ -235,7 +237,7 @@ class KeysThatEnd:
 
 
 def ending_by(by: Ends, previous: bytes | None, clock_ms: int) -> Ending:
-    """Say when a key ends that is written now, in the place of this record."""
+    """Return the expiry of a key that is written now and replaces the record ``previous``."""
     if by.session:
         return Ending(session=by.session)
     end_ms = due_ms = clock_ms + by.ttl_ms

@@ -1,8 +1,7 @@
-"""What becomes of the past as entries are applied: it grows with each change, and is forgotten.
+"""Records each entry's changes in the MVCC history, and compacts the history.
 
-It is forgotten when a command says so: :class:`~anchor.fsm.commands.Compact`. What is forgotten can
-no longer be read from that moment on; its records go a bounded number at a time, so that no command
-takes long.
+A :class:`~anchor.fsm.commands.Compact` command makes old revisions unreadable immediately. Their
+records are then removed (trimmed) a bounded number at a time, so that no command takes long.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ if TYPE_CHECKING:
     from anchor.fsm.mvcc.reader import Readable
     from anchor.fsm.mvcc.records import About, Change
 
-# What one command removes at most.
+# The most history records, and bytes, that one Compact command removes.
 TRIMMED_AT_ONCE, TRIMMED_BYTES_AT_ONCE = 1000, 4 << 20
 
 # Entries are large if one of them deletes this many keys, or if they process this many bytes.
@@ -48,31 +47,31 @@ LARGE_DELETION_KEYS, LARGE_WORK_BYTES = 2000, 8 << 20
 
 
 class HistoryDraft:
-    """The past as some entries leave it."""
+    """Staged changes to the history."""
 
     def __init__(self, applied: Applied, values: ValuesDraft) -> None:
         self._values = values
         self.compacted = applied.compacted
         self.trimmed = applied.trimmed
         self.written_bytes = applied.written_bytes
-        self.began_at = 0  # if it did in these entries: the first revision
+        self.began_at = 0  # the first revision, if these entries enabled revisions
         self.has_leapt = False
         self.work_bytes = 0  # of the records that these entries replaced, deleted or compacted
-        # Of each entry that changed something, and about what the records take.
+        # The changes of each entry that made any, with the approximate size of their records.
         self.recent: list[tuple[list[Change], int]] = []
         self._deferred: tuple[EntryContext, int, bool] | None = None  # the arguments of ``add``
         self._has_large_deletion = False
 
     @property
     def is_large(self) -> bool:
-        """Whether these entries are too much work for one turn of an event loop."""
+        """Whether these entries are too much work for one event loop iteration."""
         return self._has_large_deletion or self.work_bytes > LARGE_WORK_BYTES
 
     def begin(self, context: EntryContext, by_clock: int, *, is_written: bool) -> None:
-        """Count changes from here on, unless they are.
+        """Enable revisions, unless they are already enabled.
 
-        A new store begins with 1. What another one has counts as changed when it was, by the
-        indexes of entries: so its revisions are higher than this one's.
+        A new store starts at revision 1. In an existing store, log indexes serve as the revisions
+        of old keys, so the first real revision must be higher than the current index.
         """
         values = self._values
         if not values.revision:
@@ -82,16 +81,17 @@ class HistoryDraft:
             self._go_on_from(self.began_at, context)
 
     def _go_on_from(self, revision: int, context: EntryContext) -> None:
-        """Forget all that was. Nothing changes at this revision, and that is kept."""
+        """Compact all history and continue at ``revision``, which gets an empty record."""
         self._values.revision = self.compacted = revision
         record = encode_no_changes(context.clock_ms, self.written_bytes, revision)
         self.written_bytes += len(record)
         self._values.changes[changes_key(revision)] = record
 
     def add(self, context: EntryContext, payload_bytes: int, *, keeps: bool = True) -> None:
-        """Keep what the entry has changed; or else forget all that was.
+        """Record the entry's changes. If ``keep_history`` is false, compact everything instead.
 
-        What it stores takes no more than its payload. A large deletion is left to ``complete``.
+        ``payload_bytes`` bounds the size of the new values. A large deletion is deferred to
+        ``complete``.
         """
         values = self._values
         if values.has_deleted and len(values.happened) >= LARGE_DELETION_KEYS:
@@ -129,7 +129,7 @@ class HistoryDraft:
                     values.changes[deletion_key(stored_key, revision)] = b""
 
     def do(self, command: Compact | Leap, context: EntryContext) -> ResultFields:
-        """Do a command about the past."""
+        """Execute a Compact or BumpRevision command."""
         values = self._values
         if isinstance(command, Compact):
             self._compact(command, context)
@@ -140,14 +140,14 @@ class HistoryDraft:
         return Status.DONE << 1, 0, context.index, 0, values.revision, b""
 
     def _compact(self, command: Compact, context: EntryContext) -> None:
-        """Forget what the command says, and remove some of what is forgotten."""
+        """Advance the compaction revision and remove a bounded number of compacted records."""
         values = self._values
         self.compacted = max(self.compacted, min(command.revision, values.revision))
         removed = removed_bytes = 0
         for key, record in values.iterate(CHANGES_PREFIX, changes_key(self.trimmed + 1)):
             last = last_revision_of(key)
             now = values.revision, context.clock_ms, self.written_bytes
-            # What was changed at that revision can be told to those who begin there.
+            # The changes at the compaction revision stay, for watches that start there.
             if last >= self.compacted and not _is_beyond(command, last, read_about(record), now):
                 break
             if removed == TRIMMED_AT_ONCE or removed_bytes > TRIMMED_BYTES_AT_ONCE:
@@ -167,7 +167,7 @@ class HistoryDraft:
 
 
 def would_forget(store: Readable, applied: Applied, limits: Compact) -> bool:
-    """Whether the command would find anything to do."""
+    """Return whether the command would compact or remove anything."""
     if applied.compacted < min(limits.revision, applied.revision):
         return True
     start = changes_key(applied.trimmed + 1)
@@ -179,21 +179,24 @@ def would_forget(store: Readable, applied: Applied, limits: Compact) -> bool:
 
 
 def history_bytes(store: Readable, applied: Applied) -> int:
-    """Give what the records of the past take, before they are compressed."""
+    """Return the uncompressed size of the history records."""
     for _, record in store.iterate(CHANGES_PREFIX, changes_key(applied.trimmed + 1)):
         return applied.written_bytes - read_about(record).bytes_before
     return 0
 
 
 def forgotten_keys(applied: Applied) -> tuple[bytes, bytes]:
-    """Give a range in which all records are removed, and take space until the store is tidied."""
+    """Return the key range of trimmed records, which use space until RocksDB compacts it."""
     return CHANGES_PREFIX, changes_key(applied.trimmed + 1)
 
 
 def _is_beyond(limits: Compact, last: int, about: About, now: tuple[int, int, int]) -> bool:
-    """Whether changes up to ``last`` are: revision, time and ``written_bytes`` are ``now``."""
+    """Return whether the record that ends at revision ``last`` exceeds the retention limits.
+
+    ``now`` is the current revision, clock and ``written_bytes``.
+    """
     revision, now_ms, written_bytes = now
-    if last == revision:  # who asks how all is now may go on from there
+    if last == revision:  # keep it, so that a client can watch from the current revision
         return False
     if 0 < limits.kept_bytes < written_bytes - about.bytes_before:
         return True
@@ -202,9 +205,10 @@ def _is_beyond(limits: Compact, last: int, about: About, now: tuple[int, int, in
 
 
 def without_past(store: Readable) -> Iterator[tuple[bytes, bytes]]:
-    """Give the records of a state as if all before now were forgotten: what a backup holds.
+    """Yield the records for a backup: the state as if all history were compacted.
 
-    Without the access records that are about these members alone, or made anew where missing.
+    Access records that apply only to the current members, or are recreated when missing, are
+    omitted.
     """
     start: bytes | None = b""
     while start is not None:

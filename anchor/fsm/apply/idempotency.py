@@ -1,8 +1,7 @@
-"""Idempotency keys: a write that brings one is applied once for it, and its answer kept a while.
+"""Idempotency keys: a write with a key is applied once, and its result is cached for a while.
 
-Clients draw them anew for each request and never say when they are done with one, so there may be
-many: they lie in the store alone. A second record of each, ordered by the time at which it is
-forgotten, tells which are due.
+Clients generate a key per request and never release it, so there may be many, and they are kept
+only in the store. A second record per key, ordered by expiry time, finds the expired ones.
 """
 
 from __future__ import annotations
@@ -33,25 +32,21 @@ _MARK = bytes((FORMAT,))
 
 
 class RememberedKeys(NamedTuple):
-    """What is known of them without a look into the store."""
+    """The in-memory summary of the stored idempotency keys."""
 
     number: int
     none_ends_before_ms: int
-    # All that were to end by then have ended: the store need not be looked through from its
-    # beginning, where deleted records lie about for a while.
+    # All keys due by this time are deleted. Scans start here, to skip RocksDB tombstones.
     ended_to_ms: int = 0
 
     @classmethod
     def load(cls, number: int) -> RememberedKeys:
-        """What is known at a start, of so many."""
+        """Return the summary at start-up, given the number of stored keys."""
         return cls(number, 0 if number else NEVER_MS)
 
 
 class KeysDraft:
-    """What becomes of the keys, before anything is changed.
-
-    ``iterate`` gives what the store has.
-    """
+    """Staged changes to the idempotency keys. ``iterate`` reads the store without them."""
 
     def __init__(
         self,
@@ -66,7 +61,7 @@ class KeysDraft:
         self._added: list[bytes] = []
 
     def keep(self) -> RememberedKeys:
-        """The store has the draft: give what is known now."""
+        """Return the summary that is valid once the staged changes are committed."""
         return RememberedKeys(self.count, self.none_ends_before_ms, self._ended_to_ms)
 
     def write(
@@ -76,7 +71,7 @@ class KeysDraft:
         do: Callable[[Asked, EntryContext], ResultFields],
         context: EntryContext,
     ) -> ResultFields:
-        """Write if the key is new; else give the first answer, or say why not."""
+        """Execute the write if the key is new. Otherwise return the cached result or an error."""
         digest, fingerprint, other_digest = once
         clock_ms = context.clock_ms
         stored_key = ANSWER_PREFIX + digest
@@ -88,7 +83,7 @@ class KeysDraft:
             self._forget(_expiry_key(expires_ms, digest), context)
         if other_digest and (answer := self._answer_by(other_digest, clock_ms)):
             remembered, *_ = answer
-            if remembered == fingerprint:  # else that was somebody else's
+            if remembered == fingerprint:  # otherwise it belongs to another user
                 return replay(fingerprint, answer)
         if self.count >= KEYS_MAX:
             return refusal(Status.TOO_MANY_KEYS)
@@ -111,7 +106,7 @@ class KeysDraft:
         return _decode_answer(record)
 
     def expire(self, context: EntryContext) -> None:
-        """Forget those whose time is up."""
+        """Delete the expired keys."""
         clock_ms = context.clock_ms
         if clock_ms < self.none_ends_before_ms:
             return
@@ -128,7 +123,7 @@ class KeysDraft:
         self._ended_to_ms = clock_ms
 
     def _remembered(self, clock_ms: int) -> Iterator[bytes]:
-        """All that may be due, and what comes after them, from the store and from this draft."""
+        """Yield the staged queue keys, then the stored ones up to the first that is not due."""
         yield from (key for key in self._added if self._changes[key] is not None)
         for expiry_key, _ in self._iterate(EXPIRY_PREFIX, _expiry_key(self._ended_to_ms)):
             if self._changes.get(expiry_key, _MARK) is not None:
@@ -157,14 +152,14 @@ def _digest(expiry_key: bytes) -> bytes:
 
 
 def _encode(expires_ms: int, answer: Answer) -> bytes:
-    """Write a key's record, as older versions know it where there is nothing new in it."""
+    """Encode a key's record in the oldest format that can represent it."""
     layout = layout_for(answer)
     return _HEADER.pack(layout.number, expires_ms) + layout.encode(answer)
 
 
 def _decode_header(record: bytes) -> int:
     if len(record) < _HEADER.size or record[0] not in LAYOUTS:
-        raise MalformedStateError(f"an idempotency key's record of {len(record)} bytes is not one")
+        raise MalformedStateError(f"invalid idempotency key record of {len(record)} bytes")
     _, expires_ms = _HEADER.unpack_from(record)
     return int(expires_ms)
 
@@ -172,5 +167,5 @@ def _decode_header(record: bytes) -> int:
 def _decode_answer(record: bytes) -> Answer:
     answer, end = LAYOUTS[record[0]].decode(record, _HEADER.size)
     if end != len(record):
-        raise MalformedStateError(f"an idempotency key's record of {len(record)} bytes is not one")
+        raise MalformedStateError(f"invalid idempotency key record of {len(record)} bytes")
     return answer

@@ -1,4 +1,4 @@
-"""What writes do to the keys and their values, and which revisions their changes have."""
+"""Executes puts and deletes, and assigns revisions to their changes."""
 
 from __future__ import annotations
 
@@ -46,35 +46,35 @@ KEYS_PER_LOOKUP = 1000
 
 
 class ValuesDraft:
-    """The changes of the store that some entries make, seen by the entries after them."""
+    """Staged changes to the store. Reads through this class see them."""
 
     def __init__(self, store: Unwritten, revision: int, line: Line, sessions: Sessions) -> None:
-        """``revision`` is that of the last change; 0 if changes have none yet."""
+        """``revision`` is the current revision, or 0 if revisions are not enabled."""
         self._store = store
         self._get_stored = store.get
         self.changes: dict[bytes, bytes | None] = {}
         self._line = line
         self._sessions = sessions
-        self._places: Places | None = None  # most entries have nothing to do with them
+        self._places: Places | None = None  # created lazily: most entries do not need it
         self.revision = revision
-        self.happened: list[Change] = []  # since somebody took them; only if they have revisions
-        self.has_deleted = False  # whether a deletion may be among them
-        self._shared_revision = 0  # that all changes get now
+        self.happened: list[Change] = []  # not yet added to the history; needs revisions
+        self.has_deleted = False  # whether the events may include a deletion
+        self._shared_revision = 0  # if not 0, the revision of every change
 
     @property
     def places(self) -> Places:
-        """Where the keys that end are found."""
+        """The staged index of expiring keys."""
         if self._places is None:
             self._places = Places(self._line, self.changes, self._sessions)
         return self._places
 
     @property
     def line(self) -> Line:
-        """What is known of those that end by themselves."""
+        """The current bounds on the head of the TTL queue."""
         return self._line if self._places is None else self._places.line
 
     def record(self, stored_key: bytes) -> bytes | None:
-        """Give a record as the commands before this one leave it."""
+        """Return a record, including the effects of earlier commands."""
         if stored_key in self.changes:
             return self.changes[stored_key]
         return self._get_stored(stored_key)
@@ -86,15 +86,16 @@ class ValuesDraft:
         return [*map(self.changes.get, stored_keys, self._store.get_many(stored_keys))]
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all records whose keys start with ``prefix``, from ``start`` on, the same way."""
+        """Yield the records with ``prefix`` from ``start`` on, including staged changes."""
         return overlaid(self._store.iterate, self.changes, prefix, start)
 
     def iterate_parts(
         self, prefix: bytes, part_bytes: int
     ) -> Callable[[bytes], Iterator[tuple[bytes, bytes]]]:
-        """Give what iterates below prefixes that begin with this one and have that size.
+        """Return a function that iterates over one sub-prefix of ``prefix`` of ``part_bytes``.
 
-        It looks through all changes once, not for each of them, and knows none that come later.
+        The staged changes are scanned once instead of per sub-prefix, so later changes are not
+        visible.
         """
         changed = self._store.changed(prefix)
         changed |= {key: each for key, each in self.changes.items() if key.startswith(prefix)}
@@ -105,17 +106,17 @@ class ValuesDraft:
         return lambda part: overlaid(stored, parts.get(part, {}), part, part)
 
     def begin_together(self) -> None:
-        """Give all changes from here on the same revision, if there are any."""
+        """Give all following changes the same revision, as in a transaction."""
         self._shared_revision = self.revision and self.revision + 1
 
     def end_together(self) -> None:
-        """Give each change its own again."""
+        """Give each following change its own revision again."""
         self._shared_revision = 0
 
     def write_many(
         self, writes: Sequence[WriteFields], context: EntryContext
     ) -> list[ResultFields]:
-        """Do what ``write`` does with each, but look all keys up at once: that is half the cost."""
+        """Like ``write`` for each, but fetch all keys in one lookup, which halves the cost."""
         changes = self.changes
         stored_keys = [KEY_PREFIX + write[0] for write in writes]
         stored = self._store.get_many(stored_keys)
@@ -126,19 +127,19 @@ class ValuesDraft:
         return did
 
     def write(self, write: WriteFields, context: EntryContext) -> ResultFields:
-        """Write, if the key is as it shall be."""
+        """Put or delete a key, if its condition holds."""
         key, value, condition, _ = write
         stored_key = KEY_PREFIX + key
         changes = self.changes
-        # As ``record`` has it: every write comes this way.
+        # ``record``, inlined because every write runs this.
         previous = changes[stored_key] if stored_key in changes else self._get_stored(stored_key)
         return self._write(stored_key, previous, value, condition, context)
 
     def delete_many(self, found: Mapping[bytes, bytes], context: EntryContext) -> None:
-        """Delete existing keys, between ``begin_together`` and ``end_together``.
+        """Delete existing keys, between ``begin_shared_revision`` and ``end_shared_revision``.
 
-        ``found`` has their records by stored key; later changes of this draft take precedence.
-        The effect is that of a ``write`` for each key.
+        ``found`` has their records by stored key; staged changes take precedence. The effect is
+        that of a ``write`` for each key.
         """
         changes = self.changes
         previous = {key: changes.get(key) or record for key, record in found.items()}
@@ -148,7 +149,7 @@ class ValuesDraft:
         self._record_deletions(previous)
 
     def _record_deletions(self, previous: Mapping[bytes, bytes]) -> None:
-        """Remove keys at the shared revision, and add these records of them to the history."""
+        """Delete keys at the shared revision, and add their previous records to the history."""
         if not previous:
             return
         for record in previous.values():
@@ -194,7 +195,7 @@ class ValuesDraft:
             else:
                 trace = pack_value_header(FORMAT, create_index, index, version)
             record = trace + value
-        if previous is not None and previous[0] > FORMAT_WITH_REVISIONS:  # as ``ends`` has it
+        if previous is not None and previous[0] > FORMAT_WITH_REVISIONS:  # ``expires``, inlined
             self.places.leave(stored_key, previous)
         self.changes[stored_key] = record
         context.trace.append(trace)
@@ -202,12 +203,13 @@ class ValuesDraft:
             self.happened.append((revision, stored_key, record, previous))
         return existed, create_index, index, version, revision, b""
 
-    # ----------------------------------------------------------------- keys that end
+    # ----------------------------------------------------------------- expiring keys
 
     def renew(self, write: WriteFields, by: Ends, context: EntryContext) -> ResultFields | None:
-        """Write a key that ends by itself, and keeps its place; None if it is not one of these.
+        """Rewrite a key with a TTL whose queue entry can stay. Return None in any other case.
 
-        It does the same as ``write_ending``, for what a plain write costs: there may be many.
+        This fast path has the effect of ``write_expiring`` at the cost of a plain write, since
+        renewals may be frequent.
         """
         key, value, condition, _ = write
         stored_key, ttl_ms, clock_ms = KEY_PREFIX + key, by.ttl_ms, context.clock_ms
@@ -227,10 +229,11 @@ class ValuesDraft:
         return EXISTED, create_index, index, version, revision, b""
 
     def write_ending(self, write: WriteFields, by: Ends, context: EntryContext) -> ResultFields:
-        """Do what ``write`` does with a value, and have its key end."""
+        """Put a key with a TTL or a session, if its condition holds."""
         stored_key = KEY_PREFIX + write[0]
         previous = self.record(stored_key)
-        # It may keep its place, so what is written here is told that it has none.
+        # The key may keep its index entry, so hide its expiry from ``_write``, which would remove
+        # it.
         seen = previous if previous is None or not ends(previous) else header_alone(previous)
         did = self._write(stored_key, seen, write[1], write[2], context)
         if did[0] > EXISTED:  # the condition failed
@@ -246,18 +249,18 @@ class ValuesDraft:
     def put_off(
         self, stored_key: bytes, record: bytes, ending: Ending, context: EntryContext
     ) -> None:
-        """Have a key end so that was to end otherwise. That is no change of it."""
+        """Move a key to a later position in the TTL queue, without creating a revision."""
         after = self.changes[stored_key] = with_ending(record, ending)
         context.trace.append(after[: header_bytes(after)])
         self.places.change(stored_key, record, after)
 
     def end(self, stored_key: bytes, record: bytes, context: EntryContext) -> None:
-        """Delete a key whose time is up, and that has left its place."""
+        """Delete an expired key whose index entry the caller has removed."""
         did = self._write(stored_key, header_alone(record), None, None, context)
         self.happened[-1] = did[4], stored_key, None, as_ended(record)
 
     def end_many(self, stored_keys: list[bytes], context: EntryContext) -> None:
-        """Do what ``end`` does with each key, between ``begin_together`` and ``end_together``."""
+        """Like ``delete_expired`` for each key. Requires a shared revision."""
         ended: dict[bytes, bytes] = {}
         for start in range(0, len(stored_keys), KEYS_PER_LOOKUP):
             keys = stored_keys[start : start + KEYS_PER_LOOKUP]

@@ -1,27 +1,27 @@
-"""Client sessions: each write of one is applied once, and keeps its answer (thesis §6.3).
+"""Client sessions (etcd's leases): expiry and exactly-once writes (thesis §6.3).
 
-Its sequence numbers follow each other without a gap, so the answers that a session holds are those
-of the last few numbers, in order.
+A session's sequence numbers are consecutive, so its cached results are those of the last few
+numbers, in order.
 
-A session ends when its ttl has passed, by the state machine's clock, since it was used last. An
-election may delay that by a grace period (:mod:`anchor.fsm.apply.lease_grace`). If there are too many, the one
-unused for longest ends, of those that hold no keys (:mod:`anchor.fsm.apply.expiry`). Each has the entry
-that used it last (``used_at``), so that is the same one on all members; of those that share an
-entry, it is the one with the lowest id.
+A session expires when it has been unused for its TTL by the state machine's clock, plus any grace
+period after an election (:mod:`anchor.fsm.apply.lease_grace`). At the session limit, the least
+recently used session without attached keys is evicted. Recency is the index of the last entry that
+used it, with ties broken by the lowest ID, so all members evict the same one.
 
-A session's number is its place in the log, which no other ever has; but it may be given any. No two
-that there are at the same time have the same: whoever asks for one that is taken gets no session,
-and a place whose number was given away already gives the next one that is free. So a session is
-known by its number alone, which is no secret: that will do to keep it, to end it and to have keys
-end with it, but never to write in it.
+A session's number is derived from its position in the log, unless the client chooses one. Live
+sessions have distinct numbers: a request for a number in use fails, and a derived number that is in
+use is incremented until it is free. The number is not secret. It suffices to renew the session,
+close it and attach keys to it, but sequenced writes need the full ID, which includes a random
+token.
 
-All sessions lie in memory. They change while it is worked out what entries do. What each was
-before is known until those are applied for good, and put back if they are not. The store gets the
-records of those that changed with everything else that it gets.
+All sessions are in memory and are modified in place while entries are staged. An undo log restores
+them if the entries are discarded. Their records are written to the store together with all other
+changes.
 
-Which one is next is known by two heaps. Neither is told when a session is used, which happens all
-the time: what they say of one may be long ago, but never too late, and is put right when it comes
-first. So what is first, and right, is the same on all members, whatever else their heaps hold.
+Two heaps order the sessions by expiry and by last use. They are not updated on each use, which is
+frequent. A heap entry may therefore be too early but never too late, and is corrected when it
+reaches the top. The first correct entry is the same on all members, whatever else their heaps
+contain.
 """
 
 from __future__ import annotations
@@ -69,36 +69,36 @@ _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")
 Fields = TypeVar("Fields", SessionFields, Held)
 
 Asked = TypeVar("Asked")
-"""What is done once: a write, or a transaction."""
+"""A request that is applied exactly once: a write or a transaction."""
 
 
 class Sessions:
-    """All sessions, by their ids."""
+    """All sessions, by full ID."""
 
     def __init__(self, records: Iterable[tuple[bytes, bytes]], stored_index: int) -> None:
-        """Begin with what the store has of them, as of the entry with this index."""
+        """Load the session records of a store that has applied ``stored_index``."""
         start = len(SESSION_PREFIX)
         self._known: dict[bytes, SessionFields] = {}
-        self._held: dict[bytes, Held] = {}  # by those that hold keys
+        self._held: dict[bytes, Held] = {}  # only sessions that have attached keys
         for key, record in records:
             self._known[key[start:]] = decode(record)
             if (held := held_by(record)).keys:
                 self._held[key[start:]] = held
-        self._ids = {called[:NUMBER_BYTES]: called for called in self._known}  # by their numbers
-        # All changes that are not for good yet, in order: whose, and what it was before.
+        self._ids = {called[:NUMBER_BYTES]: called for called in self._known}  # by session number
+        # The undo logs: the ID and previous value for each staged change, in order.
         self._before: list[tuple[bytes, SessionFields | None]] = []
         self._held_before: list[tuple[bytes, Held | None]] = []
-        self._put_off: list[tuple[int, bytes]] = []  # what the first heap said
-        # Those that may have changed since the store had all, as of ``_stored_index``. Most of them
-        # are written in again and again: one that was used after that entry is here already.
+        self._put_off: list[tuple[int, bytes]] = []  # expiry heap entries that were corrected
+        # Sessions that may have changed since ``_stored_index``. A session that was used after that
+        # index is already listed, so repeated writes do not add it again.
         self._unstored: list[bytes] = []
         self._stored_index = stored_index
-        # The heaps: when each ends, and the entry that used it last. The second may lack those that
-        # hold keys.
+        # Heaps by expiry time and by the index of last use. The second may omit sessions with
+        # attached keys.
         self._ends: list[tuple[int, bytes]] = []
         self._uses: list[tuple[int, bytes]] = []
         self._order()
-        self.count = len(self._known)  # without the changes that are not for good yet
+        self.count = len(self._known)  # excludes staged changes
 
     # ----------------------------------------------------------------- commands
 
@@ -109,9 +109,9 @@ class Sessions:
         do: Callable[[Asked, EntryContext], ResultFields],
         context: EntryContext,
     ) -> ResultFields:
-        """Write if this is the session's next write; else give the first answer, or say why not.
+        """Execute the session's next write. For any other, return the cached result or an error.
 
-        Nothing is called here that need not be: every write of a session comes this way.
+        Every write in a session runs this, so it avoids function calls.
         """
         called, sequence, kept, fingerprint = once
         known = self._known
@@ -138,9 +138,9 @@ class Sessions:
         return did
 
     def open(self, command: OpenSession, place: int, context: EntryContext) -> SessionResult:
-        """Let there be one more, and end others if that is too many.
+        """Create a session, evicting others at the limit.
 
-        ``place`` is the command's in its batch.
+        ``position`` is its index in the batch.
         """
         ttl_ms, token, most, number, owner = command
         most = max(1, most)
@@ -162,7 +162,7 @@ class Sessions:
         return SessionResult(number, ttl_ms)
 
     def keep_alive(self, command: KeepAlive, context: EntryContext) -> SessionResult:
-        """Start its ttl anew."""
+        """Restart a session's TTL."""
         called = session_id(*command)
         session = self._known.get(called)
         if session is None:
@@ -172,7 +172,7 @@ class Sessions:
         return SessionResult(command.session, used.ttl_ms)
 
     def close(self, command: CloseSession, context: EntryContext) -> SessionResult:
-        """Forget it. Its keys have ended."""
+        """Close a session whose keys have been deleted."""
         called = session_id(*command)
         if called not in self._known:
             return SessionResult(command.session, 0, Status.NO_SESSION)
@@ -180,10 +180,12 @@ class Sessions:
         return SessionResult(command.session, 0)
 
     def due(self, due_ms: int, grace: Grace, most: Held | None = None) -> list[bytes]:
-        """Give those that end by then, which the caller has to ``end``, in the order of their ids.
+        """Return the sorted IDs of sessions that expire by ``due_ms``.
 
-        They are those that end first, and hold about as much as ``most`` says, or one of them more:
-        a session counts as a key too.
+        The caller must ``remove`` them.
+
+        With a ``limit``, it takes the earliest sessions until their attached keys reach the limit,
+        which the last one may exceed. Each session also counts as one key.
         """
         ends, due, keys, size_bytes = self._ends, set[bytes](), 0, 0
         while ends and ends[0][0] <= due_ms:
@@ -204,7 +206,7 @@ class Sessions:
         return sorted(due)
 
     def end(self, called: bytes, context: EntryContext) -> None:
-        """Have it no more. Its keys have ended."""
+        """Remove a session whose keys have been deleted."""
         self._change(called, self._known.pop(called))
         del self._ids[called[:NUMBER_BYTES]]
         if called in self._held:
@@ -212,7 +214,7 @@ class Sessions:
         context.trace.append(b"e%b " % called)
 
     def _unused_for_longest(self) -> bytes:
-        """Find the session that has to make room, where there is one that holds no keys."""
+        """Return the session to evict. At least one must have no attached keys."""
         known, uses = self._known, self._uses
         while True:
             said, called = heappop(uses)
@@ -223,33 +225,33 @@ class Sessions:
                 return called
             heappush(uses, (used_at, called))
 
-    # ----------------------------------------------------------------- known by a number alone
+    # ----------------------------------------------------------------- lookup by number
 
     def id_of(self, number: int) -> bytes | None:
-        """Give the id of the session that has this number; None if none has."""
+        """Return the full ID of the session with this number, or None."""
         return self._ids.get(number.to_bytes(NUMBER_BYTES, "big"))
 
     def with_token(self, command: KeepAlive | CloseSession) -> KeepAlive | CloseSession:
-        """Have a command that names a session by its number name it by all of its id."""
+        """Fill in the token of a command that names its session only by number."""
         called = self.id_of(command.session)
         if called is None:
             return command
         return command._replace(token=int.from_bytes(called[NUMBER_BYTES:], "big"))
 
     def with_whole_id(self, ends: Ends | None) -> Ends | None:
-        """Do the same for what a key ends by."""
+        """Fill in the token of a lifetime that names its session only by number."""
         if ends is None or ends.session[NUMBER_BYTES:] != _ANY_TOKEN:
             return ends
         return Ends(session=self._ids.get(ends.session[:NUMBER_BYTES], ends.session))
 
-    # ----------------------------------------------------------------- keys that end with them
+    # ----------------------------------------------------------------- attached keys
 
     def held_by(self, called: bytes) -> Held | None:
-        """Give what it holds; None if there is no such session."""
+        """Return the count and size of a session's keys, or None if the session does not exist."""
         return self._held.get(called, NOTHING) if called in self._known else None
 
     def hold(self, called: bytes, keys: int, size_bytes: int) -> None:
-        """Let it hold so much more, or less."""
+        """Add to the count and size of a session's keys. The amounts may be negative."""
         before = self._held.get(called)
         self._held_before.append((called, before))
         self._unstored.append(called)
@@ -260,17 +262,17 @@ class Sessions:
             del self._held[called]
             self._line_up(called, self._known[called])
 
-    # ----------------------------------------------------------------- which one is next
+    # ----------------------------------------------------------------- heaps
 
     def _line_up(self, called: bytes, session: SessionFields) -> None:
-        """Have the heaps know of it."""
+        """Add a session to both heaps, and rebuild them if most of their entries are stale."""
         heappush(self._ends, (_end_ms(session, NO_GRACE), called))
         heappush(self._uses, (session[2], called))
         if max(len(self._ends), len(self._uses)) > 2 * len(self._known) + 100:
             self._order()
 
     def _order(self) -> None:
-        """Have them know what there is, and nothing else."""
+        """Rebuild both heaps without stale entries."""
         self._ends = [
             (_end_ms(session, NO_GRACE), called) for called, session in self._known.items()
         ]
@@ -280,7 +282,7 @@ class Sessions:
 
     @property
     def none_ends_before_ms(self) -> int:
-        """When the first may end, at the earliest."""
+        """A lower bound on the next expiry time."""
         while self._ends and self._ends[0][1] not in self._known:
             heappop(self._ends)
         return self._ends[0][0] if self._ends else NEVER_MS
@@ -294,24 +296,24 @@ class Sessions:
         self._before.append((called, before))
         self._unstored.append(called)
 
-    # ----------------------------------------------------------------- calls, and the store
+    # ----------------------------------------------------------------- queries, undo and storage
 
     def end_ms(self, called: bytes, grace: Grace) -> int | None:
-        """Give when it will end if nobody uses it; None if it has."""
+        """Return when the session expires unless it is used, or None if it does not exist."""
         session = self._known.get(called)
         return None if session is None else _end_ms(session, grace)
 
     def described(self, called: bytes, grace: Grace) -> KnownSession:
-        """Say how it is."""
+        """Return the public description of an existing session."""
         session = self._known[called]
         return KnownSession(called, session[0], _end_ms(session, grace), session[3])
 
     def ids(self) -> list[bytes]:
-        """Give all ids."""
+        """Return the IDs of all sessions."""
         return list(self._known)
 
     def keep_changes(self) -> None:
-        """What changed since the last call of this, or of ``undo``, is applied for good."""
+        """Make the staged changes permanent by clearing the undo logs."""
         if self._before:
             self._before.clear()
             self.count = len(self._known)
@@ -321,11 +323,11 @@ class Sessions:
 
     @property
     def has_changes(self) -> bool:
-        """Whether there is anything to ``undo``."""
+        """Whether there are staged changes to ``undo``."""
         return bool(self._before or self._held_before or self._put_off)
 
     def undo(self) -> None:
-        """Have them as they were before those changes."""
+        """Revert the staged changes."""
         changed = {called for called, _ in (*self._before, *self._held_before)}
         _put_back(self._before, self._known)
         _put_back(self._held_before, self._held)
@@ -339,7 +341,7 @@ class Sessions:
             self._line_up(called, self._known[called])
 
     def changes(self) -> dict[bytes, bytes | None]:
-        """Give the records of all that changed since ``stored``, and perhaps of others."""
+        """Return the records of at least all sessions that changed since ``mark_stored``."""
         found: dict[bytes, bytes | None] = {}
         for called in dict.fromkeys(self._unstored):
             session = self._known.get(called)
@@ -348,7 +350,7 @@ class Sessions:
         return found
 
     def stored(self, index: int) -> None:
-        """The store has them as they are, for good, as of the entry with this index."""
+        """Record that the store has all sessions as of the entry at ``index``."""
         self.keep_changes()
         self._unstored.clear()
         self._stored_index = index
@@ -369,7 +371,7 @@ def _end_ms(session: SessionFields, grace: Grace) -> int:
 
 
 def _earlier(session: SessionFields, kept: int) -> tuple[int | bytes, ...]:
-    """Give the answers that stay when the next one comes and so many are ``kept`` with it."""
+    """Return the older cached results to retain, so that ``kept`` remain with the new one."""
     *_, sequence, fingerprint, did, earlier = session
     others = min(kept, ANSWERS_KEPT) - 1
     if others < 1 or not sequence:
@@ -378,7 +380,7 @@ def _earlier(session: SessionFields, kept: int) -> tuple[int | bytes, ...]:
 
 
 def _out_of_order(session: SessionFields, sequence: int, fingerprint: int) -> ResultFields:
-    """Answer what is not the session's next write."""
+    """Return the cached result or the error for a write that is not the next in sequence."""
     *_, last, remembered, did, earlier = session
     if sequence > last:
         return refusal(Status.SEQUENCE_GAP)
@@ -387,4 +389,4 @@ def _out_of_order(session: SessionFields, sequence: int, fingerprint: int) -> Re
         return refusal(Status.SEQUENCE_FORGOTTEN)
     answers = (*earlier, remembered, *did)
     answer = answers[first : first + ANSWER_FIELDS]
-    return replay(fingerprint, answer)  # type: ignore[arg-type]  # one of them
+    return replay(fingerprint, answer)  # type: ignore[arg-type]  # the slice is one CachedResult

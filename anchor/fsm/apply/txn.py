@@ -1,7 +1,7 @@
-"""Does transactions: all of one list of operations, or nothing.
+"""Executes transactions atomically.
 
-Which operations are done, and whether they can be, is found out before the first of them. Nothing
-is read for the asker: that is done later, from the history, by whoever asked.
+The branch is chosen and all of its operations are checked before the first one runs. Range
+operations read nothing here: the node that received the request reads them later from the history.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from anchor.fsm.commands import ResultFields
 
 MOST_BYTES = 16 << 20
-"""So much of values one transaction may pass over, and so much may what it deletes take."""
+"""The most record bytes that one transaction may scan or delete."""
 
 _COMPARE: dict[Relation, Callable[[Any, Any], bool]] = {
     Relation.EQUAL: operator.eq,
@@ -43,7 +43,7 @@ _COMPARE: dict[Relation, Callable[[Any, Any], bool]] = {
     Relation.LESS: operator.lt,
     Relation.NOT_EQUAL: operator.ne,
 }
-# Where a header has what is compared.
+# The position of each comparison target in a value header.
 _PLACES = {
     Target.MOD_INDEX: 1,
     Target.VERSION: 2,
@@ -57,7 +57,7 @@ Step: TypeAlias = "bool | Store | Range | dict[bytes, bytes]"
 
 
 class ImpossibleError(Exception):
-    """Nothing of the transaction may be done."""
+    """The transaction must be aborted without any effect."""
 
     def __init__(self, why: Impossible) -> None:
         super().__init__(why.name)
@@ -65,7 +65,7 @@ class ImpossibleError(Exception):
 
 
 class Transactions:
-    """Does them on the keys as a draft has them."""
+    """Executes transactions against the staged keys."""
 
     def __init__(self, values: ValuesDraft, history: HistoryDraft, sessions: Sessions) -> None:
         self._values = values
@@ -73,12 +73,12 @@ class Transactions:
         self._sessions = sessions
 
     def write(self, transaction: Transaction, context: EntryContext) -> ResultFields:
-        """Do it."""
+        """Execute a transaction and return its result."""
         values = self._values
         plan = _Plan(values, self._history)
         try:
             holds = plan.choose(transaction)
-            # Of several reasons etcd tells the one that comes first in this order.
+            # If several errors apply, etcd reports the first in this order.
             plan.check_stores()
             self._check_ends(plan.steps)
             plan.check_ranges()
@@ -108,7 +108,7 @@ class Transactions:
         return int(step is True)
 
     def _check_ends(self, steps: list[Step]) -> None:
-        """Raise ImpossibleError if a key cannot end as it shall."""
+        """Raise AbortError if a put's session does not exist or is full."""
         wanted = []
         for step in steps:
             if isinstance(step, Store) and (by := self._ends_of(step)) is not None:
@@ -120,7 +120,7 @@ class Transactions:
             raise ImpossibleError(why)
 
     def _ends_of(self, store: Store) -> Ends | None:
-        """Say when a key shall end."""
+        """Return the lifetime that the key has after the put, or None if it is permanent."""
         if not store.keeps_ends:
             return self._sessions.with_whole_id(store.ends)
         record = self._values.record(KEY_PREFIX + store.key)
@@ -131,7 +131,7 @@ class Transactions:
 
 
 class _Plan:
-    """What a transaction will do, worked out before anything is done."""
+    """The operations that a transaction will run, determined before any of them does."""
 
     def __init__(self, values: ValuesDraft, history: HistoryDraft) -> None:
         self._values = values
@@ -141,7 +141,7 @@ class _Plan:
         self._looked_at = self._passed_bytes = 0
 
     def choose(self, transaction: Transaction) -> bool:
-        """Go one way or the other, by the keys as they are before all of it."""
+        """Select the branches, with all comparisons seeing the state before the transaction."""
         holds = all(map(self._holds, transaction.comparisons))
         for operation in transaction.success if holds else transaction.failure:
             if isinstance(operation, Transaction):
@@ -155,14 +155,14 @@ class _Plan:
         return holds
 
     def check_stores(self) -> None:
-        """Raise ImpossibleError if a key shall keep what it has not got."""
+        """Raise AbortError if a put keeps the value or lifetime of a key that does not exist."""
         for store in [step for step in self.steps if isinstance(step, Store)]:
             keeps = store.value is None or store.keeps_ends
             if keeps and self._values.record(KEY_PREFIX + store.key) is None:
                 raise ImpossibleError(Impossible.NO_VALUE)
 
     def check_ranges(self) -> None:
-        """Raise ImpossibleError if one reads what is forgotten, or not there yet."""
+        """Raise AbortError if a range reads a compacted or future revision."""
         for step in self.steps:
             if isinstance(step, Range) and step.revision:
                 if step.revision > self._values.revision:
@@ -194,7 +194,7 @@ class _Plan:
             for stored_key, record in self._within(key, range_end):
                 if stored_key not in self._doomed:
                     found[stored_key] = record
-                # Whoever says how many wants them a part at a time: then it may be a smaller one.
+                # A client that sets a limit deletes in pages, so a shorter page is acceptable.
                 if limit and (
                     len(found) == limit or self._passed_bytes - before_bytes > MOST_BYTES // 2
                 ):

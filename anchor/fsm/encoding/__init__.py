@@ -1,1 +1,11 @@
-"""TODO: describe anchor/fsm/encoding."""
+"""The byte formats of commands in the log and of records in the store.
+
+======================  =======================================================
+``commands.py``         commands and batches, using protobuf
+``transactions.py``     transactions, using protobuf
+``fast_path.py``        a faster, hand-written codec for common writes
+``records.py``          records of values, origins and the applied state
+``session_records.py``  records of sessions
+``cached_results.py``   results cached for sessions and idempotency keys
+======================  =======================================================
+"""

@@ -1,4 +1,4 @@
-"""What is remembered of a write, so that it can be sent again: its fingerprint and its result."""
+"""The cached result of a write, which is returned when the write is retried."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ if TYPE_CHECKING:
     from anchor.fsm.commands import ResultFields
 
 Answer: TypeAlias = tuple[int, int, int, int, int, int, bytes]
-"""The request's fingerprint, and the result's fields."""
+"""The request's fingerprint, followed by the ResultFields."""
 
 ANSWER_FIELDS = 7
 
-LAYOUT = "QBQQQ"  # without a revision, and with nothing of a transaction
-LAYOUT_WITH_REVISION = "QBQQQQH"  # the last is how many bytes of counts there are
+LAYOUT = "QBQQQ"  # no revision and no transaction counts
+LAYOUT_WITH_REVISION = "QBQQQQH"  # the last field is the length of the counts
 _OLD = struct.Struct(">" + LAYOUT)
 _NEW = struct.Struct(">" + LAYOUT_WITH_REVISION)
 
 
 class Layout(NamedTuple):
-    """How an answer is written down."""
+    """One encoding of a cached result."""
 
-    number: int  # the format of an idempotency key's record that has it
+    number: int  # the format byte of an idempotency key record with this encoding
     encode: Callable[[Answer], bytes]
     decode: Callable[[bytes, int], tuple[Answer, int]]
-    """Gives the answer that begins there, and where it ends; raises MalformedStateError."""
+    """Returns the result at an offset and its end offset. Raises MalformedStateError."""
 
 
 def _encode_old(answer: Answer) -> bytes:
@@ -57,10 +57,10 @@ def _decode_new(record: bytes, offset: int) -> tuple[Answer, int]:
 
 def _unpack(layout: struct.Struct, record: bytes, offset: int) -> tuple[int, ...]:
     if len(record) < offset + layout.size:
-        raise MalformedStateError(f"an answer that is remembered ends after {len(record)} bytes")
+        raise MalformedStateError(f"a cached result is truncated at {len(record)} bytes")
     numbers = layout.unpack_from(record, offset)
     if numbers[1] not in _REMEMBERED:
-        raise MalformedStateError(f"an answer that is remembered has the flags {numbers[1]}")
+        raise MalformedStateError(f"a cached result has invalid flags {numbers[1]}")
     return numbers
 
 
@@ -71,12 +71,12 @@ LAYOUTS = {
 
 
 def layout_for(answer: Answer) -> Layout:
-    """Give the oldest that has all there is in it."""
+    """Return the oldest layout that can represent the result."""
     return LAYOUTS[2 if answer[5] else 1]
 
 
 def replay(fingerprint: int, answer: Answer) -> ResultFields:
-    """Give the first answer again, or say that it was another request's."""
+    """Return the cached result marked as replayed, or REUSED if the fingerprint differs."""
     remembered, flags, create_index, mod_index, version, revision, counts = answer
     if fingerprint != remembered:
         return refusal(Status.REUSED)
@@ -84,7 +84,7 @@ def replay(fingerprint: int, answer: Answer) -> ResultFields:
 
 
 def refusal(status: Status) -> ResultFields:
-    """Nothing happened, and this is why."""
+    """Return the result of a command that was rejected without any effect."""
     return status << 1, 0, 0, 0, 0, b""
 
 

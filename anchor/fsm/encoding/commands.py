@@ -1,7 +1,6 @@
-"""Commands and batches as bytes, with the protobuf code, which nobody else knows.
+"""Encodes and decodes commands and batches, and hides protobuf from the rest of the code.
 
-What every write passes is written and read by hand (:mod:`anchor.fsm.encoding.fast_path`), everything else by
-protobuf.
+Common writes use the hand-written codec in :mod:`anchor.fsm.encoding.fast_path`.
 """
 
 from __future__ import annotations
@@ -73,16 +72,17 @@ _REVISIONS_TAG = b"\x28"  # field 5, varint
 _KEEPS_NO_PAST = b"\x30\x01"  # field 6, true
 LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.apply.lease_grace
 DIGEST_OF_KEY_BYTES = 16
-# Of the state machine's clock: what is reckoned from it has to fit into 64 bits too.
+# Times derived from the state machine's clock must still fit in 64 bits.
 CLOCK_MS_MAX = 2**62
 
 
 class Batch(NamedTuple):
-    """A decoded batch. ``clock_ms`` is 0 if its leader put no time into it.
+    """A decoded batch.
 
-    ``revisions_by_clock``: changes have revisions, if it is not 0 (:mod:`anchor.fsm.mvcc.revision_bump`).
+    Its commands are ``writes`` followed by ``others``, which may include writes.
 
-    Its commands are first the ``writes``, then the ``others``, which may be writes too.
+    ``clock_ms`` is 0 if the leader added no time. A non-zero ``revisions_by_clock`` enables
+    revisions (:mod:`anchor.fsm.mvcc.revision_bump`).
     """
 
     origin: int
@@ -96,25 +96,25 @@ class Batch(NamedTuple):
 
 
 More: TypeAlias = "tuple[Condition | None, InSession | ByKey | None, Ends | None]"
-"""What a write says besides its key and value: the last fields of ``Write``."""
+"""The fields of a ``Write`` after its key and value."""
 
 
 def encode_write(write: Write) -> bytes:
-    """One serialized command."""
+    """Encode a put or delete with its options."""
     key, value, condition, once, ends = write
     command = encode_delete(key) if value is None else encode_put(key, value)
     return command + encode_more(condition, once, ends)
 
 
 def encode_once(once: InSession | ByKey | None) -> bytes:
-    """What makes a serialized write, or transaction, one that happens once, behind it."""
+    """Return the suffix that makes an encoded write or transaction exactly-once."""
     if once is None:
         return b""
     return encode_by_key(*once) if isinstance(once, ByKey) else encode_in_session(*once)
 
 
 def encode_condition(condition: Condition) -> bytes:
-    """What makes a serialized put or delete one on a condition, behind it."""
+    """Return the suffix that makes an encoded put or delete conditional."""
     mod_indexes, absent, present = condition
     expected = _Condition(mod_indexes=mod_indexes, absent=absent, present=present)
     encoded: bytes = _Command(condition=expected).SerializeToString()
@@ -122,7 +122,7 @@ def encode_condition(condition: Condition) -> bytes:
 
 
 def encode_command(command: Command) -> bytes:
-    """One serialized command of any kind."""
+    """Encode a command of any type."""
     if isinstance(command, Write):
         return encode_write(command)
     if isinstance(command, SetAccess):
@@ -132,7 +132,7 @@ def encode_command(command: Command) -> bytes:
         message = _message_of(command)
     encoded: bytes = message.SerializeToString()
     if isinstance(command, Transaction):
-        return encode_once(command.once) + encoded  # in the order of the fields' numbers
+        return encode_once(command.once) + encoded  # in field number order
     return encoded
 
 
@@ -155,7 +155,7 @@ def _message_of(
 
 
 def decode_more(more: bytes) -> More:
-    """Read what stands behind the key and the value of a serialized write."""
+    """Decode the part of an encoded write that follows its key and value."""
     found = _Command.FromString(more)
     return *_conditions(found), ends_of(found)
 
@@ -163,35 +163,35 @@ def decode_more(more: bytes) -> More:
 def encode_more(
     condition: Condition | None, once: InSession | ByKey | None, ends: Ends | None
 ) -> bytes:
-    """Write it."""
+    """Encode the part of a write that follows its key and value."""
     more = b"" if condition is None else encode_condition(condition)
     more += encode_once(once)
     return more if ends is None else more + encode_ends(ends)
 
 
 def ends_of_write(command: bytes) -> Ends | None:
-    """Read when the key of a serialized put ends."""
+    """Return the lifetime of an encoded put, or None."""
     return ends_of(_Command.FromString(command))
 
 
 def decode_command(command: bytes) -> Command:
-    """Read a serialized command of any kind; raises MalformedPayloadError."""
+    """Decode a command of any type. Raises MalformedPayloadError."""
     return _decode_command(_Command.FromString(command))
 
 
 def keys_written(commands: Sequence[bytes]) -> list[bytes]:
-    """Give the keys of serialized writes; raises MalformedPayloadError if one is something else."""
+    """Return the keys of encoded writes. Raises MalformedPayloadError for other commands."""
     batch = decode_batch(encode_batch(0, 0, commands))
     keys = [write[0] for write in batch.writes]
     for command in batch.others:
         if not isinstance(command, Write):
-            raise MalformedPayloadError("it is no write of a key")
+            raise MalformedPayloadError("the command is not a put or delete")
         keys.append(command.key)
     return keys
 
 
 def takes_space(command: bytes) -> bool:
-    """Whether this serialized command stores a value, rather than freeing what one took."""
+    """Return whether an encoded command may store a value, and so needs disk space."""
     if command[0] in (PUT_TAG, DELETE_TAG):
         return command[0] == PUT_TAG
     return _takes_space(_decode_command(_Command.FromString(command)))
@@ -204,14 +204,15 @@ def _takes_space(command: Command) -> bool:
 
 
 def batch_takes_space(payload: bytes) -> bool:
-    """Whether an entry's payload has such a command. Raises MalformedPayloadError."""
+    """Return whether any command in a batch may store a value. Raises MalformedPayloadError."""
     return _has_values(decode_batch(payload))
 
 
 def may_wait(payloads: Sequence[bytes]) -> bool:
-    """Whether these entries' payloads store values, and have no command about a session.
+    """Return whether these batches store values and contain no session command.
 
-    A session that is to be kept alive would end meanwhile. Raises MalformedPayloadError.
+    Only such batches may be delayed: a delayed keep-alive could let its session expire. Raises
+    MalformedPayloadError.
     """
     batches = [*map(decode_batch, payloads)]
     return any(map(_has_values, batches)) and not any(
@@ -228,9 +229,10 @@ def _has_values(batch: Batch) -> bool:
 
 
 def encode_batch(origin: int, number: int, commands: Sequence[bytes]) -> bytes:
-    """Put serialized commands together as one entry's payload.
+    """Combine encoded commands into the payload of one entry.
 
-    ``origin`` (64 bits) is who gathered them, ``number`` (from 1) which of its batches this is.
+    ``origin`` (64 bits) identifies the process that built the batch, and ``number`` counts its
+    batches from 1.
     """
     parts: list[bytes] = []
     for command in commands:
@@ -243,34 +245,34 @@ def encode_batch(origin: int, number: int, commands: Sequence[bytes]) -> bytes:
 
 
 def clock_suffix(clock_ms: int) -> bytes:
-    """What a leader puts behind a batch that has no time in it yet; alone it is one of its own."""
+    """Return the suffix with which the leader timestamps a batch. Alone, it is an empty batch."""
     return _CLOCK_TAG + varint(clock_ms)
 
 
 def revisions_suffix(by_clock: int) -> bytes:
-    """What a leader puts behind that: changes have revisions from this batch on.
+    """Return the suffix, after the clock, that enables revisions from this batch on.
 
-    ``by_clock``, at least 1, is where they begin in a state that is not new.
+    ``by_clock`` (at least 1) is the first revision if the store is not new.
     """
     return _REVISIONS_TAG + varint(by_clock)
 
 
 def forgetful_suffix() -> bytes:
-    """What it puts behind that, while a disk is short: nothing that is replaced is kept."""
+    """Return the suffix, after the revisions, that disables history while disk space is low."""
     return _KEEPS_NO_PAST
 
 
 def decode_batch(payload: bytes) -> Batch:
-    """Read what ``encode_batch`` wrote; raises MalformedPayloadError for anything else.
+    """Decode the output of ``encode_batch``. Raises MalformedPayloadError for invalid input.
 
-    Also for anything *more*: a field or an operation that a newer version added must not be
-    passed over, or members of different versions would make different states of one log.
+    Unknown fields and operations are errors too. If they were ignored, members of different
+    versions would derive different states from the same log.
     """
     return _decode(payload)[0]
 
 
 def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
-    """Read a batch; give also what was left to protobuf, before and after."""
+    """Decode a batch. Also return the part that protobuf parsed, as a message and as bytes."""
     writes, begin = read_writes(payload)
     rest = payload[begin:]
     try:
@@ -281,7 +283,7 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
     if message.ByteSize() != len(rest):
         raise MalformedPayloadError("the batch has fields this version does not know")
     if message.clock_ms > CLOCK_MS_MAX:
-        raise MalformedPayloadError(f"no clock gets to {message.clock_ms} ms")
+        raise MalformedPayloadError(f"the batch's clock of {message.clock_ms} ms is out of range")
     others = [_decode_command(command) for command in message.commands]
     batch = Batch(
         message.origin,
@@ -303,7 +305,7 @@ def _decode_command(command: _Command) -> Command:
     if operation == "put":
         return Write(command.put.key, command.put.value, condition, once, ends)
     if ends:
-        raise MalformedPayloadError("a command says when a key ends, and writes none")
+        raise MalformedPayloadError("only a put can have a TTL or a session")
     if operation == "delete":
         return Write(command.delete.key, None, condition, once)
     if operation == "transaction" and condition is None:
@@ -322,7 +324,7 @@ def _decode_command(command: _Command) -> Command:
     return kind(*(getattr(message, field) for field in kind._fields))
 
 
-# Those that have the same fields as their messages.
+# Commands whose fields have the same names as those of their protobuf messages.
 _PLAIN_COMMANDS: dict[str | None, type[OpenSession | KeepAlive | CloseSession | Compact | Leap]] = {
     "open_session": OpenSession,
     "keep_alive": KeepAlive,
@@ -333,7 +335,7 @@ _PLAIN_COMMANDS: dict[str | None, type[OpenSession | KeepAlive | CloseSession | 
 
 
 def _conditions(command: _Command) -> tuple[Condition | None, InSession | ByKey | None]:
-    """On what conditions a write shall happen: only if, and only once."""
+    """Return a command's precondition and deduplication marker."""
     condition: Condition | None = None
     if command.HasField("condition"):
         found = command.condition
@@ -345,27 +347,28 @@ def _conditions(command: _Command) -> tuple[Condition | None, InSession | ByKey 
     for digest in (by_key.digest, by_key.other_digest or by_key.digest):
         if in_session or len(digest) != DIGEST_OF_KEY_BYTES:
             raise MalformedPayloadError(
-                f"a write of a session and with a key, or a key's digest of {len(digest)} bytes"
+                f"an idempotency key with a session, or with a digest of {len(digest)} bytes"
             )
     return condition, by_key
 
 
 def check_batch(payload: bytes) -> None:
-    """Raise MalformedPayloadError for what no honest node would gather, or could not be applied.
+    """Raise MalformedPayloadError if a correct node would not build this batch, or cannot apply it.
 
-    Only the leader that proposes a batch puts its time into it. And there is one way to write a
-    batch: a shorter one, where there is any, would leave room for what this version does not know.
+    Only the proposing leader may add the clock and the other suffixes. The encoding must be
+    canonical, because a shorter encoding could hide unknown fields from the length check in
+    ``_decode``.
     """
     batch, known, rest = _decode(payload)
     if known.SerializeToString() != rest:
-        raise MalformedPayloadError("the batch is not written as batches are")
+        raise MalformedPayloadError("the batch is not canonically encoded")
     if batch.clock_ms or batch.revisions_by_clock or batch.keeps_no_past or batch.limits_grace:
         raise MalformedPayloadError(
-            "a batch with a time, or revisions, that its leader did not put there"
+            "the batch has a clock or other field that only the leader may set"
         )
     count = len(batch.writes) + len(batch.others)
     if count > PLACES:
-        raise MalformedPayloadError(f"a batch of {count} commands")
+        raise MalformedPayloadError(f"too many commands in a batch: {count}")
     for command in batch.others:
         _check(command)
 
@@ -377,11 +380,11 @@ def _check(command: Command) -> None:
         and command.token != ANY_TOKEN
         and len(command.owner) <= OWNER_BYTES_MAX
     ):
-        raise MalformedPayloadError(f"a session that cannot be: {command}")
+        raise MalformedPayloadError(f"invalid session: {command}")
     if isinstance(command, Transaction):
         try:
             check_transaction(command)
         except InvalidTransactionError as error:
-            raise MalformedPayloadError(f"a transaction that cannot be: {error}") from None
+            raise MalformedPayloadError(f"invalid transaction: {error}") from None
     if isinstance(command, Leap):
-        raise MalformedPayloadError("only who brings an older state back may leap")
+        raise MalformedPayloadError("only a restore or recovery may bump the revision")

@@ -1,8 +1,8 @@
-"""Writes as bytes, by hand: what every write passes, and every member reads.
+"""A hand-written codec for common writes, which every member decodes.
 
-It is protobuf's wire format (``proto/anchor/v1/fsm.proto``), but protobuf itself takes two to three
-times as long. What is very long or rare is left to it, in :mod:`anchor.fsm.encoding.commands`; the tests hold
-both against each other.
+It implements the protobuf wire format of ``proto/anchor/v1/fsm.proto`` two to three times faster
+than the protobuf library. Large and rare commands are left to the library
+(:mod:`anchor.fsm.encoding.commands`). The tests compare the two.
 """
 
 from __future__ import annotations
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 
     from anchor.fsm.commands import WriteFields
 
-# What fields begin with: those of a batch; of a command; of a put, whose first a deletion has too;
-# of an idempotency key; of what says when a key ends.
+# Field tags, one line each for: a batch, a command, a put (a delete has only the key), an
+# idempotency key and a lifetime.
 COMMAND_TAG = 0x0A
 PUT_TAG, DELETE_TAG, IN_SESSION_TAG, BY_KEY_TAG = 0x0A, 0x12, 0x3A, 0x42
 KEY_TAG, VALUE_TAG = 0x0A, 0x12
@@ -37,23 +37,24 @@ TTL_TAG, SESSION_TAG = 0x61, 0x6A
 _SHORT = 0x80  # a length below it takes one byte
 _ONE_BYTE = [bytes((number,)) for number in range(_SHORT)]
 
-# A short write begins with six bytes: a tag and a length, of the command, of what it does, of the
-# key. They say how the rest is laid out, and most writes begin like some before them: so each such
-# layout is worked out once, and one call reads the whole write: 1 µs instead of protobuf's 4, on
-# each member, of some 200 µs that a write takes on all three (processor time; decode_batch of 64
-# writes, the best of seven rounds). There are fewer than 16,000 layouts, of 600 bytes each.
+# A short write starts with six bytes: the tag and length of the command, of the operation and of
+# the key. They determine the layout of the rest, and most writes repeat an earlier layout. Each
+# layout is therefore compiled once, and one call unpacks the whole write. That takes 1 µs per
+# member instead of protobuf's 4 µs, out of about 200 µs per write across three members (CPU time;
+# decode_batch of 64 writes, best of seven rounds). There are fewer than 16,000 layouts, of 600
+# bytes each.
 #
-# A longer put, of up to 16 KiB, begins with eight bytes: both its sizes take two. There are many
-# more of these layouts, so only those that come first are remembered; the rest is left to protobuf.
+# A longer put, up to 16 KiB, starts with eight bytes because both lengths take two. There are many
+# more such layouts, so only the first ones seen are cached and the rest use protobuf.
 _HEAD_BYTES, _LONGER_HEAD_BYTES = 6, 8
 _LONGER_LAYOUTS_MAX = 4096
 _Layout: TypeAlias = "tuple[int, int, bytes, Callable[[bytes, int], tuple[Any, ...]]]"
-"""The sizes of the write and of its ``once``, what stands before its value, and what reads it."""
+"""The size of the write, the size of its suffix, the value's tag and length, and the unpacker."""
 _layouts: dict[bytes, _Layout] = {}
 _longer_layouts: dict[bytes, _Layout] = {}
 
-# What may follow the put or the deletion: the place in a session, or an idempotency key's digest
-# and a fingerprint, each a field of its own; or when the key ends.
+# The suffixes that may follow a put or delete: a session sequence, an idempotency key (digest and
+# fingerprint, as separate fields) or a lifetime.
 _IN_SESSION, _BY_KEY = "16sQBI", "16sBQ"
 _IN_SESSION_SIZE, _BY_KEY_SIZE = struct.calcsize("<" + _IN_SESSION), struct.calcsize("<" + _BY_KEY)
 _IN_SESSION_HEAD = bytes((IN_SESSION_TAG, _IN_SESSION_SIZE))
@@ -61,7 +62,7 @@ _BY_KEY_HEAD = bytes((BY_KEY_TAG, 2 + _BY_KEY_SIZE, DIGEST_TAG, 16))
 _IN_SESSION_BYTES = len(_IN_SESSION_HEAD) + _IN_SESSION_SIZE
 _WITH_SESSION_HEAD = bytes((SESSION_TAG, SESSION_ID_BYTES))
 _TTL_BYTES, _WITH_SESSION_BYTES = 1 + 8, len(_WITH_SESSION_HEAD) + SESSION_ID_BYTES
-# By their size, as struct has it: none, or one of these.
+# The struct format of each suffix, by its size.
 _ONCE = {
     0: "",
     _IN_SESSION_BYTES: f"{len(_IN_SESSION_HEAD)}s{_IN_SESSION}",
@@ -72,11 +73,11 @@ _ONCE = {
 encode_in_session: Callable[[bytes, int, int, int], bytes] = partial(
     struct.Struct("<" + _ONCE[_IN_SESSION_BYTES]).pack, _IN_SESSION_HEAD
 )
-"""What makes a serialized put or delete one of a session's, behind it: the fields of InSession."""
+"""Returns the suffix for a write in a session, given the fields of SessionSequence."""
 
 
 def varint(number: int) -> bytes:
-    """Write ``number`` in base 128, low digits first."""
+    """Encode ``number`` in base 128, least significant digit first."""
     if number < _SHORT:
         return _ONE_BYTE[number]
     if number < _SHORT**2:
@@ -90,7 +91,7 @@ def varint(number: int) -> bytes:
 
 
 def encode_put(key: bytes, value: bytes) -> bytes:
-    """One serialized command: ``key`` shall have ``value``."""
+    """Encode a put command."""
     key_bytes, value_bytes = len(key), len(value)
     put_bytes = key_bytes + value_bytes + 4
     if put_bytes < _SHORT and key and value:
@@ -99,19 +100,19 @@ def encode_put(key: bytes, value: bytes) -> bytes:
         sizes = varint(put_bytes + 1), key_bytes, key, varint(value_bytes)
         return b"\x0a%b\x0a%c%b\x12%b%b" % (*sizes, value)
     head = _field(KEY_TAG, key)
-    if value:  # which may be large: it is copied once
+    if value:  # the value may be large, so it is copied only once
         head += _ONE_BYTE[VALUE_TAG] + varint(value_bytes)
     return b"".join((_ONE_BYTE[PUT_TAG], varint(len(head) + value_bytes), head, value))
 
 
 def encode_delete(key: bytes) -> bytes:
-    """One serialized command: ``key`` shall not be there."""
+    """Encode a delete command."""
     delete = _field(KEY_TAG, key)
     return _ONE_BYTE[DELETE_TAG] + varint(len(delete)) + delete
 
 
 def more_at(command: bytes) -> int:
-    """Say where more begins than the key and the value of a serialized put or deletion."""
+    """Return the offset after the key and value of an encoded put or delete."""
     size = command[1]
     if size < _SHORT:
         return 2 + size
@@ -123,13 +124,13 @@ def more_at(command: bytes) -> int:
 
 
 def session_written_in(more: bytes) -> bytes:
-    """Give the id of a session, if a write says besides what its place in that is, and no more."""
+    """Return the session ID if a write's only option is a session sequence, else ``b""``."""
     is_place = len(more) == _IN_SESSION_BYTES and more.startswith(_IN_SESSION_HEAD)
     return more[2 : 2 + SESSION_ID_BYTES] if is_place else b""
 
 
 def encode_by_key(digest: bytes, fingerprint: int, other_digest: bytes = b"") -> bytes:
-    """What gives a serialized put or delete an idempotency key, behind it (see ``ByKey``)."""
+    """Return the suffix that adds an idempotency key to an encoded put or delete."""
     by_key = _field(DIGEST_TAG, digest)
     if fingerprint:
         by_key += _ONE_BYTE[FINGERPRINT_TAG] + fingerprint.to_bytes(8, "little")
@@ -138,26 +139,26 @@ def encode_by_key(digest: bytes, fingerprint: int, other_digest: bytes = b"") ->
 
 
 def encode_ends(ends: Ends) -> bytes:
-    """What makes a serialized put one of a key that ends, behind all else."""
+    """Return the suffix that gives an encoded put a TTL or a session. It must come last."""
     if ends.ttl_ms:
         return _ONE_BYTE[TTL_TAG] + ends.ttl_ms.to_bytes(8, "little")
     return _field(SESSION_TAG, ends.session)
 
 
 def decode_in_session(encoded: bytes) -> InSession:
-    """Read a write's place in a session alone; raises MalformedPayloadError."""
+    """Decode the ``in_session`` field of a command. Raises MalformedPayloadError."""
     if len(encoded) != _IN_SESSION_SIZE:
-        raise MalformedPayloadError(f"a write's place in a session of {len(encoded)} bytes")
+        raise MalformedPayloadError(f"invalid session sequence of {len(encoded)} bytes")
     return InSession._make(struct.unpack("<" + _IN_SESSION, encoded))
 
 
-def read_writes(  # noqa: C901, PLR0912 - a call for each would be a part of what writes cost
+def read_writes(  # noqa: C901, PLR0912 - a call per write would be a measurable cost
     batch: bytes,
 ) -> tuple[list[WriteFields], int]:
-    """Read the usual writes that a batch begins with, and give where the rest of it begins.
+    """Decode the common writes at the start of a batch. Return them and the offset of the rest.
 
-    Whatever has another shape ends them. Nothing is taken that protobuf would refuse, or would
-    write in another way. An empty value is read where there is none: that is a deletion.
+    Decoding stops at the first command of another shape. It accepts nothing that protobuf would
+    reject or encode differently. A delete unpacks with an empty value.
     """
     writes: list[WriteFields] = []
     begin, batch_bytes, known = 0, len(batch), _layouts.get
@@ -206,14 +207,14 @@ def read_writes(  # noqa: C901, PLR0912 - a call for each would be a part of wha
 
 
 def _layout_of(head: bytes) -> _Layout | None:
-    """Work out how a write is laid out that begins so; None if it is not a short one."""
+    """Compile and cache the layout of a write with this header; None if it is not short."""
     if len(head) < _HEAD_BYTES or head[1] >= _SHORT:
         return None
     tag, size, operation, put_bytes, key_tag, key_bytes = head
     if tag != COMMAND_TAG or key_tag != KEY_TAG or not key_bytes:
         return None
     once_bytes = size - 2 - put_bytes
-    left_bytes = put_bytes - 2 - key_bytes  # for the value, and what stands before it
+    left_bytes = put_bytes - 2 - key_bytes  # the value with its tag and length
     if operation == PUT_TAG and left_bytes > 2:
         value_head = bytes((VALUE_TAG, left_bytes - 2))
     elif operation == DELETE_TAG and not left_bytes:
@@ -227,7 +228,7 @@ def _layout_of(head: bytes) -> _Layout | None:
 
 
 def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
-    """Do the same for a put that is not a short one; None if it is left to protobuf."""
+    """Compile and cache the layout of a longer put; None if it is left to protobuf."""
     head = batch[begin : begin + _LONGER_HEAD_BYTES]
     layout = _longer_layouts.get(head)
     if layout or len(head) < _LONGER_HEAD_BYTES or len(_longer_layouts) == _LONGER_LAYOUTS_MAX:
@@ -238,7 +239,8 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
         return None
     size, put_bytes = low + (high - 1) * _SHORT, put_low + (put_high - 1) * _SHORT
     left_bytes = put_bytes - 2 - key_bytes
-    value_bytes = left_bytes - 2 - (left_bytes > _SHORT + 1)  # its own size may take two as well
+    # the value's length may take two bytes
+    value_bytes = left_bytes - 2 - (left_bytes > _SHORT + 1)
     if not _SHORT > key_bytes > 0 or value_bytes < 1:
         return None
     value_head = _ONE_BYTE[VALUE_TAG] + varint(value_bytes)
@@ -252,7 +254,7 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
 
 
 def _layout(sizes: tuple[int, int, int, int], value_head: bytes) -> _Layout | None:
-    """Put it together, from the sizes of the head, the key, the value with its own, the rest."""
+    """Compile a layout from the sizes of the header, key, tagged value and suffix."""
     head_bytes, key_bytes, left_bytes, once_bytes = sizes
     if once_bytes not in _ONCE:
         return None
@@ -265,5 +267,5 @@ def _layout(sizes: tuple[int, int, int, int], value_head: bytes) -> _Layout | No
 
 
 def _field(tag: int, content: bytes) -> bytes:
-    """Write a field of bytes, or nothing where it is empty."""
+    """Encode a bytes field, which is omitted if empty."""
     return _ONE_BYTE[tag] + varint(len(content)) + content if content else b""

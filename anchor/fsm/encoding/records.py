@@ -1,4 +1,4 @@
-"""The records the state machine keeps, and their bytes (laid out in the package's manual)."""
+"""Encodes and decodes the state machine's records. :mod:`anchor.fsm` documents the formats."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 FORMAT = 1
-FORMAT_WITH_REVISIONS = 2  # of a value
-FORMAT_WITH_TTL, FORMAT_WITH_SESSION = 3, 4  # of one whose key ends
-HAS_ENDED = 0x80  # added to these: so it is found in the past
-APPLIED_FORMAT_WITH_CLOCK = 3  # 2 went with sessions stored in another way, and was never released
+FORMAT_WITH_REVISIONS = 2  # of a value record
+FORMAT_WITH_TTL, FORMAT_WITH_SESSION = 3, 4  # of the value record of an expiring key
+HAS_ENDED = 0x80  # added to those two formats in the history when the key expires
+APPLIED_FORMAT_WITH_CLOCK = 3  # format 2 was never released
 APPLIED_FORMAT_WITH_REVISIONS = 4
 APPLIED_FORMAT_WITH_ELECTION = 5
 DIGEST_BYTES = 16
@@ -31,7 +31,7 @@ HELD_PREFIX = b"l"
 CHANGES_PREFIX = b"h"
 DELETION_PREFIX = b"d"
 ACCESS_PREFIX = b"a"
-UNSAVED_ACCESS_PREFIX = b"a~"  # of those that no backup holds
+UNSAVED_ACCESS_PREFIX = b"a~"  # access records that backups omit
 ACCESS_VERSION_KEY = b"maccess"
 APPLIED_KEY = b"mapplied"
 CONFIGURATION_KEY = b"mconfiguration"
@@ -58,7 +58,7 @@ HEADER_WITH_REVISIONS_BYTES = _VALUE_HEADER_WITH_REVISIONS.size
 _unpack_revisions: Callable[[bytes], Header] = _REVISIONS.unpack_from
 pack_header_with_ttl = _HEADER_WITH_TTL.pack
 unpack_header_with_ttl: Callable[[bytes], tuple[int, ...]] = _REVISIONS_AND_TTL.unpack_from
-"""Gives the fields of a header, then those of an Ending but for the session."""
+"""Returns the Header fields, followed by ttl_ms, since_ms and due_ms."""
 _HEADER_BYTES = {
     FORMAT: VALUE_HEADER_BYTES,
     FORMAT_WITH_REVISIONS: HEADER_WITH_REVISIONS_BYTES,
@@ -72,32 +72,32 @@ _HEADER_BYTES |= {HAS_ENDED + number: _HEADER_BYTES[number] for number in (3, 4)
 
 
 Header: TypeAlias = tuple[int, int, int, int, int]
-"""What is known of a key but for its value: the fields of a ``KeyValue``."""
+"""A key's metadata: create_index, mod_index, version, create_revision and mod_revision."""
 
 
 class Ending(NamedTuple):
-    """When a key ends: ``ttl_ms`` after ``since_ms``, when it was written, or with a session.
+    """When a key expires: ``ttl_ms`` after its last write at ``since_ms``, or with a session.
 
-    The times are of the state machine's clock. A key that ends by itself stands in line at
-    ``due_ms``, which is not later than its end.
+    The times are on the state machine's clock. ``due_ms`` is the key's position in the TTL queue,
+    which is never later than its expiry.
     """
 
     ttl_ms: int = 0
     since_ms: int = 0
     due_ms: int = 0
-    session: bytes = b""  # its id
+    session: bytes = b""  # the session ID
 
     @property
     def lease(self) -> int:
-        """The number of that session, taken as one with a sign; 0 if there is none."""
+        """The session number as etcd's signed lease ID; 0 if there is no session."""
         return int.from_bytes(self.session[:NUMBER_BYTES], "big", signed=True)
 
 
 class KeyValue(NamedTuple):
-    """What a key holds. The indexes are those of log entries; ``version`` counts its writes.
+    """A key's value and metadata. The indexes are log indexes; ``version`` counts its writes.
 
-    A key that is deleted and written again starts over: a new ``create_index``, version 1. What was
-    written before there were revisions has its indexes for them.
+    A key that is deleted and recreated has a new ``create_index`` and version 1. For a key written
+    before revisions were enabled, the indexes serve as revisions.
     """
 
     value: bytes
@@ -106,18 +106,18 @@ class KeyValue(NamedTuple):
     version: int
     create_revision: int
     mod_revision: int
-    ending: Ending | None = None  # it stays
+    ending: Ending | None = None  # None if the key is permanent
 
 
 class Applied(NamedTuple):
-    """How far the log is applied, and what goes with every entry.
+    """The last applied entry and the counters that are stored atomically with it.
 
-    ``digest`` is of all that was applied; ``clock_ms`` is the state machine's time; so many
-    idempotency keys are remembered. ``grace_ms`` and ``elected_ms`` are the fields of ``grace``.
+    ``digest`` is a hash chain over all applied entries, and ``clock_ms`` is the state machine's
+    time. ``grace_ms`` and ``elected_ms`` are the fields of ``grace``.
 
-    ``revision`` is that of the last change, 0 while changes are not counted. What was before
-    ``compacted`` is forgotten; the changes up to ``trimmed`` are removed from the store. So many
-    bytes of records of changes were ever written.
+    ``revision`` is the current revision, or 0 while revisions are disabled. Revisions before
+    ``compacted`` are unreadable, and the history records up to ``trimmed`` have been deleted.
+    ``written_bytes`` is the total size of all history records ever written.
     """
 
     last_index: int
@@ -139,56 +139,56 @@ class Applied(NamedTuple):
 
 
 class Origin(NamedTuple):
-    """The last batch applied of one origin: its number, and the index of its entry."""
+    """The last applied batch of one origin: its number and its log index."""
 
     number: int
     entry_index: int
 
 
 def unpack_header(record: bytes) -> Header:
-    """Read what a value's record begins with."""
+    """Decode the header of a value record. Raises MalformedStateError."""
     try:
         if record[0] == FORMAT_WITH_REVISIONS:
             return _unpack_revisions(record)
         found, create_index, mod_index, version = _VALUE_HEADER.unpack_from(record)
     except (struct.error, IndexError):
-        raise MalformedStateError(f"a value's record of {len(record)} bytes") from None
+        raise MalformedStateError(f"a value record is truncated at {len(record)} bytes") from None
     if found in _HEADER_BYTES and found != FORMAT and len(record) >= _HEADER_BYTES[found]:
         return _unpack_revisions(record)
     if found != FORMAT:
         raise MalformedStateError(
-            f"a value's record of format {found}; this version knows {FORMAT_WITH_SESSION}"
+            f"a value record has format {found}; this version knows {FORMAT_WITH_SESSION}"
         )
     return create_index, mod_index, version, create_index, mod_index
 
 
 def value_of(record: bytes) -> bytes:
-    """Give the value of a record with a header that was read."""
+    """Return the value of a record whose header has been validated."""
     return record[header_bytes(record) :]
 
 
 def header_bytes(record: bytes) -> int:
-    """Give how much of a value's record is not the value."""
+    """Return the size of a value record's header."""
     return _HEADER_BYTES[record[0]]
 
 
 def decode_value(record: bytes) -> KeyValue:
-    """Read a value's record."""
+    """Decode a value record."""
     header = unpack_header(record)
     number = record[0]
     ending = None if number <= FORMAT_WITH_REVISIONS else ending_of(record)
     fields = (record[_HEADER_BYTES[number] :], *header, ending)
-    value: KeyValue = tuple.__new__(KeyValue, fields)  # half the time
+    value: KeyValue = tuple.__new__(KeyValue, fields)  # twice as fast as KeyValue(...)
     return value
 
 
 def ends(record: bytes) -> bool:
-    """Whether the key of a value's record ends."""
+    """Return whether a value record has a TTL or a session."""
     return record[0] > FORMAT_WITH_REVISIONS
 
 
 def ending_of(record: bytes) -> Ending:
-    """Read when the key of a record ends, which it does."""
+    """Return the expiry of a record that has a TTL or a session."""
     if record[0] & ~HAS_ENDED == FORMAT_WITH_TTL:
         return Ending(*_TTL.unpack_from(record, HEADER_WITH_REVISIONS_BYTES))
     end = HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES
@@ -196,13 +196,13 @@ def ending_of(record: bytes) -> Ending:
 
 
 def session_of(record: bytes) -> bytes:
-    """Return the id of the session with which a live key ends; empty if there is none."""
+    """Return the ID of the session that a live key is attached to, or ``b""``."""
     end = HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES
     return record[HEADER_WITH_REVISIONS_BYTES:end] if record[0] == FORMAT_WITH_SESSION else b""
 
 
 def with_ending(record: bytes, ending: Ending) -> bytes:
-    """Give the record of a value, which has revisions, as if its key ended so."""
+    """Return a copy of a value record, which must have revisions, with this expiry."""
     header = record[1:HEADER_WITH_REVISIONS_BYTES]
     value = record[_HEADER_BYTES[record[0]] :]
     if ending.ttl_ms:
@@ -211,32 +211,32 @@ def with_ending(record: bytes, ending: Ending) -> bytes:
 
 
 def header_alone(record: bytes) -> bytes:
-    """Give the record of a key that ends as if it stayed, and without its value."""
+    """Return the header of an expiring key's record as that of a permanent key, without a value."""
     return _STAYS_MARK + record[1:HEADER_WITH_REVISIONS_BYTES]
 
 
 def as_ended(record: bytes) -> bytes:
-    """Give the record of a key that ends as the past has it, once it has ended."""
+    """Return a record marked as expired, for the history."""
     return bytes((record[0] | HAS_ENDED,)) + record[1:]
 
 
 def has_ended(record: bytes) -> bool:
-    """Whether that is one: whoever deleted this key, it was no client."""
+    """Return whether a history record was deleted by expiry rather than by a delete request."""
     return record[0] >= HAS_ENDED
 
 
 def encode_origin(origin: Origin) -> bytes:
-    """Write an origin's record."""
+    """Encode an origin record."""
     return _ORIGIN.pack(FORMAT, *origin)
 
 
 def decode_origin(record: bytes) -> Origin:
-    """Read an origin's record."""
+    """Decode an origin record."""
     return Origin(*_unpack(_ORIGIN, record, "an origin's record"))
 
 
 def encode_applied(applied: Applied) -> bytes:
-    """Write the applied record, as older versions know it while there is nothing new in it."""
+    """Encode the applied state in the oldest format that can represent it."""
     if applied.elected_ms:
         return _APPLIED_WITH_ELECTION.pack(APPLIED_FORMAT_WITH_ELECTION, *applied)
     if applied.revision:
@@ -247,7 +247,7 @@ def encode_applied(applied: Applied) -> bytes:
 
 
 def decode_applied(record: bytes) -> Applied:
-    """Read the applied record."""
+    """Decode the applied state."""
     layout = _APPLIED_LAYOUTS.get(record[:1])
     if layout is None:
         return Applied(*_unpack(_APPLIED, record, "the applied record"))
@@ -263,42 +263,42 @@ _APPLIED_LAYOUTS = {
 
 
 def encode_access(record: bytes) -> bytes:
-    """Write an access record."""
+    """Encode an access record."""
     return _ACCESS_MARK + record
 
 
 def decode_access(record: bytes) -> bytes:
-    """Read an access record."""
+    """Decode an access record."""
     if record[:1] != _ACCESS_MARK:
         raise MalformedStateError(f"an access record of format {record[0]}, unknown here")
     return record[1:]
 
 
 def encode_access_version(version: int) -> bytes:
-    """Write the version of all access records."""
+    """Encode the access version."""
     return _ACCESS_VERSION.pack(FORMAT, version)
 
 
 def decode_access_version(record: bytes) -> int:
-    """Read the version of all access records."""
+    """Decode the access version."""
     (version,) = _unpack(_ACCESS_VERSION, record, "the version of the access records")
     return int(version)
 
 
 def encode_configuration(index: int, payload: bytes) -> bytes:
-    """Write the configuration's record."""
+    """Encode the configuration record."""
     return _CONFIGURATION_HEADER.pack(FORMAT, index) + payload
 
 
 def decode_configuration(record: bytes) -> tuple[int, bytes]:
-    """Read the configuration's record: the index of its entry, and its payload."""
+    """Decode the configuration record into its log index and payload."""
     size = _CONFIGURATION_HEADER.size
     (index,) = _unpack(_CONFIGURATION_HEADER, record[:size], "the configuration's record")
     return index, record[size:]
 
 
 def _unpack(layout: struct.Struct, record: bytes, what: str) -> tuple[Any, ...]:
-    """Unpack a record of fixed size, less its format."""
+    """Unpack a fixed-size record and return its fields after the format byte."""
     _check_size(layout, record, what)
     found, *fields = layout.unpack(record)
     if found != FORMAT:

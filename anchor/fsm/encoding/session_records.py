@@ -1,4 +1,4 @@
-"""The records of sessions, and their bytes (laid out in the package's manual)."""
+"""Encodes and decodes session records. :mod:`anchor.fsm` documents the formats."""
 
 from __future__ import annotations
 
@@ -14,35 +14,34 @@ if TYPE_CHECKING:
 
 ANSWERS_KEPT = 32
 
-# By the format: how answers are written down in it. Format 1 was never released.
+# The layout of cached results, by session record format. Format 1 was never released.
 _LAYOUTS = {2: LAYOUTS[1], 3: LAYOUTS[2], 4: LAYOUTS[2], 5: LAYOUTS[2]}
-_HEADER = struct.Struct(">BBQQQQ")  # format, how many answers, the first fields of a session
-_HOLDS_KEYS = 4  # the format of a session that does: what it holds follows the header
-_HAS_OWNER = 5  # of one that has an owner: the same, then the size of his name, and this
+_HEADER = struct.Struct(">BBQQQQ")  # format, result count, ttl_ms, used_ms, used_index, sequence
+_HOLDS_KEYS = 4  # format in which the totals of the attached keys follow the header
+_HAS_OWNER = 5  # format that also has the owner's length and name after those
 _HELD = struct.Struct(">QQ")
 _OWNER_SIZE = struct.Struct(">I")
 
 
 class Session(NamedTuple):
-    """What is known of one, under its id.
+    """The state of a session.
 
-    The last write's ``fingerprint`` and what it ``did`` are its answer. ``earlier`` has the fields
-    of the answers before that one, the oldest first: without tuples in it Python's collector is
-    done with it soon.
+    ``fingerprint`` and ``result`` belong to the last write. ``earlier`` has the fields of older
+    cached results, oldest first. It is flat so that the garbage collector soon stops tracking it.
     """
 
     ttl_ms: int
     used_ms: int
-    used_at: int  # the index of the entry that used it last
-    owner: bytes = b""  # the user who opened it, if users were known
-    sequence: int = 0  # of the last write; 0: there was none
+    used_at: int  # the index of the last entry that used it
+    owner: bytes = b""  # the user who opened it, if authentication was enabled
+    sequence: int = 0  # of the last write, or 0
     fingerprint: int = 0
     did: ResultFields = (0, 0, 0, 0, 0, b"")
     earlier: tuple[int | bytes, ...] = ()
 
 
 class Held(NamedTuple):
-    """The keys that end with a session: how many, and what their records take."""
+    """The number of keys attached to a session, and the total size of their records."""
 
     keys: int
     size_bytes: int
@@ -52,22 +51,22 @@ NOTHING = Held(0, 0)
 
 
 class KnownSession(NamedTuple):
-    """What there is to tell of one: it ends at ``end_ms`` if nobody uses it."""
+    """The public description of a session, which expires at ``expires_at_ms`` unless used."""
 
     id: bytes
     ttl_ms: int
-    end_ms: int  # by the state machine's clock
+    end_ms: int  # on the state machine's clock
     owner: bytes = b""
 
 
 SessionFields: TypeAlias = tuple[
     int, int, int, bytes, int, int, ResultFields, tuple[int | bytes, ...]
 ]
-"""The same without names, which cost more than the rest: each write of a session makes one."""
+"""A Session as a plain tuple. Every write in a session creates one, and a NamedTuple is slow."""
 
 
 def encode(session: SessionFields, held: Held = NOTHING) -> bytes:
-    """Write a session's record, as older versions know it where there is nothing new in it."""
+    """Encode a session in the oldest format that can represent it."""
     ttl_ms, used_ms, used_at, owner, sequence, fingerprint, did, earlier = session
     number, more = 3 if did[4] else 2, b""
     if owner:
@@ -80,7 +79,7 @@ def encode(session: SessionFields, held: Held = NOTHING) -> bytes:
     header = _HEADER.pack(number, count, ttl_ms, used_ms, used_at, sequence) + more
     encode_answer = _LAYOUTS[number].encode
     last = encode_answer((fingerprint, *did))
-    if not earlier:  # as most are
+    if not earlier:  # the common case
         return header + last
     return b"".join((header, *map(encode_answer, _answers_of(earlier)), last))
 
@@ -91,12 +90,12 @@ def _answers_of(fields: tuple[int | bytes, ...]) -> list[Answer]:
 
 
 def held_by(record: bytes) -> Held:
-    """Read what the session of a record holds, which ``decode`` has read."""
+    """Return the attached-key totals of a record that ``decode`` has validated."""
     return Held(*_HELD.unpack_from(record, _HEADER.size)) if record[0] >= _HOLDS_KEYS else NOTHING
 
 
 def decode(record: bytes) -> Session:
-    """Read it, but for what it holds; raises MalformedStateError."""
+    """Decode a session, without its attached-key totals. Raises MalformedStateError."""
     layout = _LAYOUTS.get(record[0]) if len(record) >= _HEADER.size else None
     if layout is None:
         raise MalformedStateError(
@@ -115,7 +114,7 @@ def decode(record: bytes) -> Session:
         answer, place = layout.decode(record, place)
         answers.append(answer)
     if count > ANSWERS_KEPT or place != len(record):
-        raise MalformedStateError(f"a session's record of {len(record)} bytes")
+        raise MalformedStateError(f"invalid session record of {len(record)} bytes")
     if not answers:
         return Session(ttl_ms, used_ms, used_at, owner, sequence)
     last = answers.pop()

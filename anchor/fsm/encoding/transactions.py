@@ -1,4 +1,4 @@
-"""Transactions as protobuf messages, and back."""
+"""Converts transactions to and from protobuf messages."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from anchor.fsm.transaction import (
 
 
 def message_of(transaction: Transaction) -> _Transaction:
-    """Give the message, without what makes it happen once: that stands beside it."""
+    """Return the message for a transaction. Its deduplication marker is encoded separately."""
     return _Transaction(
         comparisons=map(_comparison_message_of, transaction.comparisons),
         success=map(_operation_message_of, transaction.success),
@@ -62,20 +62,20 @@ def _operation_message_of(operation: Operation) -> _Operation:
 
 
 def ends_of(message: _Store | _Command) -> Ends | None:
-    """Read when a key shall end; raises MalformedPayloadError."""
+    """Return the lifetime in a message, or None. Raises MalformedPayloadError."""
     ttl_ms, session = message.ttl_ms, message.session
     if not ttl_ms and not session:
         return None
     ends_once = not (ttl_ms and session) and ttl_ms <= KEY_TTL_MS_MAX
     if not ends_once or len(session) not in {0, SESSION_ID_BYTES}:
         raise MalformedPayloadError(
-            f"a key that ends after {ttl_ms} ms, or with a session of {len(session)} bytes"
+            f"invalid key lifetime: TTL of {ttl_ms} ms, session ID of {len(session)} bytes"
         )
     return Ends(ttl_ms, session)
 
 
 def decode_transaction(message: _Transaction) -> Transaction:
-    """Read it; raises MalformedPayloadError."""
+    """Convert a message to a Transaction. Raises MalformedPayloadError."""
     return Transaction(
         tuple(map(_decode_comparison, message.comparisons)),
         tuple(map(_decode_operation, message.success)),

@@ -1,9 +1,9 @@
-"""The changes that come next, by key, for whoever goes through the past in order.
+"""A read-ahead buffer of upcoming changes, indexed by key, for sequential history replay.
 
-What a change made of a key stands beside the next change of that key, which may be thousands of
-others away. To look for each of them anew took a millisecond a change, so that whoever was far
-behind stayed there. Here what lies ahead is read once, a little at a time, and let go of once it
-lies behind.
+The value that a change wrote is stored with the key's next change, which may be thousands of
+changes later. Searching for each one takes about a millisecond, too slow for a lagging watcher to
+catch up. This buffer reads upcoming records once, in small steps, and evicts them when the reader
+has passed them.
 """
 
 from __future__ import annotations
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
     from anchor.fsm.mvcc.records import KeyChanges, PastChange
 
 AHEAD_BYTES = 8 << 20
-"""So much may lie ahead, or a single entry that is larger."""
+"""The size limit of the buffer. A single larger entry may exceed it."""
 
-# What is read at a time, in a millisecond or so; at first less, as it may be for one change only.
+# The limits of one read, about a millisecond. The first is smaller, as it may serve one change.
 READ_BYTES, READ_CHANGES, READ_FIRST = 64 << 10, 500, 50
 
-_ENTRY_BYTES, _CHANGE_BYTES = 200, 280  # in memory, beside the record
+_ENTRY_BYTES, _CHANGE_BYTES = 200, 280  # memory overhead in addition to the record
 
 
 class Ahead:
-    """All changes after ``since`` up to ``last``, as far as it has been read."""
+    """The buffered changes after revision ``since``, up to revision ``last``."""
 
     def __init__(
         self, iterate: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]], since: int
     ) -> None:
-        """``iterate`` is the store's."""
+        """``iterate`` is the store's method of that name."""
         self._iterate = iterate
         self.since = self.last = since
         self._entries: deque[tuple[int, list[PastChange], int]] = deque()
@@ -42,9 +42,9 @@ class Ahead:
         self._size_bytes = 0
 
     def next_of(self, stored_key: bytes, revision: int) -> PastChange | None:
-        """Give the first change of a key after a revision, which is here; None if it is far away.
+        """Return a key's first change after a buffered revision, or None if it is too far ahead.
 
-        Nobody may ask for an earlier one any more.
+        Later calls must not pass an earlier revision.
         """
         self._leave_behind(revision)
         found = next_of(self._by_key, stored_key, revision)
@@ -54,7 +54,7 @@ class Ahead:
         return found
 
     def _leave_behind(self, revision: int) -> None:
-        """Let go of the entries that end there or before."""
+        """Evict the entries whose last revision is at most ``revision``."""
         while self._entries and self._entries[0][0] <= revision:
             self.since, changes, size_bytes = self._entries.popleft()
             self._size_bytes -= size_bytes

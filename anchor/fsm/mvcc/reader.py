@@ -1,11 +1,12 @@
-"""Reads what keys were at an earlier revision, and what changes made of them.
+"""Reads keys at old revisions and replays changes from the history.
 
-What a change made stands beside the next change of that key, or it is what the key is now. Whoever
-reads changes in order mostly has the next one at hand (``read_ahead.py``). Else it is looked for
-from both sides in turn: back along the changes of this key, each of which leads to the one before,
-and forward through everybody's. A key that changes all the time is soon found forward, one that
-seldom does has few changes to go back along; so it takes some hundred steps where there are a
-million changes. What was read of the past lately stays in memory: it does not change any more.
+The value that a change wrote is either the key's current value or is stored with the key's next
+change. A sequential reader usually finds that next change in its read-ahead buffer
+(``read_ahead.py``). Otherwise the search alternates between two directions: backwards along the
+key's own changes, each of which points to the previous one, and forwards through all changes. The
+forward search is fast for a frequently changed key and the backward search for a rarely changed
+one, so a million changes need a few hundred steps. History records are immutable, so recently read
+ones are cached.
 """
 
 from __future__ import annotations
@@ -37,32 +38,32 @@ if TYPE_CHECKING:
     from anchor.fsm.mvcc.records import Change, KeyChanges
 
 KNOWN_BYTES = 8 << 20
-"""So much of the past stays in memory, or a single entry of it that is larger."""
+"""The size limit of the cache of history entries. A single larger entry may exceed it."""
 
-# What an entry and each of its changes take there beside the record: mostly far more than that.
+# The memory overhead per entry and per change, which usually far exceeds the record itself.
 _ENTRY_BYTES, _CHANGE_BYTES = 400, 320
 
 READERS = 4
-"""So many may go through the past in order, each at a place of its own, and have it at hand."""
+"""The number of sequential readers at different revisions that get a read-ahead buffer."""
 
 
 class Readable(Ordered, Protocol):
-    """The part of a ``StateStore`` that is needed here."""
+    """The part of ``StateStore`` that history reads need."""
 
     def get(self, key: bytes) -> bytes | None:
-        """Give the record at ``key``."""
+        """Return the record at ``key``, or None."""
         ...
 
 
 def mod_revision_of(record: bytes) -> int:
-    """Give the revision of the change that made this record."""
+    """Return the revision of the change that wrote a value record."""
     return unpack_header(record)[4]
 
 
 class PastEntry:
-    """The changes of one entry, from revision ``first`` to ``last``.
+    """The changes of one log entry, from revision ``first`` to ``last``.
 
-    No other ends from ``since`` on.
+    No other entry has its last revision between ``since`` and ``last``.
     """
 
     __slots__ = ("_by_key", "changes", "first", "last", "since", "size_bytes")
@@ -78,26 +79,26 @@ class PastEntry:
             self._by_key.setdefault(change.stored_key, []).append(change)
 
     def next_of(self, stored_key: bytes, revision: int) -> PastChange | None:
-        """Give the first change of a key after a revision, if it is here."""
+        """Return a key's first change after ``revision`` within this entry, or None."""
         return next_of(self._by_key, stored_key, revision)
 
     def has_any(self, wants: Callable[[bytes], bool]) -> bool:
-        """Whether one of these keys changed."""
+        """Return whether any changed key matches."""
         return any(map(wants, self._by_key))
 
 
 class Past:
-    """What a store was, from the oldest revision on that is not forgotten."""
+    """Reads a store's history from the compaction revision on."""
 
     def __init__(self, store: Readable) -> None:
         self._store = store
-        self._entries: dict[int, PastEntry] = {}  # by their last revisions, which are in order here
+        self._entries: dict[int, PastEntry] = {}  # by last revision; ``_last_revisions`` sorts them
         self._lasts: list[int] = []
         self._size_bytes = 0
         self._aheads: deque[Ahead] = deque(maxlen=READERS)
 
     def entry_after(self, revision: int) -> PastEntry | None:
-        """Give the first entry with later changes, and perhaps earlier ones; None at the end."""
+        """Return the first entry whose last revision is after ``revision``, or None."""
         place = bisect_left(self._lasts, revision + 1)
         if place < len(self._lasts):
             entry = self._entries[self._lasts[place]]
@@ -125,9 +126,9 @@ class Past:
     def changes_after(
         self, revision: int, wants: Callable[[bytes], bool]
     ) -> Iterator[tuple[int, list[Change]]]:
-        """Give later changes of wanted keys in order, those of one revision together.
+        """Yield the changes to matching keys after ``revision``, never splitting a revision.
 
-        With them comes the revision up to which these are all.
+        Each group comes with the revision up to which the output is complete.
         """
         entry = self.entry_after(revision)
         while entry is not None:
@@ -147,7 +148,7 @@ class Past:
             entry = self.entry_after(entry.last)
 
     def _after(self, change: PastChange, entry: PastEntry) -> bytes | None:
-        """Give the record that a change made; None if it was a deletion."""
+        """Return the record that a change wrote, or None for a deletion."""
         _, stored_key, is_deletion, _ = change
         if is_deletion:
             return None
@@ -155,7 +156,7 @@ class Past:
         if later is not None:
             return later.previous
         if (record := self._store.get(stored_key)) is not None:
-            # The last change made it, or the one before.
+            # It may be the current record or the one before.
             if (changed_at := mod_revision_of(record)) != change.revision:
                 record = self.change(stored_key, changed_at).previous
             if record is not None and mod_revision_of(record) == change.revision:
@@ -164,7 +165,7 @@ class Past:
         return self.get(stored_key, change.revision) if later is None else later.previous
 
     def _ahead_of(self, revision: int) -> Ahead:
-        """Give what lies ahead of whoever reads there."""
+        """Return the read-ahead buffer that covers ``revision``, creating one if necessary."""
         for ahead in self._aheads:
             if ahead.since <= revision <= ahead.last:
                 return ahead
@@ -172,7 +173,7 @@ class Past:
         return self._aheads[-1]
 
     def get(self, stored_key: bytes, revision: int) -> bytes | None:
-        """Give the record that a value had."""
+        """Return a key's record at ``revision``, or None if it did not exist."""
         record = self._store.get(stored_key)
         changed_at = (
             self.deleted_before(stored_key, 2**64 - 1)
@@ -187,7 +188,7 @@ class Past:
                 return later.previous
             ahead = entry.last
             record = self.change(stored_key, changed_at).previous
-            # If it was made there, it may have been deleted before.
+            # If that change created the key, an earlier deletion may precede it.
             changed_at = (
                 self.deleted_before(stored_key, changed_at)
                 if record is None
@@ -196,20 +197,20 @@ class Past:
         return record
 
     def deleted_before(self, stored_key: bytes, revision: int) -> int | None:
-        """Give when it was deleted last before that; None if not since what is forgotten."""
+        """Return the key's last deletion before ``revision``, or None if none is retained."""
         start = deletion_key(stored_key, revision - 1)
         found = next(self._store.iterate(deletions_of(stored_key), start), None)
         return None if found is None else deleted_at(found[0])
 
     def change(self, stored_key: bytes, revision: int) -> PastChange:
-        """Give the change of this key that has this revision."""
+        """Return the key's change at exactly ``revision``. Raises MalformedStateError."""
         change = self._entry_after(revision - 1).next_of(stored_key, revision - 1)
         if change is None or change.revision != revision:
             raise MalformedStateError(f"the change of revision {revision} is missing")
         return change
 
     def _entry_after(self, revision: int) -> PastEntry:
-        """Give the first entry with later changes, where there has to be one."""
+        """Like ``entry_after``, but raise MalformedStateError if there is no such entry."""
         entry = self.entry_after(revision)
         if entry is None:
             raise MalformedStateError(f"the change of revision {revision + 1} is missing")
@@ -217,25 +218,25 @@ class Past:
 
 
 class PastKeys:
-    """All keys as they were at a revision, in order: what listings need of a store.
+    """An iterable view of the store as of an old revision, for listings.
 
-    ``look_back`` before anything else: it goes through all changes since.
+    Exhaust ``scan_changes`` first; it reads all changes since that revision.
     """
 
     def __init__(self, store: Readable, past: Past, revision: int, prefix: bytes) -> None:
-        """``prefix`` is that of the stored keys which are asked for."""
+        """``prefix`` limits the view to the stored keys that start with it."""
         self._store = store
         self._revision = revision
         self._prefix = prefix
         self._past = past
-        # When they changed first since; 0 for those that were not there before.
+        # The revision of each key's first later change, or 0 if that change created it.
         self._changed_at: dict[bytes, int] = {}
         self._changed: list[bytes] = []
 
     def look_back(self) -> Iterator[None]:
-        """Find the keys that changed since; after each entry, let others have a turn."""
+        """Find the keys that have changed since the revision, yielding after each entry."""
         changed_at = self._changed_at
-        # In one go: to keep what is read once would cost more than to read it.
+        # Bypass the cache: each record is read once, and caching costs more than reading.
         for _, record in self._store.iterate(CHANGES_PREFIX, changes_key(self._revision + 1)):
             for revision, stored_key, _, previous in decode_changes(record):
                 if revision > self._revision and stored_key.startswith(self._prefix):
@@ -244,7 +245,7 @@ class PastKeys:
         self._changed = sorted(changed_at)
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all values whose keys start with ``prefix``, from ``start`` on, with records."""
+        """Yield the keys with ``prefix`` from ``start`` on, in order, with their old records."""
         start = max(prefix, start)
         changed = self._changed
         place = bisect_left(changed, start)

@@ -1,4 +1,4 @@
-"""The newest changes, in memory: whoever follows them closely never looks at the disk."""
+"""An in-memory cache of the newest changes, so that synced watchers never read the disk."""
 
 from __future__ import annotations
 
@@ -12,19 +12,22 @@ if TYPE_CHECKING:
 
 MOST_CHANGES, MOST_BYTES = 8192, 8 << 20
 UNTOLD_BYTES = 64 << 20
-"""So much stays if it has not been told yet: whoever follows would have to look at the disk."""
+"""The higher limit for changes that watchers have not received yet and would read from disk."""
 UNFOLLOWED_BYTES = 64 << 10
-"""So much stays where nobody follows. More would have left the processor's caches when it is
-dropped, and that took a tenth of what writes cost."""
+"""The lower limit when there are no watchers.
 
-# What a change takes beside its records.
+With more, records have left the CPU caches by the time they are freed, which cost 10% of a write's
+CPU time.
+"""
+
+# The memory per change in addition to its records.
 _OVERHEAD_BYTES = 200
 
 
 class RecentChanges:
-    """All changes after ``since``, entry by entry; the oldest make room for new ones.
+    """All changes after revision ``since``, grouped by entry. The oldest are evicted first.
 
-    Those of the newest entry are always there: whoever asked for them may want to look.
+    The newest entry is always kept, because the request that caused it may need to read it.
     """
 
     def __init__(self, since: int, most_changes: int = MOST_CHANGES) -> None:
@@ -32,13 +35,13 @@ class RecentChanges:
         self._most_changes = most_changes
         self._entries: deque[tuple[list[Change], int]] = deque()
         self._count = self._size_bytes = 0
-        # Up to which revision all who follow know the changes; None if nobody does.
+        # The revision up to which all watchers have been notified; None if there are none.
         self.told: int | None = None
 
     def add(self, entries: Iterable[tuple[list[Change], int]], *, only_here: bool = False) -> None:
-        """Add the changes of some entries, each with about what its records take.
+        """Add the changes of some entries, each with the approximate size of its records.
 
-        ``only_here``: the store has none of them.
+        ``memory_only`` means that the store keeps no history of them.
         """
         for changes, records_bytes in entries:
             count = len(changes)
@@ -60,26 +63,26 @@ class RecentChanges:
             self.since = changes[-1][0]
 
     def forget(self, since: int) -> None:
-        """Begin anew: what was before has nothing to do with what comes."""
+        """Discard all changes and restart at revision ``since``, after a revision bump."""
         self._entries.clear()
         self._count = self._size_bytes = 0
         self.since = since
 
     def after(self, revision: int) -> Iterator[list[Change]]:
-        """Give the changes after one that is not before ``since``, the newest entry first."""
+        """Yield the entries with changes after ``revision`` (at least ``since``), newest first."""
         for changes, _ in reversed(self._entries):
             if changes[-1][0] <= revision:
                 return
             yield changes
 
     def copy_after(self, revision: int) -> RecentChanges:
-        """Return a read-only copy with the changes after a revision, as far as they are here."""
+        """Return a read-only copy with the cached changes after ``revision``."""
         copy = RecentChanges(max(revision, self.since))
         copy._entries.extendleft((changes, 0) for changes in self.after(copy.since))
         return copy
 
     def undone(self, revision: int) -> dict[bytes, bytes | None]:
-        """Give the records that keys had at a revision, of all that have changed since."""
+        """Return the records at ``revision`` of all stored keys that have changed since."""
         return {
             stored_key: previous
             for changes in self.after(revision)

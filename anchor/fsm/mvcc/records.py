@@ -1,10 +1,11 @@
-"""The changes of the past as records: one for each entry that changed something.
+"""The format of the history: one record per log entry that changed a key.
 
-A record names what changed, with the revisions, and has what was there before. What a change made
-of a key is found where it is now, or in the next change of that key. So each value is kept once,
-as long as anybody may ask for it, and a write costs one record more, which many writes share.
+A record lists the changed keys with their revisions and previous records. The value that a change
+wrote is the key's current value, or the previous record of its next change. Each value is thus
+stored once, and history adds only one record per entry, shared by all of its writes.
 
-A second kind of record, empty, says when a key was deleted: no other would lead to what it was.
+A tombstone is an empty record whose key gives the revision of a deletion. Without it, nothing would
+lead from a deleted key to its history.
 """
 
 from __future__ import annotations
@@ -19,17 +20,17 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 Change: TypeAlias = "tuple[int, bytes, bytes | None, bytes | None]"
-"""Its revision, the key as the store has it, and that key's records after and before."""
+"""A revision, a stored key, and the key's records after and before the change."""
 
-_HEADER = struct.Struct(">BQQQI")  # format, the fields of About, how many changes
-_HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # with all numbers there are
+_HEADER = struct.Struct(">BQQQI")  # format, the fields of HistoryHeader, change count
+_HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # the header and the three numbers of a single change
 _REVISION = struct.Struct(">Q")
 _DELETION_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
-_NUMBERS = 3  # for each change, of 4 bytes: see ``encode_changes``
+_NUMBERS = 3  # 4-byte numbers per change: see ``encode_changes``
 
 
 class PastChange(NamedTuple):
-    """A change as its record has it."""
+    """A change as stored in the history, without the new value."""
 
     revision: int
     stored_key: bytes
@@ -38,11 +39,11 @@ class PastChange(NamedTuple):
 
 
 KeyChanges: TypeAlias = "dict[bytes, list[PastChange]]"
-"""Changes of each key, in order."""
+"""The changes of each key, in revision order."""
 
 
 def next_of(changes: KeyChanges, stored_key: bytes, revision: int) -> PastChange | None:
-    """Give the first change of a key after a revision; None if it is not among these."""
+    """Return a key's first change after ``revision`` in ``changes``, or None."""
     for change in changes.get(stored_key, ()):
         if change.revision > revision:
             return change
@@ -50,9 +51,10 @@ def next_of(changes: KeyChanges, stored_key: bytes, revision: int) -> PastChange
 
 
 class About(NamedTuple):
-    """When changes were made, by the state machine's clock, and with which revision they begin.
+    """The header of a history record.
 
-    Of all records of changes that there ever were, so many bytes came before this one.
+    ``clock_ms`` is the state machine's time of the changes. ``bytes_before`` is the total size of
+    all history records ever written before this one.
     """
 
     clock_ms: int
@@ -61,40 +63,43 @@ class About(NamedTuple):
 
 
 def changes_key(revision: int) -> bytes:
-    """Give the key of an entry's changes: the revision of the last. The first behind it has it."""
+    """Return the key of the history record whose last change has ``revision``.
+
+    A seek to the key of any revision therefore finds the record that contains it.
+    """
     return CHANGES_PREFIX + _REVISION.pack(revision)
 
 
 def last_revision_of(key: bytes) -> int:
-    """Read such a key."""
+    """Return the revision in the key of a history record."""
     revision: int = _REVISION.unpack_from(key, len(CHANGES_PREFIX))[0]
     return revision
 
 
 def deletion_key(stored_key: bytes, revision: int) -> bytes:
-    """Give the key that says that this one was deleted. The latest comes first."""
+    """Return the key of a tombstone. A key's newest tombstone sorts first."""
     head = _DELETION_HEAD.pack(DELETION_PREFIX, len(stored_key))
     return head + stored_key + _REVISION.pack(2**64 - 1 - revision)
 
 
 def deletions_of(stored_key: bytes) -> bytes:
-    """Give what the keys of all deletions of this one begin with, and no others."""
+    """Return the prefix of all tombstones of exactly this key."""
     return _DELETION_HEAD.pack(DELETION_PREFIX, len(stored_key)) + stored_key
 
 
 def deleted_at(key: bytes) -> int:
-    """Read the key of a deletion."""
+    """Return the revision in the key of a tombstone."""
     return 2**64 - 1 - int.from_bytes(key[-8:], "big")
 
 
 def encode_changes(clock_ms: int, bytes_before: int, happened: Sequence[Change]) -> bytes:
-    """Write the record of some changes, in order.
+    """Encode one entry's changes as a history record.
 
-    Numbers first, those of one kind together: the sizes of the keys; the sizes of what was there
-    before, plus 1 if there was anything; how far each revision is from the first, twice, plus 1 for
-    a deletion.
+    After the header come three arrays: the key lengths; the previous records' lengths plus 1, or 0
+    if there was none; and twice each revision's offset from the first, plus 1 for a deletion. The
+    keys and the previous records follow.
     """
-    if len(happened) == 1:  # as where one client writes, and this is a part of what that costs
+    if len(happened) == 1:  # fast path for a single client, where this cost is measurable
         ((revision, key, after, old),) = happened
         sizes = len(key), 0 if old is None else len(old) + 1, after is None
         head = _HEADER_OF_ONE.pack(FORMAT, clock_ms, bytes_before, revision, 1, *sizes)
@@ -113,24 +118,24 @@ def encode_changes(clock_ms: int, bytes_before: int, happened: Sequence[Change])
 
 
 def encode_no_changes(clock_ms: int, bytes_before: int, revision: int) -> bytes:
-    """Write that nothing changed at a revision: whoever begins there misses nothing."""
+    """Encode an empty record, which shows that a watch from ``revision`` misses nothing."""
     return _HEADER.pack(FORMAT, clock_ms, bytes_before, revision, 0)
 
 
 def read_about(record: bytes) -> About:
-    """Read what a record says of itself, and none of its changes."""
+    """Decode only the header of a history record."""
     return About(*_read_header(record)[:3])
 
 
 def decode_changes(record: bytes, *, with_previous: bool = True) -> list[PastChange]:
-    """Read the changes; raises MalformedStateError.
+    """Decode the changes of a history record. Raises MalformedStateError.
 
     Without ``with_previous`` the replaced records, which may be megabytes, are returned empty.
     """
     _, _, first, count = _read_header(record)
     keys_at = _HEADER.size + 4 * _NUMBERS * count
     if len(record) < keys_at:
-        raise MalformedStateError(f"a record of {count} changes ends among them")
+        raise MalformedStateError(f"a record of {count} changes is truncated")
     numbers = struct.unpack_from(f">{_NUMBERS * count}I", record, _HEADER.size)
     previous_at = keys_at + sum(numbers[:count])
     changes: list[PastChange] = []
@@ -151,6 +156,8 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[PastCha
 
 def _read_header(record: bytes) -> tuple[int, int, int, int]:
     if len(record) < _HEADER.size or record[0] != FORMAT:
-        raise MalformedStateError(f"a record of changes of format {record[:1].hex()}")
+        raise MalformedStateError(
+            f"a history record is truncated or has unknown format {record[:1].hex()}"
+        )
     _, clock_ms, bytes_before, first, count = _HEADER.unpack_from(record)
     return clock_ms, bytes_before, first, count
