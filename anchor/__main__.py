@@ -1,8 +1,8 @@
-"""The entry point: decides what to do, then does it.
+"""The entry point: parses the command line into a plan, then executes the plan.
 
-The plan is made from modules that open no socket, start no thread and hold no lock, and what it
-leads to is imported after it. So verbs and help start fast; gevent is loaded, and the standard
-library patched, only where a node runs: in the worker that Gunicorn forks (:mod:`anchor.api`).
+Parsing opens no sockets, starts no threads and takes no locks, and each plan imports only the
+modules that it needs. This keeps subcommands and help fast. gevent is imported, and the standard
+library patched, only in the Gunicorn worker that runs a node (:mod:`anchor.api`).
 """
 
 from __future__ import annotations
@@ -14,22 +14,22 @@ from anchor.system import gc_tuning, later
 
 
 def main() -> int:
-    """Do what the command line asks and return the exit code."""
-    # First of all: both are about what is loaded from here on.
+    """Run the command line and return the exit code."""
+    # These come first because they affect all later imports.
     gc_tuning.look_less_often()
     later.put_off("calendar", "inspect", "ssl")
-    from anchor.cli.process import sanitize  # noqa: PLC0415 - as said
+    from anchor.cli.process import sanitize  # noqa: PLC0415 - see above
 
     sanitize.put_in_order()
     if os.getpid() == 1:
-        from anchor.cli.process import pid1  # noqa: PLC0415 - only a container needs it
+        from anchor.cli.process import pid1  # noqa: PLC0415 - only needed in a container
 
         pid1.leave_it_to_another()
-    from anchor.cli.help import program_name  # noqa: PLC0415 - as above
-    from anchor.cli.parse import plan_for  # noqa: PLC0415 - as above
+    from anchor.cli.help import program_name  # noqa: PLC0415 - see above
+    from anchor.cli.parse import plan_for  # noqa: PLC0415 - see above
 
     plan = plan_for(sys.argv[1:], os.environ, program_name(sys.argv[0]))
-    from anchor.cli import run  # noqa: PLC0415 - a plan needs none of what this brings
+    from anchor.cli import run  # noqa: PLC0415 - not needed for parsing
 
     return run.carry_out(plan)
 

@@ -1,7 +1,7 @@
-"""Everything a node can be told, in one frozen value.
+"""A node's settings as one immutable value, shared constants, and address parsing.
 
-Where values come from, later ones winning: the defaults here, the file given by ``--config``
-(TOML), the environment (``ANCHOR_*``), the flags. :mod:`anchor.cli.parse` gathers them.
+:mod:`anchor.cli.parse` builds the settings. In increasing precedence the values come from the
+defaults here, the ``--config`` file (TOML), the environment (``ANCHOR_*``) and the flags.
 """
 
 from __future__ import annotations
@@ -18,49 +18,52 @@ if TYPE_CHECKING:
 
 VERSION = "0.1.0"
 
-# What members say to each other: this version reads and writes all of these protocols, and a
-# cluster uses the newest that all its members speak (anchor.node.membership.protocol_version).
-# 1: the first. 2: a member says when its disk has no room. 3: sessions, and what goes with them.
-# 4: revisions, transactions, and a past.
-# 5: the data directory has format 2, which older versions refuse (anchor.storage.formats).
-#    An election gives leases a limited grace period (anchor.fsm.apply.lease_grace), and the leader reports
-#    the result of renewals (anchor.node.requests.renewals).
+# Peer protocol versions. This release supports all of them, and a cluster uses the newest one that
+# all its members support (anchor.node.membership.protocol_version).
+# 1. The initial protocol.
+# 2. Members report when their disk is full.
+# 3. Sessions and the features built on them.
+# 4. Revisions, transactions and MVCC history.
+# 5. Data directory format 2, which older releases reject (anchor.storage.formats). An election
+#    gives leases a limited grace period (anchor.fsm.apply.lease_grace), and the leader reports the
+#    result of renewals (anchor.node.requests.renewals).
 OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 NEWEST_PROTOCOL = 5
 
 OUT_OF_ROOM = 75
-"""How a node's process exits that met a full disk unprepared: it can start over once there is room.
+"""The exit code after an unexpected disk-full error: EX_TEMPFAIL in sysexits.h.
 
-The number is that of EX_TEMPFAIL in sysexits.h.
+The node can be restarted once there is free space.
 """
 
 DISK_FULL_ERRORS = (errno.ENOSPC, errno.EDQUOT)
-"""What the system says where there is no room: on the disk, or for this user."""
+"""The errno values for a full disk and for an exceeded user quota."""
 
 MAX_KEY_BYTES = 4096
 MAX_VALUE_BYTES = 3 << 19
-"""1.5 MiB, unless said otherwise: as much as etcd's clients can write, so all doors take it."""
+"""The default of 1.5 MiB equals etcd's request limit, so a value fits through every API."""
 
 MAX_VALUE_BYTES_LIMIT = 3 << 20
-"""A value travels in one gRPC message of at most 4 MiB, with its key and what goes around it."""
+"""A value, its key and the framing must fit in one 4 MiB gRPC message."""
 
 LOCK_FILE = "lock"
-"""The file in a data directory that its process has locked (flock)."""
+"""The file in a data directory on which the node holds an flock."""
 
 HTTP_PORT_OFFSET = 1000
-"""A node's HTTP port is its Raft port plus this, unless said otherwise."""
+"""A node's default HTTP port is its peer port plus this."""
 
-_HOST_NAME = re.compile(  # labels of at most 63 characters: no other can be looked up
+_HOST_NAME = re.compile(  # DNS labels have at most 63 characters
     r"(?=.{1,253}$)([A-Za-z0-9_]([A-Za-z0-9_-]{0,61}[A-Za-z0-9_])?(\.|$))+"
 )
 
 
 @frozen
 class CredentialFiles:
-    """Where a node's certificate lies, its key, and the authority that it trusts, all in PEM.
+    """Paths of a node's certificate, private key and trusted CA certificate, all in PEM.
 
-    ``admin_hash`` is that of the administrator's token, for a cluster that has none yet.
+    ``admin_hash`` holds the hash of the initial administrator token, for a cluster that has none
+    yet.
     """
 
     certificate: Path
@@ -73,8 +76,8 @@ class CredentialFiles:
 class Settings:
     """A node's settings. Units are in the names; addresses are ``host:port``.
 
-    ``host`` is where to listen. ``advertise`` and ``http_advertise`` are what others dial; read
-    them as :attr:`address` and :attr:`http_address`, which fall back to where the node listens.
+    ``host`` is the listen address. Read ``advertise`` and ``http_advertise`` through
+    :attr:`address` and :attr:`http_address`, which default to the listen address.
     """
 
     node_id: str
@@ -92,11 +95,10 @@ class Settings:
     max_key_bytes: int = MAX_KEY_BYTES
     max_sessions: int = 10_000
     workers: int | None = None
-    """Processes that take in clients' requests, besides the node's own; None: as many as make
-    sense where it runs."""
+    """The number of front-end processes. None selects a default from the cores and memory."""
     snapshot_entries: int = 10_000
     snapshot_bytes: int = 64 << 20
-    snapshot_rate: int = 0  # bytes a second; 0: as fast as it goes
+    snapshot_rate: int = 0  # bytes per second; 0: no limit
     quota_bytes: int = 0
     history_ms: int = 600_000
     history_bytes: int = 1 << 30
@@ -114,61 +116,51 @@ class Settings:
     bootstrap_expect: int = 0
     credentials: CredentialFiles | None = None
     is_permissive: bool = False
-    """Whether its ports take connections that are not encrypted too."""
+    """Whether the node also accepts plaintext connections."""
     allow_origins: tuple[str, ...] = ()
-    """Web pages that may ask, like ``https://a.example``."""
+    """Origins that may send browser requests, such as ``https://a.example``."""
 
     @property
     def bind_address(self) -> str:
-        """Where this node listens for other nodes."""
+        """The address on which this node listens for peers."""
         return join_address(self.host, self.port)
 
     @property
     def address(self) -> str:
-        """Where other nodes reach this one."""
+        """The address advertised to peers."""
         return self.advertise or join_address(self.host, self.port)
 
     @property
     def http_address(self) -> str:
-        """Where clients reach this node."""
+        """The address advertised to clients."""
         return self.http_advertise or join_address(self.host, self.http_port)
 
 
 def join_address(host: str, port: int) -> str:
-    """``host:port``, an IPv6 address in brackets (RFC 3986 §3.2.2)."""
+    """Return ``host:port``, with an IPv6 address in brackets (RFC 3986 §3.2.2)."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def split_address(address: str) -> tuple[str, int]:
-    """Take ``host:port`` or ``[IPv6]:port`` apart.
-
-    Raises:
-        ValueError: what is wrong with it, in words for the person who wrote it.
-
-    """
+    """Parse ``host:port`` or ``[IPv6]:port``. Raises ValueError with a message for the user."""
     _refuse_url(address)
     if re.search(r":[0-9]+[ \t]+\S", address):
-        raise ValueError("holds a blank; put commas between addresses")
+        raise ValueError("contains a space; separate addresses with commas")
     host, separator, port = address.rpartition(":")
     if not separator or host.count("[") != host.count("]"):
-        raise ValueError("has no port; an address is HOST:PORT, like localhost:9001")
+        raise ValueError("has no port; use HOST:PORT, such as localhost:7001")
     if ":" in host and not host.startswith("["):
-        raise ValueError("an IPv6 address is written in brackets, like [::1]:9001")
+        raise ValueError("an IPv6 address must be in brackets, such as [::1]:7001")
     return parse_host(host), parse_port(port)
 
 
 def parse_host(text: str) -> str:
-    """Check a host name or address; brackets around an IPv6 address are taken off.
-
-    Raises:
-        ValueError: why nothing can be reached there.
-
-    """
+    """Validate a host name or IP address and strip IPv6 brackets. Raises ValueError."""
     _refuse_url(text)
     if text.startswith("[") and text.endswith("]"):
         text = text[1:-1]
         if ":" not in text:
-            raise ValueError("only an IPv6 address goes in brackets, like [::1]")
+            raise ValueError("brackets are only for IPv6 addresses, such as [::1]")
     if not text:
         raise ValueError("the host is missing")
     if ":" in text or re.fullmatch(r"[0-9.]+", text):
@@ -177,30 +169,25 @@ def parse_host(text: str) -> str:
         except ValueError:
             raise ValueError(f"{text} is not an IP address") from None
     elif not _HOST_NAME.fullmatch(text):
-        raise ValueError("is not a host name; letters, digits, '-' and '.' make one")
+        raise ValueError("is not a valid host name; use letters, digits, '-' and '.'")
     return text
 
 
 def _refuse_url(text: str) -> None:
-    """Name this common mistake, before the colon in it is taken for one of IPv6."""
+    """Reject a URL explicitly, before its colon is mistaken for part of an IPv6 address."""
     if match := re.match(r"[A-Za-z]{1,10}://", text):
-        raise ValueError(f"leave out {match[0]}; an address is HOST:PORT, like localhost:9001")
+        raise ValueError(f"remove {match[0]}; use HOST:PORT, such as localhost:7001")
 
 
 def parse_port(text: str) -> int:
-    """Check a TCP port.
-
-    Raises:
-        ValueError: it is not one.
-
-    """
+    """Parse a TCP port. Raises ValueError."""
     if re.fullmatch(r"[0-9]{1,5}", text) and 1 <= int(text) <= 65535:
         return int(text)
-    raise ValueError("a port is a number from 1 to 65535")
+    raise ValueError("a port must be a number from 1 to 65535")
 
 
 def is_wildcard(host: str) -> bool:
-    """Whether ``host`` means "every interface": fine to listen on, impossible to dial."""
+    """Return whether ``host`` is 0.0.0.0 or ::, which can be listened on but not connected to."""
     try:
         return ipaddress.ip_address(host).is_unspecified
     except ValueError:

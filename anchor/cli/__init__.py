@@ -1,22 +1,21 @@
-"""The command line.
+"""The command line: ``parse/`` turns it into a plan, and ``run.py`` executes the plan.
 
-====================  ==============================================================================
-``plan/``             what a command line asks for, as a value; does nothing yet
-``run.py``            does it: starts a node, a cluster or a verb, or prints a text
-``verbs/``            the verbs, a file for each kind
-``config/options.py``        the table of all flags; reads them from arguments, environment and file
-``config/value_types.py``         reads one value of a flag
-``help.py``           the help texts
-``manual.py``         the pages of ``anchor/manual``, as a terminal shows them
-``errors.py``     how a verb says what went wrong: a line and an exit code
-``preflight.py``         what is checked before a node starts; ``config/address_checks.py``: can others reach it
-``local_cluster.py``        ``--cluster N``: nodes as child processes (``process/children.py``)
-``logs.py``           the format of log lines; ``journal.py``: their levels for journald
-``progress.py``       the line that shows how far a transfer is
-``streams.py``        the files and pipes that verbs read and write
-``foreign/``          ``import`` of what other tools write: Consul, etcd, ``.env``, CSV
-``config/toml_hints.py``     what to write instead, where a file is no TOML
-``process/pid1.py``  being process 1 of a container
-``process/sanitize.py``      undoes what a parent process left: closed streams, ignored signals, variables
-====================  ==============================================================================
+====================  ==========================================================================
+``config/``           the option tables; reads flags, environment variables and the TOML file
+``parse/``            builds the plan, without side effects
+``run.py``            executes a plan: prints a text, or runs a node, a cluster or a subcommand
+``commands/``         the subcommands
+``importers/``        converts Consul, etcd, ``.env`` and CSV files for ``import``
+``systemd/``          ``install`` and ``uninstall``
+``process/``          child processes, PID 1 duties and inherited process state
+``local_cluster.py``  ``--cluster N``: runs nodes as child processes
+``preflight.py``      checks ports, data directory and clock before a node starts
+``help.py``           the subcommand table and the ``--help`` texts
+``manual.py``         renders the pages of ``anchor/manual`` for a terminal
+``output.py``         exit codes, tables and JSON on standard output
+``errors.py``         error lines on standard error
+``progress.py``       the progress bar for transfers
+``streams.py``        opens the files and pipes that subcommands read and write
+``logs.py``           log formats; ``journal.py`` adds priority prefixes for journald
+====================  ==========================================================================
 """

@@ -1,4 +1,4 @@
-"""What went wrong with a verb: one line on standard error, and an exit code."""
+"""Reports a subcommand's error as one line on standard error and an exit code."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ from anchor.cli import journal
 from anchor.cli.config.value_types import printable
 from anchor.cli.parse import DEFAULT_ENDPOINTS
 
-_OTHER_ENDPOINTS = "; name your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
+_OTHER_ENDPOINTS = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 
 _SUBJECT_CHARACTERS_MAX = 200
 _WHY_CHARACTERS_MAX = 10_000
-"""The cure stands at the end, so this is only for what no node of ours would say."""
+"""Generous, because the hint comes last. Only an unexpected server sends more."""
 
 
 def complain(line: str) -> None:
-    """Say what is wrong, in one line on standard error."""
+    """Print an error or warning as one line on standard error."""
     said = f"anchor: {line}"
     if journal.reads(sys.stderr, os.environ):
         level = journal.WARNING if line.startswith("warning: ") else journal.ERROR
@@ -28,16 +28,17 @@ def complain(line: str) -> None:
 
 
 def fail(subject: str, why: str, code: int) -> int:
-    """Say what went wrong with what; give the code back."""
+    """Print ``subject: reason`` and return the exit code."""
     subject = printable(subject, _SUBJECT_CHARACTERS_MAX)
     complain(f"{subject}: {printable(why, _WHY_CHARACTERS_MAX)}")
     return code
 
 
 def where_else(endpoints: tuple[str, ...], why: object) -> str:
-    """Name the way to other endpoints, to put behind "unreachable", if nobody has named any.
+    """Return a hint about ``--endpoints`` to append to an "unreachable" error.
 
-    Where a node was there, and only its certificate or this side's was not right, that is no cure.
+    Returns "" if the user specified endpoints, or if a node was reached and a certificate was
+    rejected.
     """
     is_there = "certificate" in str(why)
     return _OTHER_ENDPOINTS if endpoints == DEFAULT_ENDPOINTS and not is_there else ""

@@ -1,4 +1,4 @@
-"""The help texts: what a newcomer reads first."""
+"""The table of subcommands and the ``--help`` texts."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Verb:
-    """A verb: how it is written, how many operands it takes, what it does."""
+    """A subcommand's syntax and help text; ``operands`` is the minimum and maximum count."""
 
     synopsis: str
     operands: tuple[int, int]
@@ -47,213 +47,222 @@ class Verb:
 
 VERBS = {
     "get": Verb(
-        "get KEY", (1, 1), "print a value",
-        "The value's bytes go to standard output as they are; on a terminal a newline follows.",
+        "get KEY", (1, 1), "print a key's value",
+        "Writes the value to standard output unchanged; on a terminal a newline is added.",
         options=(REVISION_OPTION,),
     ),
     "put": Verb(
-        "put KEY [VALUE]", (1, 2), "store a value",
+        "put KEY [VALUE]", (1, 2), "set a key's value",
         "Without VALUE, or with '-', the value is read from standard input.",
         options=(TTL_OPTION,),
     ),
     "del": Verb(
-        "del KEY", (1, 1), "delete a key, or with --prefix all that begin so",
-        "A key that was not there is fine. With --prefix nobody is asked, and it says how many "
-        "there were.",
+        "del KEY", (1, 1), "delete a key, or all keys with a prefix",
+        "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
+        "the number of deleted keys.",
         ("--prefix",),
     ),
     "ls": Verb(
-        "ls [PREFIX]", (0, 1), "list keys, all or those that begin so",
-        "One a line, in the order of their bytes. What is written meanwhile may be missing.",
+        "ls [PREFIX]", (0, 1), "list all keys, or the keys with a prefix",
+        "Prints one key per line, in byte order. Keys written during the listing may be missing.",
         options=(REVISION_OPTION,),
     ),
     "watch": Verb(
-        "watch KEY [-- COMMAND...]", (1, 1), "print changes, or act on them",
-        "A line for each change, on a terminal for people, elsewhere in JSON. There, while nothing "
-        'changes, a line {"revision": N} every few seconds says that all up to N is printed: '
-        "--since N goes on behind it. With COMMAND nothing is printed: it runs at the start and "
-        "after changes, one at a time; those that come while it runs make one more run. "
-        "ANCHOR_WATCH_CHANGED has the keys that changed, one a line; it is empty when any may "
-        "have. ANCHOR_WATCH_REVISION is the revision that brought them. Follows through failures, "
-        "until it is stopped.",
+        "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command on changes",
+        "Prints one line per change: text on a terminal, otherwise JSON. While nothing changes, "
+        'JSON output has a progress line {"revision": N} every few seconds, which means that all '
+        "changes up to N were printed; --since N resumes from there. With COMMAND, watch prints "
+        "nothing and runs the command at the start and after changes. Runs never overlap: changes "
+        "during a run trigger one more run. ANCHOR_WATCH_CHANGED lists the changed keys, one per "
+        "line, and is empty if any key may have changed. ANCHOR_WATCH_REVISION is the revision of "
+        "those changes. watch reconnects after failures and runs until it is stopped.",
         ("--prefix",), (SINCE_OPTION,),
     ),
     "lock": Verb(
-        "lock NAME -- COMMAND...", (1, 1), "run a command on one machine at a time",
-        "First come, first served. The command has the lock's token in ANCHOR_LOCK_TOKEN, which "
-        "is higher for each new holder: what it changes elsewhere should refuse lower ones (see "
-        "help locks). If the lock is lost, it is ended before anybody else has it. Exits as the "
-        "command does, or with 6 if the time to wait ran out.",
+        "lock NAME -- COMMAND...", (1, 1), "run a command while holding a lock",
+        "Waiters acquire the lock in arrival order. ANCHOR_LOCK_TOKEN gives the command a fencing "
+        "token, which increases with each new holder; systems that the command writes to should "
+        "reject lower tokens (see 'help locks'). If the lock is lost, the command is terminated "
+        "before another client can acquire it. Exits with the command's exit code, or with 6 if "
+        "--wait expires.",
         options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
     ),
     "elect": Verb(
-        "elect NAME -- COMMAND...", (1, 1), "run a command while this program leads",
-        "Of all that campaign under NAME one leads. If it loses that, its command is ended, as "
-        "with lock, and runs again once it leads again. Exits when the command ends by itself.",
+        "elect NAME -- COMMAND...", (1, 1), "run a command while leading an election",
+        "One of the candidates that campaign for NAME is elected and runs its command. If it loses "
+        "leadership, the command is terminated as with lock, and restarted when it is elected "
+        "again. Exits when the command exits on its own.",
         options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
     ),
     "txn": Verb(
-        "txn [FILE]", (0, 1), "change several keys at once, on conditions",
-        'FILE, or standard input, is {"if": [...], "then": [...], "else": [...]}, as in: '
-        '{"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. Prints what '
-        "was done. Exit code 4 if the conditions did not hold.",
+        "txn [FILE]", (0, 1), "run an atomic, conditional transaction",
+        'Reads {"if": [...], "then": [...], "else": [...]} from FILE or standard input, for '
+        'example {"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. '
+        "Prints the result as JSON. Exits with 4 if the conditions were not met.",
     ),
     "import": Verb(
-        "import FILE", (1, 1), "write many keys, a line of JSON for each",
-        'A line is {"key": ..., "value": ...} or {"delete": ...}; \'-\' reads standard input. The '
-        "lines are done in their order. If it ends before the end, it says how many are done. "
-        "Exports of Consul, snapshots and exports of etcd, .env files and tables headed key,value "
-        "are taken too.",
+        "import FILE", (1, 1), "write many keys from a file",
+        'FILE has one JSON object per line, {"key": ..., "value": ...} or {"delete": ...}; \'-\' '
+        "reads standard input. Lines are applied in order; if the import fails, it reports how "
+        "many were applied. Also accepts Consul exports, etcd snapshots and exports, .env files, "
+        "and CSV files with the header key,value.",
     ),
     "export": Verb(
-        "export [FILE]", (0, 1), "print all keys and values as such lines",
-        "As of one moment, while the cluster serves. Without FILE, or with '-', to standard "
-        "output; a file appears once it is whole.",
+        "export [FILE]", (0, 1), "write all keys and values as JSON lines",
+        "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
+        "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
+        "is complete.",
         options=(REVISION_OPTION,),
     ),
     "status": Verb(
-        "status", (0, 0), "ask every endpoint how it is",
-        "One row for each endpoint. Exit code 7 if one could not be reached, 5 if none knows a "
-        "leader.",
+        "status", (0, 0), "show the status of each endpoint",
+        "Prints one row per endpoint. Exits with 7 if an endpoint is unreachable, or with 5 if no "
+        "endpoint knows a leader.",
     ),
     "ready": Verb(
-        "ready [--wait TIME]", (0, 0), "find out whether nodes are fit to serve",
-        "All endpoints have to be. With --wait it waits until they are, for so long at most: for "
-        "scripts that start nodes.",
+        "ready [--wait TIME]", (0, 0), "check that nodes are ready to serve",
+        "Succeeds only if all endpoints are ready. With --wait, retries for up to TIME, which "
+        "suits scripts that start nodes.",
         options=(WAIT_OPTION,),
     ),
     "members": Verb(
-        "members", (0, 0), "list the cluster's members as its leader sees them",
-        "Exit code 5 if there is no leader: the list is then what one node last knew.",
+        "members", (0, 0), "list the members as the leader sees them",
+        "If there is no leader, prints one node's last known list and exits with 5.",
     ),
     "member add": Verb(
-        "member add ID ADDR", (2, 2), "let the node at ADDR in",
-        "The node has to run at HOST:PORT under this --id. Returns once it is a voter and has "
-        "caught up; with --learner it gets all data and no vote. Asking again does no harm.",
+        "member add ID ADDR", (2, 2), "add a node to the cluster",
+        "The node must already run with --id ID at the peer address ADDR (HOST:PORT). Returns once "
+        "it has caught up and is a voter. With --learner it replicates all data but does not vote. "
+        "Safe to retry.",
         ("--learner",),
     ),
     "member remove": Verb(
-        "member remove ID", (1, 1), "let a member go",
-        "Refused if too few of the others can be reached. One that is out already is fine.",
+        "member remove ID", (1, 1), "remove a member from the cluster",
+        "Fails if too few of the remaining voters are reachable. Removing a node that is no "
+        "longer a member is not an error.",
     ),
     "member promote": Verb(
-        "member promote ID", (1, 1), "give a learner a vote",
-        "Returns once it has caught up and votes. Exit code 3 if there is no such member.",
+        "member promote ID", (1, 1), "promote a learner to voter",
+        "Returns once the learner has caught up and is a voter. Exits with 3 if there is no such "
+        "member.",
     ),
-    "leader": Verb("leader", (0, 0), "print who leads"),
+    "leader": Verb("leader", (0, 0), "print the current leader"),
     "leader transfer": Verb(
-        "leader transfer [ID]", (0, 1), "let another node lead",
-        "Without ID, the voter whose log is furthest. Returns once it leads.",
+        "leader transfer [ID]", (0, 1), "transfer leadership to another node",
+        "Without ID, picks the voter with the most up-to-date log. Returns once that node is the "
+        "leader.",
     ),
     "token new": Verb(
-        "token new NAME", (1, 1), "make a token for a user, with these rights",
-        "Prints the token, once, and nothing else. There is no other way to learn it. A user that "
-        "is there gets one more, with the rights that it has.",
+        "token new NAME", (1, 1), "create an authentication token for a user",
+        "Prints only the token, which cannot be retrieved later. A new user is created with the "
+        "given permissions. An existing user gets an additional token with its current "
+        "permissions.",
         ("--state", "--admin"), GRANT_OPTIONS,
     ),
-    "token list": Verb("token list", (0, 0), "list tokens, whose they are, and since when"),
+    "token list": Verb("token list", (0, 0), "list tokens with their user and creation time"),
     "token revoke": Verb(
-        "token revoke ID", (1, 1), "take a token back, everywhere and at once",
-        "ID is that of token list. The last token of an administrator stays.",
+        "token revoke ID", (1, 1), "revoke a token immediately on all nodes",
+        "ID is shown by 'token list'. The last administrator token cannot be revoked.",
     ),
-    "user list": Verb("user list", (0, 0), "list users, and what they may do"),
-    "user show": Verb("user show NAME", (1, 1), "print what a user may do, a line for each right"),
+    "user list": Verb("user list", (0, 0), "list users and their permissions"),
+    "user show": Verb("user show NAME", (1, 1), "print a user's permissions, one per line"),
     "user grant": Verb(
-        "user grant NAME", (1, 1), "give a user more rights",
-        "One that is not there is made: its certificate may be.",
+        "user grant NAME", (1, 1), "grant permissions to a user",
+        "Creates the user if necessary, for example one that authenticates with a certificate.",
         ("--state", "--admin"), GRANT_OPTIONS,
     ),
     "user revoke": Verb(
-        "user revoke NAME", (1, 1), "take rights back from a user",
-        "Each as it was given: see user show. Watches that need it end at once.",
+        "user revoke NAME", (1, 1), "revoke permissions from a user",
+        "Specify each permission exactly as it was granted (see 'user show'). Watches that depend "
+        "on it are canceled immediately.",
         ("--state", "--admin"), GRANT_OPTIONS,
     ),
     "user remove": Verb(
-        "user remove NAME", (1, 1), "let a user, and its tokens, be known no more",
+        "user remove NAME", (1, 1), "delete a user and its tokens",
     ),
 }  # fmt: skip
 
 DASHBOARD = Verb(
-    "dashboard", (0, 0), "watch a cluster on this terminal",
-    "It finds the other members from the first endpoint that answers. F5 shows all its keys, q "
-    "leaves. A node started with --tui, or several with --cluster N --tui, have it in front.",
+    "dashboard", (0, 0), "monitor a cluster in this terminal",
+    "Discovers the other members through the first endpoint that responds. F5 lists the keyboard "
+    "shortcuts and q quits. To start nodes together with the dashboard, add --tui to a node's "
+    "options or to --cluster N.",
 )  # fmt: skip
 
-# The verbs that work on files rather than on a cluster, or on both.
+# Subcommands that work on local files, with or without a running cluster.
 OFFLINE_VERBS = {
     "snapshot": Verb(
-        "snapshot save|info|restore FILE", (2, 2), "back up all data, and restore it",
+        "snapshot save|info|restore FILE", (2, 2), "back up and restore all data",
     ),
     "recover": Verb(
         "recover --dir PATH --members ID=HOST:PORT", (0, 0),
-        "go on with what one node has, when the quorum is lost for good",
+        "recover from one node's data after permanent loss of quorum",
     ),
     "secure": Verb(
-        "secure new DIR --node ID=HOST", (2, 2), "make the certificates of a cluster",
+        "secure new DIR --node ID=HOST", (2, 2), "create a cluster's TLS certificates",
     ),
     "install": Verb(
-        "install --id NAME [options of a node]", (0, 0), "have systemd run a node on this machine",
+        "install --id NAME [node options]", (0, 0), "install a node as a systemd service",
     ),
-    "uninstall": Verb("uninstall", (0, 0), "take that back, but for the data"),
+    "uninstall": Verb("uninstall", (0, 0), "remove the service and keep its data"),
 }  # fmt: skip
 
 WITH_JSON = {"status", "members", "leader"}
 WITH_CONSISTENCY = {"get", "ls", "export"}
 
 _SWITCHES = {
-    "--learner": "without a vote, and it stays so",
-    "--prefix": "all keys that begin so",
-    "--state": "the right to see status, events and metrics",
-    "--admin": "the right to do everything",
+    "--learner": "add it as a permanent non-voting member",
+    "--prefix": "treat KEY as a prefix",
+    "--state": "permission to read status, events and metrics",
+    "--admin": "all permissions",
 }
 
 WIDTH = 80
 _LEFT = 28
 
 _EXIT_CODES = """\
-Exit codes: 0 done, 1 error, 2 usage, 3 not found, 4 conditions of txn did not
-hold, 5 no leader, 6 locked by somebody else, 7 unreachable."""
+Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 txn conditions not
+met, 5 no leader, 6 lock held by another client, 7 unreachable."""
 
 _OVERVIEW = """\
 anchor: a small, strongly consistent key-value store on Raft, in one file.
 
-Try it: three nodes on this machine, stopped by Ctrl-C, data kept in ./data
+Try it: three nodes on this machine, with data in ./data; Ctrl-C stops them
   {program} --cluster 3
 
-Run it: node by node, the first one without --peers
-  {program} --id node1 --port 9001 --http-port 8001
-  {program} --id node2 --port 9002 --http-port 8002 \\
-    --peers localhost:9001
-On machines of their own start all alike, each with its own name and address:
+Run nodes one by one: the first has no --peers and bootstraps the cluster
+  {program} --id node1
+  {program} --id node2 --port 7002 --peers localhost:7001
+On separate machines, start each node like this, with its own ID and address:
   {program} --id node1 --host 0.0.0.0 --advertise host1 \\
     --bootstrap-expect 3 --peers host1:7001,host2:7001,host3:7001
 
-Use it: any node takes any request
+Use it: any node accepts any request
   curl -X POST http://localhost:8001/kv/mykey -d 'myvalue'
   curl http://localhost:8002/kv/mykey
   {program} get mykey
 
-Verbs, each with a --help of its own
+Subcommands (each has its own --help)
 {verbs}
 
 {exit_codes}
 
-Manual, a page with {program} help NAME
+Manual (read a page with: {program} help NAME)
 {pages}
 """
 
 _EPILOGUE = """\
-Every option can also stand in the environment (--http-port is ANCHOR_HTTP_PORT)
-and, but for those of verbs, in a TOML file (http-port = 8001). Flags win over
-the environment, and that over the file.
-TIME is written 1500ms, 1.5s, 2m or 1500, which is milliseconds (of verbs: 3,
-which is seconds).
-SIZE is written 1MiB, 512KiB or 65536.
+Every option above is also an environment variable (--http-port is
+ANCHOR_HTTP_PORT). All but the client options can also be set in a TOML file
+(http-port = 8001). Flags override the environment, which overrides the file.
+TIME is a duration such as 1500ms, 1.5s or 2m. A number without a unit means
+milliseconds for a node, and seconds for a subcommand.
+SIZE is a number of bytes such as 1MiB, 512KiB or 65536.
 """
 
 
 def program_name(argv0: str) -> str:
-    """Name this program as a person would type it, given ``sys.argv[0]``."""
+    """Return the command that a user would type to run this program, given ``sys.argv[0]``."""
     path = Path(argv0)
     if path.name in {"__main__.py", "-c", ""}:
         return "python -m anchor"
@@ -261,12 +270,12 @@ def program_name(argv0: str) -> str:
         return path.name
     try:
         return f"./{path.relative_to(Path.cwd())}"
-    except (OSError, ValueError):  # the working directory is gone; the program is not below it
+    except (OSError, ValueError):  # the working directory was deleted, or is not a parent
         return str(path)
 
 
 def overview(program: str) -> str:
-    """Write ``--help``."""
+    """Return the top-level ``--help`` text."""
     verbs = _columns(
         (verb.synopsis, verb.summary)
         for verb in (*VERBS.values(), DASHBOARD, *OFFLINE_VERBS.values())
@@ -276,19 +285,18 @@ def overview(program: str) -> str:
     everything = (*NODE_OPTIONS, *DASHBOARD_OPTIONS, *VERB_OPTIONS)
     for group in dict.fromkeys(option.group for option in everything):
         options = [option for option in everything if option.group == group]
-        title = "Options of verbs" if group == "Verbs" else group
-        parts.append(f"{title}\n{_options(options)}\n")
+        parts.append(f"{group}\n{_options(options)}\n")
     parts.append("  --version, --help\n")
     parts.append(_EPILOGUE)
     return "\n".join(parts).rstrip()
 
 
 def of_verb(name: str, program: str) -> str:
-    """Write the ``--help`` of one verb."""
+    """Return the ``--help`` text of a client subcommand."""
     verb = VERBS[name]
     options = [o for o in VERB_OPTIONS if o.name != "consistency" or name in WITH_CONSISTENCY]
     options += [*verb.options, NODE_FILE_OPTION]
-    written, *command = re.split(r"(?= \[?-- )", verb.synopsis)  # options come before it
+    written, *command = re.split(r"(?= \[?-- )", verb.synopsis)  # options precede "-- COMMAND"
     lines = [f"{program} {written} [options]{''.join(command)}: {verb.summary}"]
     if verb.details:
         lines += ["", textwrap.fill(verb.details, WIDTH)]
@@ -297,12 +305,13 @@ def of_verb(name: str, program: str) -> str:
         lines.append(_columns((switch, _SWITCHES[switch]) for switch in verb.switches))
     if name in WITH_JSON:
         lines.append(_columns([("--json", "print JSON instead of a table")]))
-    lines += ["", "ANCHOR_ENDPOINTS, ANCHOR_CA and so on stand in for the flags.", _EXIT_CODES]
+    lines += ["", "Connection options can also be set as ANCHOR_ENDPOINTS, ANCHOR_CA and so on."]
+    lines.append(_EXIT_CODES)
     return "\n".join(lines)
 
 
 def of_dashboard(program: str) -> str:
-    """Write the ``--help`` of the dashboard."""
+    """Return the ``--help`` text of ``dashboard``."""
     return "\n".join(
         [
             f"{program} dashboard [options]: {DASHBOARD.summary}",
@@ -317,43 +326,44 @@ def of_dashboard(program: str) -> str:
 
 _OF_SNAPSHOT = """\
 {program} snapshot save FILE [--endpoints HOST:PORT,...]
-  saves all data of a cluster in a file
+  save a backup of all data to FILE
 {program} snapshot info FILE [--json]
-  checks a backup, and says what it is of
-{program} snapshot restore FILE --id NAME [options of a node]
-  makes a new cluster of it
+  verify a backup and describe it
+{program} snapshot restore FILE --id NAME [node options]
+  create a new cluster from a backup
 
-save asks any node, while it serves. The backup is as of one moment, no older
-than the question; --consistency stale is content with what that node has, which
-needs no leader. It is checked while it arrives, and the file appears once it is
-whole.
-restore makes the data directory of a node that is the only member of a new
-cluster, with a new id. Give it the options that the node will be started with:
-its --id, --port, --http-port, --host, --advertise, and its --dir, which must be
-empty. Then start the node without --peers, and let others join it from empty
-directories.
+save works against any node while the cluster keeps serving. The backup is a
+consistent snapshot that includes every write acknowledged before the request.
+With --consistency stale it holds that node's current data instead, which needs
+no leader. The download is verified, and FILE appears only when it is complete.
 
-Options of save
+restore creates the data directory of a single-node cluster with a new cluster
+ID. Pass the options that you will start the node with: --id, --port,
+--http-port, --host, --advertise and --dir, which must be empty. Then start the
+node without --peers, and join the other nodes with empty data directories.
+
+Options for save
 {options}
 
 {exit_codes}"""
 
 _OF_RECOVER = """\
 {program} recover --dir PATH --show [--json]
-  shows what a stopped node has
+  show the state of a stopped node
 {program} recover --dir PATH --members ID=HOST:PORT,... [--yes]
-  goes on with that
+  force a new membership on that node
 
-For when a majority of the voters has lost its disks, and only then: what they
-had acknowledged without this node is lost. Look with --show on each node that
-is left. Take the one whose last entry has the highest term, of those the one
-with the highest index. It shows what may be lost and asks; --yes answers.
+Use recover only if a majority of the voters have lost their data. Writes that
+they acknowledged without this node are lost. Run --show on every surviving node
+and choose the one whose last log entry has the highest term, then the highest
+index. recover shows what may be lost and asks for confirmation.
 
-With one member, the node itself, a new cluster begins, with a new id: members
-of the old one cannot get in. Wipe the directories of the others, and let them
-join. With several, the others keep their data and follow; members left out must
-never be started again. Recover only one node.
-All of it step by step: {program} help backups
+If --members lists only this node, it starts a new cluster with a new cluster
+ID, which rejects members of the old one. Wipe the other nodes' data directories
+and join them again. If it lists several nodes, the others keep their data and
+follow this one; never start the omitted members again. Recover only one node.
+
+Step-by-step instructions: {program} help backups
 
 Options
 {options}
@@ -363,48 +373,47 @@ Options
 
 _OF_SECURE = """\
 {program} secure new DIR --node ID=HOST,... --node ...
-  makes certificates for a new cluster, or for one that shall become secure
+  create a CA and certificates, for a new cluster or to enable TLS on one
 {program} secure add DIR [--node ID=HOST,...] [--user NAME]
-  makes more of them
+  issue certificates for more nodes or users
 {program} secure renew DIR
-  makes all of them anew, for another 825 days
+  reissue all certificates for another 825 days
 {program} secure admin DIR
-  makes a new token for the administrator, whose old one is lost; DIR may be the
-  folder of a node
+  replace a lost administrator token; DIR may also be a node's subdirectory
 
-DIR gets a folder for each node. Copy it to the node's machine, and start the
-node with --secure FOLDER. Certificates hold for localhost too. Nothing that is
-there is written over, but by renew; nodes take new files as they run.
-Clients need ca.crt. admin.token is the administrator's. ca.key makes more
-certificates: it belongs on no node.
+DIR gets one subdirectory per node. Copy it to the node's machine and start the
+node with --secure SUBDIRECTORY. Certificates are also valid for localhost. Only
+renew overwrites existing certificates; running nodes reload them automatically.
+Clients need ca.crt. admin.token is the administrator's token. ca.key signs new
+certificates: do not store it on any node.
 
 Options
 {options}"""
 
 
 _OF_INSTALL = """\
-sudo {program} install --id NAME [options of a node]
-  makes a service of a node, and starts it now and with the machine
+sudo {program} install --id NAME [node options]
+  install a node as a systemd service, and start it now and at boot
 
-Takes the options with which you would start the node. What it does:
+Pass the options that you would start the node with. install does the following:
 - copies this file to /usr/local/bin
 - writes the options to /etc/anchor/anchor.toml
-- copies the certificates of --secure to /etc/anchor/secure
-- makes a user and a unit of systemd, both called anchor
-The data is in /var/lib/anchor/data, if no --dir says otherwise.
+- copies the certificates in --secure to /etc/anchor/secure
+- creates a system user and a systemd unit, both named anchor
+Data is stored in /var/lib/anchor/data unless you pass --dir.
 
-Install again with other options to change these, with another version of this
-file to go over to it, or with new certificates. What is not said stays.
+Run install again to change options, to upgrade to another version of this file,
+or to replace the certificates. Options that you omit keep their values.
 
-All of it: {program} help systemd"""
+Details: {program} help systemd"""
 
 _OF_UNINSTALL = """\
 sudo {program} uninstall
-  stops the service, and removes what install has made; the data stays"""
+  stop the service and remove what install created, except for the data"""
 
 
 def of_offline_verb(name: str, program: str) -> str:
-    """Write the ``--help`` of a verb that works on files."""
+    """Return the ``--help`` text of one of the ``OFFLINE_SUBCOMMANDS``."""
     if name == "install":
         return _OF_INSTALL.format(program=program)
     if name == "uninstall":
@@ -417,18 +426,18 @@ def of_offline_verb(name: str, program: str) -> str:
         return _OF_SNAPSHOT.format(program=program, options=options, exit_codes=_EXIT_CODES)
     directory = [option for option in NODE_OPTIONS if option.name == "dir"]
     switches = [
-        ("--show", "only show what is there, and change nothing"),
-        ("--json", "of --show: as JSON"),
-        ("--yes", "do it without asking"),
+        ("--show", "show the node's state without changing anything"),
+        ("--json", "with --show: print JSON"),
+        ("--yes", "do not ask for confirmation"),
     ]
     options = f"{_options([*directory, *OFFLINE_OPTIONS])}\n{_columns(switches)}"
     return _OF_RECOVER.format(program=program, options=options, exit_codes=_EXIT_CODES)
 
 
 def hint(program: str, *, first_time: bool) -> str:
-    """Say where to go from a mistake."""
+    """Return the hint that follows a usage error; ``first_time``: no options were given."""
     if first_time:
-        return f"New here? Try three nodes: {program} --cluster 3\nAll options: {program} --help"
+        return f"To try a local cluster: {program} --cluster 3\nAll options: {program} --help"
     return f"Try: {program} --help"
 
 

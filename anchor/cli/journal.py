@@ -1,6 +1,6 @@
-"""Levels for journald: it takes ``<3>`` off the beginning of a line, and knows an error by it.
+"""Syslog priority prefixes such as ``<3>``, which journald strips from a line and records.
 
-So ``journalctl -p warning`` shows what matters; the line itself stays what it is anywhere else.
+They make ``journalctl -p warning`` work without changing the text of the line.
 """
 
 from __future__ import annotations
@@ -13,21 +13,21 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import TextIO
 
-# The numbers of syslog(3).
+# Priorities from syslog(3).
 CRITICAL, ERROR, WARNING, INFO, DEBUG = 2, 3, 4, 6, 7
 
 
 def reads(stream: TextIO, environ: Mapping[str, str]) -> bool:
-    """Whether journald itself has the other end: a program between would show the levels."""
+    """Return whether the stream goes directly to journald. A pipe would show the prefixes."""
     if "JOURNAL_STREAM" not in environ:
         return False
     try:
         status = os.fstat(stream.fileno())
-    except (AttributeError, OSError, ValueError):  # none at all, closed, or no file
+    except (AttributeError, OSError, ValueError):  # missing, closed or not a file
         return False
     return environ["JOURNAL_STREAM"] == f"{status.st_dev}:{status.st_ino}"
 
 
 def marked(text: str, level: int) -> str:
-    """Give the text with its level before each line."""
+    """Prefix each line of the text with the priority."""
     return re.sub("^", f"<{level}>", text, flags=re.MULTILINE)

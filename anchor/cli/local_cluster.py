@@ -1,12 +1,11 @@
-"""``--cluster N``: several nodes on this machine, as children of one supervisor.
+"""``--cluster N``: a local test cluster whose nodes are child processes of one supervisor.
 
-Only a way to try things out: each child is an ordinary node with its own directory, and the same
-command starts them again with their data. The supervisor itself knows nothing of Raft. It starts
-the children, passes their output on, tells how to talk to them once all are ready, and stops all
-when told to.
+Each child is an ordinary node with its own data directory, and the same command restarts the nodes
+with their data. The supervisor takes no part in Raft. It starts the children, forwards their
+output, prints example commands once all are ready, and stops them on a signal.
 
-All that happens (a signal, a child's end, readiness) arrives as an event in one mailbox, and the
-main thread alone decides.
+Signals, child exits and readiness arrive as events in one queue, which only the main thread
+handles.
 """
 
 from __future__ import annotations
@@ -49,23 +48,24 @@ _COLOURS = ("36", "33", "32", "35", "34", "96", "93", "92", "95")
 
 
 def run(plan: RunCluster) -> int:
-    """Run the nodes until told to stop, and return the exit code."""
+    """Run the nodes until a signal stops them, and return the exit code."""
     preflight.check_cluster(plan)
     return Supervisor(plan, node_command()).run()
 
 
 def node_command() -> list[str]:
-    """Build the command line that starts this same program again."""
+    """Return the command that starts another instance of this program."""
     program = sys.argv[0]
-    if os.path.basename(program) == "__main__.py":  # noqa: PTH119 - argv may be anything, and is only compared
+    if os.path.basename(program) == "__main__.py":  # noqa: PTH119 - argv[0] need not be a path
         return [sys.executable, "-m", "anchor"]
     return [sys.executable, program]
 
 
 def arguments_for(node: Settings, peers: Sequence[str]) -> list[str]:
-    """Write a node's settings as flags: all of them, so that nothing else can decide.
+    """Return all of a node's settings as flags, so that no other source can override them.
 
-    With their units: a plain number may be doubted, and once is enough. ``peers`` are all others.
+    Values include their units, so that the child does not repeat the missing-unit warning.
+    ``peers`` are the addresses of all other nodes.
     """
     flags = {
         "id": node.node_id,
@@ -101,54 +101,54 @@ def arguments_for(node: Settings, peers: Sequence[str]) -> list[str]:
     if node.credentials is not None:
         flags["secure"] = node.credentials.certificate.parent
     if peers:
-        # Together, so that a first node whose directory is gone finds the others, and no second
-        # cluster is founded under the same name.
+        # All nodes bootstrap together. A first node that lost its directory then finds the others
+        # instead of bootstrapping a second cluster.
         flags |= {"peers": ",".join(peers), "bootstrap-expect": len(peers) + 1}
     return [f"--{name}={value}" for name, value in flags.items()]
 
 
 @frozen
 class _Told:
-    """A signal came."""
+    """The supervisor received a signal."""
 
     number: int
 
 
 @frozen
 class _Ended:
-    """A child ended."""
+    """A child process exited."""
 
     child: Child
 
 
 @frozen
 class _Ready:
-    """All nodes are members and know one leader."""
+    """All nodes are voters and agree on the leader."""
 
     leader: str
 
 
 @frozen
 class _Slow:
-    """They still are not ready; ``why`` says what is missing."""
+    """The nodes are still not ready after ``SLOW_START_SECONDS``."""
 
     why: str
 
 
 @frozen
 class _OutputBroken:
-    """Nobody reads our output any more."""
+    """Standard output was closed by its reader."""
 
 
 @dataclass(slots=True)
 class Supervisor:
-    """Starts the children and sees them to their end."""
+    """Starts the child processes and supervises them until they exit."""
 
     plan: RunCluster
     command: Sequence[str]
     _events: Mailbox = field(default_factory=Mailbox)
     _children: list[Child] = field(default_factory=list)
-    _running: set[str] = field(default_factory=set)  # names of those not yet seen to end
+    _running: set[str] = field(default_factory=set)  # children whose exit has not been handled
     _printer: Printer = field(init=False)
     _colour: bool = False
     _started: float = field(default_factory=time.monotonic)
@@ -158,12 +158,12 @@ class Supervisor:
     _failed: bool = False
 
     def run(self) -> int:
-        """Start, supervise, stop; return the exit code."""
+        """Start, supervise and stop the nodes; return the exit code."""
         self._colour = sys.stdout.isatty() and wants_colour(os.environ)
         self._printer = Printer(sys.stdout.buffer, lambda: self._events.put(_OutputBroken()))
         for number in _STOPPERS:
             if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
-                continue  # started to outlive its terminal (nohup)
+                continue  # started with nohup
             signal.signal(number, lambda number, _: self._events.put(_Told(number)))
         self._events.listen_to_signals()
         try:
@@ -174,7 +174,7 @@ class Supervisor:
             for child in self._children:
                 child.kill()
             for number in _STOPPERS:
-                signal.signal(number, signal.SIG_IGN)  # all that is left to do is to end
+                signal.signal(number, signal.SIG_IGN)  # only cleanup remains
             self._events.close()
             for child in self._children:
                 child.finish_output(1.0)
@@ -189,9 +189,9 @@ class Supervisor:
             try:
                 self._children.append(Child(node.node_id, command, environ))
             except OSError as error:
-                raise StartError(f"{command[0]}: cannot be started: {error}.") from None
+                raise StartError(f"{command[0]}: cannot start a node: {error}.") from None
             self._running.add(node.node_id)
-        # Threads only now: a child must not be forked from a process that has several.
+        # Start threads only now: forking a multi-threaded process is unsafe.
         self._printer.start()
         for child in self._children:
             child.watch(self._pass_on, lambda child: self._events.put(_Ended(child)))
@@ -204,11 +204,11 @@ class Supervisor:
     def _handle(self, event: object) -> None:
         match event:
             case _Told() | _OutputBroken() if self._stop_by is None:
-                self._stop("stopping; Ctrl-C once more kills")
+                self._stop("stopping the nodes; press Ctrl-C again to kill them")
             case _Told(signal.SIGINT) if self._is_second_thought():
-                self._kill("killed")
+                self._kill("killed the nodes")
             case None:
-                self._kill(f"killed what had not stopped after {STOP_SECONDS:.0f} s")
+                self._kill(f"killed the nodes that did not stop within {STOP_SECONDS:.0f} s")
             case _Ended(child):
                 self._child_ended(child)
             case _Ready(leader) if self._stop_by is None:
@@ -225,7 +225,7 @@ class Supervisor:
             child.stop()
 
     def _is_second_thought(self) -> bool:
-        """Whether a person pressed Ctrl-C again. Wrappers like timeout(1) send a signal twice."""
+        """Return whether this SIGINT is a second Ctrl-C rather than a duplicate from timeout(1)."""
         return time.monotonic() > self._stopped_at + SECOND_CTRL_C_SECONDS
 
     def _kill(self, why: str) -> None:
@@ -247,19 +247,19 @@ class Supervisor:
         running = len(self._running)
         if not self._ready:
             self._failed = True
-            self._stop(f"{child.name} {describe_exit(code)} before all were ready; stopping")
+            self._stop(f"{child.name} {describe_exit(code)} before the cluster was ready; stopping")
         elif running == 0:
             self._failed = True
-            self._say(f"{child.name} {describe_exit(code)}; none is left")
+            self._say(f"{child.name} {describe_exit(code)}; no nodes are left")
         else:
             majority = len(self._children) // 2 + 1
-            rest = "the others go on" if running >= majority else "too few are left for a majority"
+            rest = "the others keep running" if running >= majority else "quorum is lost"
             self._say(f"{child.name} {describe_exit(code)}; {rest}")
 
     # ----------------------------------------------------------------- readiness
 
     def _await_readiness(self) -> None:
-        """Ask every node until all agree; runs in its own thread."""
+        """Poll all nodes until they form one cluster. Runs in its own thread."""
         nodes = self.plan.nodes
         slow_at = self._started + SLOW_START_SECONDS
         endpoints = [f"{self._scheme}://{node.http_address}" for node in nodes]
@@ -282,7 +282,7 @@ class Supervisor:
         return "http" if self.plan.nodes[0].credentials is None else "https"
 
     def _trust(self) -> tuple[Path, Path] | tuple[None, None]:
-        """Whom to believe and what to show them, if they encrypt: it lies beside their folders."""
+        """Return the CA certificate and admin token files, which are beside the node directories."""
         credentials = self.plan.nodes[0].credentials
         if credentials is None:
             return None, None
@@ -300,13 +300,13 @@ class Supervisor:
         program = program_name(sys.argv[0])
         seconds = time.monotonic() - self._started
         for line in (
-            f"anchor: {len(nodes)} nodes are ready after {seconds:.1f} s; {leader} leads. Try:",
+            f"anchor: {len(nodes)} nodes are ready after {seconds:.1f} s; {leader} is leader. Try:",
             f"  {curl} -X POST {self._scheme}://{first}/kv/mykey -d 'myvalue'",
             f"  {curl} {self._scheme}://{last}/kv/mykey",
             f"  {program} put mykey myvalue --endpoints {first}",
             f"  {program} get mykey --endpoints {last}",
             f"  {program} status --endpoints {endpoints}",
-            f"anchor: Ctrl-C stops them, the same command goes on with {self.plan.directory}/.",
+            f"anchor: Ctrl-C stops them; the same command restarts them from {self.plan.directory}/.",
         ):
             self._printer.line(line.encode(errors="backslashreplace"))
 
@@ -314,7 +314,7 @@ class Supervisor:
 
     def _pass_on(self, child: Child, line: bytes) -> None:
         if self.plan.nodes[0].log_format == "json":
-            self._printer.line(line)  # each line names its node, and stays a JSON text
+            self._printer.line(line)  # each line already names its node and must stay valid JSON
             return
         self._printer.line(self._prefix(child.name) + line)
 
@@ -332,7 +332,7 @@ class Supervisor:
 
 
 def _environment_for_children(environ: Mapping[str, str], *, colour: bool) -> dict[str, str]:
-    """All but our own variables: the flags say it all, and ANCHOR_CLUSTER would contradict."""
+    """Drop the ``ANCHOR_*`` variables, which could conflict with the flags (ANCHOR_CLUSTER)."""
     kept = {name: value for name, value in environ.items() if not name.startswith("ANCHOR_")}
     return {**kept, SUPERVISED_VARIABLE: "colour" if colour else "plain"}
 
@@ -345,16 +345,16 @@ def _ask(client: Client, node: Settings) -> dict[str, Any] | None:
 
 
 def what_is_missing(answers: Mapping[str, Mapping[str, Any] | None]) -> str:
-    """Say why the nodes are not one whole cluster yet; empty when they are."""
+    """Return why the nodes do not form one ready cluster yet, or "" if they do."""
     silent = [name for name, answer in answers.items() if answer is None]
     if silent:
-        return f"no answer from {', '.join(silent)}"
+        return f"no response from {', '.join(silent)}"
     known = {name: answer for name, answer in answers.items() if answer is not None}
     leaderless = [name for name, answer in known.items() if not answer.get("leader_id")]
     if leaderless:
-        return f"no leader is seen by {', '.join(leaderless)}"
+        return f"no leader known to {', '.join(leaderless)}"
     if len({answer["leader_id"] for answer in known.values()}) > 1:
-        return "they do not agree on a leader"
+        return "the nodes disagree about the leader"
     for name, answer in known.items():
         absent = set(answers) - _voters(name, answer)
         if absent:

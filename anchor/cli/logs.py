@@ -1,9 +1,8 @@
-"""Logs: one line each, for people on a terminal and as JSON for programs otherwise.
+"""Log formatting: one line per record, as text on a terminal and as JSON otherwise.
 
-journald gets the same lines, each with its level (:mod:`anchor.cli.journal`).
-
-No line can be forged: control characters in messages (a key may hold CRLF) are escaped. A log
-that cannot be written is lost in silence; it never stops a node.
+For journald, each line gets a priority prefix (:mod:`anchor.cli.journal`). Control characters in
+messages are escaped, so that a key containing CRLF cannot forge a line. Write errors are ignored:
+logging never stops a node.
 """
 
 from __future__ import annotations
@@ -34,7 +33,7 @@ _PRIORITIES = {
     "CRITICAL": journal.CRITICAL,
 }
 
-# Libraries speak only of what matters to an operator.
+# Minimum levels for libraries, so that they log only what matters to an operator.
 _LIBRARIES = {
     "gunicorn": logging.WARNING,
     "gunicorn.error": logging.WARNING,
@@ -52,7 +51,7 @@ def configure(
     stream: TextIO | None = None,
     environ: Mapping[str, str] = os.environ,
 ) -> None:
-    """Send everything logged to ``stream`` (stderr), replacing what was configured before."""
+    """Send all log records to ``stream`` (default: stderr), replacing existing handlers."""
     stream = stream or sys.stderr
     terminal = _is_terminal(stream)
     supervised = environ.get(SUPERVISED_VARIABLE, "")
@@ -74,19 +73,19 @@ def configure(
 
 
 def wants_colour(environ: Mapping[str, str]) -> bool:
-    """Whether colours are welcome on a terminal (https://no-color.org)."""
+    """Return whether the environment allows colored output (https://no-color.org)."""
     return not environ.get("NO_COLOR") and environ.get("TERM") != "dumb"
 
 
 def _is_terminal(stream: TextIO) -> bool:
     try:
         return stream.isatty()
-    except (AttributeError, ValueError):  # none at all, or closed
+    except (AttributeError, ValueError):  # missing or closed
         return False
 
 
 class _Handler(logging.StreamHandler[TextIO]):
-    """Writes whole lines; a log that cannot be written is nobody's failure."""
+    """Writes whole lines and ignores write errors."""
 
     def __init__(self, stream: TextIO, *, for_journal: bool) -> None:
         super().__init__(stream)
@@ -95,7 +94,7 @@ class _Handler(logging.StreamHandler[TextIO]):
     def emit(self, record: logging.LogRecord) -> None:
         try:
             line = self.format(record)
-        except Exception as error:  # noqa: BLE001 - a bad log call must not hurt the node
+        except Exception as error:  # noqa: BLE001 - a bad log call must not crash the node
             line = f"unformattable log message {printable(repr(record.msg))}: {error!r}"
         if self._for_journal:
             line = journal.marked(line, _PRIORITIES.get(record.levelname, journal.INFO))
@@ -115,7 +114,7 @@ class TextFormatter(logging.Formatter):
         self._colour = colour
 
     def format(self, record: logging.LogRecord) -> str:
-        """Write one record; a traceback follows on indented lines."""
+        """Format a record; a traceback follows on indented lines."""
         moment = dt.datetime.fromtimestamp(record.created).astimezone()
         level = f"{_LEVELS.get(record.levelname, record.levelname):<5}"
         if self._colour and record.levelname in _COLOURS:
@@ -140,7 +139,7 @@ class JsonFormatter(logging.Formatter):
         self._node = node_id
 
     def format(self, record: logging.LogRecord) -> str:
-        """Write one record; a traceback is one more field."""
+        """Format a record; a traceback goes in the ``traceback`` field."""
         moment = dt.datetime.fromtimestamp(record.created, dt.UTC)
         fields: dict[str, object] = {
             "time": f"{moment:%Y-%m-%dT%H:%M:%S}.{moment.microsecond // 1000:03}Z",
@@ -154,12 +153,12 @@ class JsonFormatter(logging.Formatter):
         traceback = _traceback(self, record)
         if traceback:
             fields["traceback"] = traceback
-        # ASCII alone: every control character and half surrogate leaves as \\u…
+        # ASCII output escapes control characters and lone surrogates, except for DEL.
         return json.dumps(fields, default=_plain).replace("\x7f", "\\u007f")
 
 
 def _short_name(name: str) -> str:
-    """``anchor.raft`` is raft; a library keeps its own name."""
+    """Return ``raft`` for ``anchor.raft``, and the top-level name for a library's logger."""
     parts = name.split(".")
     return parts[1] if parts[0] == "anchor" and len(parts) > 1 else parts[0]
 
@@ -174,7 +173,7 @@ def _shown(value: object) -> str:
 
 
 def _plain(value: object) -> object:
-    """Give what JSON has no word for as text."""
+    """Convert a value to a string unless it is a JSON scalar."""
     if isinstance(value, bytes):
         return value.decode("utf-8", "backslashreplace")
     return value if isinstance(value, str | int | float) else str(value)

@@ -1,4 +1,4 @@
-"""What verbs answer with: an exit code, and tables or bytes on standard output."""
+"""Exit codes of the subcommands, and their output: tables, JSON and raw bytes."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ Row = Sequence[object]
 
 
 def table(headings: Sequence[str], rows: Sequence[Row]) -> str:
-    """Lay out rows under headings; what is unknown is a dash. A short row's last cell runs on."""
+    """Format a table. Empty cells show a dash; the last cell of a short row spans the rest."""
     texts = [
         ["-" if cell is None or cell == "" else printable(str(cell)) for cell in row]
         for row in rows
@@ -34,24 +34,24 @@ def table(headings: Sequence[str], rows: Sequence[Row]) -> str:
 
 
 def described(error: ClientError) -> str:
-    """Say why something was not done: a node has refused it, or this side could not even ask."""
+    """Return the message for a request that a node rejected or the client could not send."""
     if not isinstance(error, Refused):
         return str(error)
     if error.code == "unauthenticated":
         return (
-            "refused: the node was given no token that it knows, nor the certificate of a user "
-            "who was let in; see --token-file and user grant"
+            "authentication failed: the request had no valid token and no certificate of a known "
+            "user; see --token-file and 'user grant'"
         )
-    return f"refused: {error}"
+    return f"rejected: {error}"
 
 
 def write(output: bytes) -> None:
-    """Write to standard output, after all that was printed."""
+    """Write bytes to standard output, after flushing any printed text."""
     sys.stdout.flush()
     sys.stdout.buffer.write(output)
     sys.stdout.buffer.flush()
 
 
 def write_json(found: object) -> None:
-    """Write it for programs."""
+    """Write a value to standard output as indented JSON."""
     write(json.dumps(found, indent=2).encode() + b"\n")

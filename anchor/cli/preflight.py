@@ -1,6 +1,6 @@
-"""What is checked before a node or a cluster starts, so that it fails early and in one line.
+"""Checks that run before a node or cluster starts, so that it fails early with a clear error.
 
-Each check raises :class:`StartError`: what, why, and what to do.
+Each check raises :class:`StartError` with the cause and the remedy.
 """
 
 from __future__ import annotations
@@ -24,28 +24,28 @@ if TYPE_CHECKING:
     from anchor.cli.parse import RunCluster
 
 BACKLOG = 2048
-# What was killed a moment ago may take so long to end, and its ports so long to be free after that.
+# How long to wait for a just-killed process to release the data directory, and then its ports.
 PREDECESSOR_SECONDS = 3.0
 PORT_SECONDS = 1.0
 POLL_SECONDS = 0.02
 
 
 class StartError(Exception):
-    """The start failed for reasons a person can mend; one line for each."""
+    """A start-up failure that the user can fix. ``lines`` has one message per problem."""
 
     def __init__(self, *lines: str) -> None:
         super().__init__("; ".join(lines))
         self.lines = lines
 
 
-class PortInUse(StartError):  # noqa: N818 - named for what it is
-    """Somebody listens there, at least at this moment."""
+class PortInUse(StartError):  # noqa: N818 - reads as a condition
+    """Another process is listening on the port."""
 
 
 def await_predecessor(directory: Path, sleep: Callable[[float], None] = time.sleep) -> float:
-    """Let a process that was killed a moment ago leave this data directory.
+    """Wait for a just-killed process to release the data directory's lock.
 
-    Returns how many seconds to wait for its ports: none where there never was one.
+    Returns how many seconds to wait for its ports: 0 if the directory was never used.
     """
     try:
         file = os.open(directory / LOCK_FILE, os.O_RDWR | os.O_CLOEXEC)
@@ -61,7 +61,7 @@ def await_predecessor(directory: Path, sleep: Callable[[float], None] = time.sle
 
 
 def _is_locked(file: int) -> bool:
-    """Whether somebody has the file; where there are no locks, the opening says so."""
+    """Return whether another process holds the lock. Missing flock support is reported later."""
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
@@ -70,7 +70,7 @@ def _is_locked(file: int) -> bool:
 
 
 def listen(host: str, port: int, flag: str, patience_seconds: float = 0.0) -> socket.socket:
-    """Bind and listen on a TCP port; one that is in use may become free for so long."""
+    """Listen on a TCP port, retrying for ``retry_seconds`` while it is in use."""
     deadline = time.monotonic() + patience_seconds
     while True:
         try:
@@ -90,33 +90,33 @@ def _listen(host: str, port: int, flag: str) -> socket.socket:
 
 
 def check_port_free(host: str, port: int, flag: str, patience_seconds: float = 0.0) -> None:
-    """Bind a port for a moment: what will listen there would say so later."""
+    """Bind and release a port, to report an error before the real listener starts."""
     listen(host, port, flag, patience_seconds).close()
 
 
 def _cannot_listen(where: str, flag: str, error: OSError) -> str:
     if error.errno == errno.EADDRINUSE:
-        return f"{where}: the port is in use. Stop what listens there, or give another {flag}."
+        return f"{where}: the port is in use. Stop the process using it, or choose another {flag}."
     if error.errno == errno.EACCES:
-        return f"{where}: no right to listen there. Give a {flag} of 1024 or above."
+        return f"{where}: permission denied. Choose a {flag} of 1024 or above."
     if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
-        return f"{where}: this machine has no such address. Give another --host."
+        return f"{where}: this machine has no such address. Choose another --host."
     if isinstance(error, socket.gaierror):
-        return f"{where}: the name means no address ({error.strerror}). Give another --host."
-    return f"{where}: cannot listen: {error.strerror or error}. Give another {flag}."
+        return f"{where}: cannot resolve the host name ({error.strerror}). Choose another --host."
+    return f"{where}: cannot listen: {error.strerror or error}. Choose another {flag}."
 
 
 def check_directory(directory: Path) -> None:
-    """Make sure the data directory can be written; it is made if it is not there yet.
+    """Check that the data directory is writable, creating it if necessary.
 
-    A node that has been there may come back to a full disk: it has room of its own, or waits.
+    A full disk is not an error for an existing node, which uses its reserve or waits for space.
     """
     shown = printable(str(directory))
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_nameless_file(directory)
     except FileExistsError:
-        raise StartError(f"--dir {shown}: is not a directory. Give another --dir.") from None
+        raise StartError(f"--dir {shown}: is not a directory. Choose another --dir.") from None
     except OSError as error:
         if error.errno in DISK_FULL_ERRORS and (directory / LOCK_FILE).exists():
             return
@@ -124,11 +124,11 @@ def check_directory(directory: Path) -> None:
 
 
 def write_nameless_file(directory: Path) -> None:
-    """Write a few bytes that leave no trace; where that cannot be done, look at the rights."""
+    """Test writing with an unnamed temporary file, or check permissions if that is unsupported."""
     try:
         file = os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600)
     except (AttributeError, OSError) as error:
-        # Not this system, or not this file system: the other reasons come back below.
+        # O_TMPFILE is probably unsupported here; permission errors are detected below.
         if isinstance(error, OSError) and error.errno in {*DISK_FULL_ERRORS, errno.EROFS}:
             raise
         if not os.access(directory, os.W_OK | os.X_OK):
@@ -143,40 +143,41 @@ def write_nameless_file(directory: Path) -> None:
 def _why_unwritable(error: OSError) -> str:
     at = f" ({printable(str(error.filename))})" if error.filename else ""
     if error.errno in {errno.EACCES, errno.EPERM}:
-        return f"cannot be written: permission denied{at}. Change its owner, or give another --dir."
+        return f"cannot write: permission denied{at}. Change its owner, or choose another --dir."
     if error.errno == errno.EROFS:
-        return f"cannot be written: the file system is read-only{at}. Give another --dir."
+        return f"cannot write: the file system is read-only{at}. Choose another --dir."
     if error.errno in DISK_FULL_ERRORS:
-        return f"cannot be written: the disk is full{at}. Make room, or give another --dir."
+        return f"cannot write: the disk is full{at}. Free some space, or choose another --dir."
     if error.errno == errno.ENOTDIR:
-        return f"cannot be made: part of the path is a file{at}. Give another --dir."
-    return f"cannot be written: {error.strerror or error}{at}. Check the disk."
+        return f"cannot create: part of the path is a file{at}. Choose another --dir."
+    return f"cannot write: {error.strerror or error}{at}. Check the disk."
 
 
 def check_workers(count: int | None, platform: str = sys.platform) -> None:
-    """Make sure that processes can pass connections on to each other, if there shall be some."""
+    """Check that the platform can pass connections between processes, if workers are requested."""
     if count and platform != "linux":
-        raise StartError("--workers: needs Linux. Leave it out.")
+        raise StartError("--workers: requires Linux. Remove the option.")
 
 
 def check_clock(
     monotonic: Callable[[], float] = time.monotonic, sleep: Callable[[float], None] = time.sleep
 ) -> None:
-    """Make sure time passes: elections and leases are measured by the monotonic clock."""
+    """Check that the monotonic clock advances; elections and leases depend on it."""
     try:
         before = monotonic()
         sleep(0.002)
         after = monotonic()
     except OSError as error:
-        raise StartError(f"clock: cannot be read: {error.strerror or error}. Mend it.") from None
+        reason = error.strerror or error
+        raise StartError(f"clock: cannot read it: {reason}. Check the system clock.") from None
     if after <= before:
         raise StartError(
-            "clock: the monotonic clock stands still or runs backwards. Leave out what fakes it."
+            "clock: the monotonic clock does not advance. Disable any tool that fakes time."
         )
 
 
 def check_cluster(plan: RunCluster) -> None:
-    """Raise all that stands against the start of a cluster in one go."""
+    """Check the ports and directory of a local cluster, and raise all errors together."""
     wrong: list[str] = []
     for node in plan.nodes:
         patience_seconds = await_predecessor(node.directory)
@@ -188,8 +189,8 @@ def check_cluster(plan: RunCluster) -> None:
     extra = [n for n in range(size + 1, 10) if (plan.directory / f"node{n}").is_dir()]
     if extra:
         wrong.append(
-            f"--cluster {size}: {plan.directory} holds the data of node{extra[-1]} too. "
-            f"Give --cluster {extra[-1]}, or another --dir."
+            f"--cluster {size}: {plan.directory} also holds the data of node{extra[-1]}. "
+            f"Use --cluster {extra[-1]}, or another --dir."
         )
     if wrong:
         raise StartError(*wrong)

@@ -1,4 +1,4 @@
-"""One line that says how far a long transfer is, on a terminal; nothing anywhere else."""
+"""A one-line progress indicator for transfers, shown only on a terminal."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
 
 class Progress:
-    """Counts bytes, and shows them as a bar where ``total_bytes`` is known."""
+    """Counts transferred bytes, and draws a bar if ``total_bytes`` is known."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class Progress:
         self._stream = sys.stderr if stream is None else stream
         self._clock = clock
         self._began = clock()
-        self._next = self._began + SECONDS_BETWEEN  # what is over at once is not worth a line
+        self._next = self._began + SECONDS_BETWEEN  # short transfers show nothing
         self._bytes = 0
         self._width = 0
         self._shown = self._stream.isatty()
@@ -47,12 +47,12 @@ class Progress:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Leave the line as it was found."""
+        """Erase the progress line."""
         if self._width:
             self._write("\r" + " " * self._width + "\r")
 
     def add(self, size_bytes: int) -> None:
-        """Note that so much more is done."""
+        """Record that ``size_bytes`` more were transferred."""
         self._bytes += size_bytes
         if self._shown and self._clock() >= self._next:
             self._next = self._clock() + SECONDS_BETWEEN
@@ -76,7 +76,7 @@ class Progress:
 
 
 def size_text(size_bytes: int) -> str:
-    """Write a number of bytes for a person: ``512 B``, ``1.5 MiB``."""
+    """Format a size, such as ``512 B`` or ``1.5 MiB``."""
     size, unit = float(size_bytes), 0
     while size >= 1024 and unit < len(_UNITS) - 1:
         size, unit = size / 1024, unit + 1

@@ -1,7 +1,7 @@
-"""The composition root: turns a plan into a running node, a cluster, a verb or a text.
+"""The composition root: executes a plan by running a node, a cluster or a subcommand.
 
-Everything heavy is imported only where it is used: a verb must not pay for a node, and a node's
-RocksDB must not be there before Gunicorn forks its worker.
+Heavy modules are imported where they are used. Subcommands must not pay for a node's imports, and
+RocksDB must not be loaded before Gunicorn forks its worker.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ if TYPE_CHECKING:
 
 OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 
-_START_OVER_SECONDS = 2.0  # between two looks for room on the disk
+_START_OVER_SECONDS = 2.0  # interval between checks for free disk space
 
 
 def carry_out(plan: Plan) -> int:
-    """Do what was planned and return the exit code. Errors a person can mend take one line."""
+    """Execute the plan and return the exit code. A ``StartError`` prints without a traceback."""
     try:
-        if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # as it was while this was loaded
+        if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # set by ``sanitize`` during start-up
             signal.signal(signal.SIGINT, signal.default_int_handler)
         return _carry_out(plan)
     except StartError as error:
@@ -71,9 +71,9 @@ def carry_out(plan: Plan) -> int:
 
 
 def _end_output() -> None:
-    """Write out what is left; if whoever read it has gone, Python would complain of it on exit.
+    """Flush the standard streams, and redirect a broken one so that Python does not warn on exit.
 
-    A pipe is broken then, and a terminal that hung up has an input/output error.
+    The flush fails if a pipe was closed or the terminal hung up.
     """
     for stream in (sys.stdout, sys.stderr):
         try:
@@ -101,11 +101,11 @@ def _carry_out(plan: Plan) -> int:
     if isinstance(plan, RunVerb | OfflinePlan):
         return _run_verb(plan)
     if isinstance(plan, RunCluster):
-        from anchor.cli import local_cluster  # noqa: PLC0415 - only the supervisor needs it
+        from anchor.cli import local_cluster  # noqa: PLC0415 - only for --cluster
 
         return local_cluster.run(plan)
     if isinstance(plan, RunDashboard):
-        from anchor.cli.commands import dashboard  # noqa: PLC0415 - it brings asciimatics
+        from anchor.cli.commands import dashboard  # noqa: PLC0415 - imports asciimatics
 
         return dashboard.run(plan)
     return run_node(plan)
@@ -121,32 +121,32 @@ def _show(plan: Show) -> None:
 
 def _run_verb(plan: RunVerb | OfflinePlan) -> int:
     if isinstance(plan, RunRecover):
-        from anchor.cli.commands import recover  # noqa: PLC0415 - it brings RocksDB
+        from anchor.cli.commands import recover  # noqa: PLC0415 - imports RocksDB
 
         return recover.run(plan)
     if isinstance(plan, RunSecure):
-        from anchor.cli.commands import secure  # noqa: PLC0415 - it brings cryptography
+        from anchor.cli.commands import secure  # noqa: PLC0415 - imports cryptography
 
         return secure.run(plan)
     if isinstance(plan, RunSnapshot):
-        from anchor.cli.commands import snapshot  # noqa: PLC0415 - the same
+        from anchor.cli.commands import snapshot  # noqa: PLC0415 - imports RocksDB
 
         return snapshot.run(plan)
     if isinstance(plan, RunInstall):
-        from anchor.cli.systemd import install  # noqa: PLC0415 - few ever need it
+        from anchor.cli.systemd import install  # noqa: PLC0415 - rarely needed
 
         return install.run(plan)
     if isinstance(plan, RunUninstall):
-        from anchor.cli.systemd import uninstall  # noqa: PLC0415 - the same
+        from anchor.cli.systemd import uninstall  # noqa: PLC0415 - rarely needed
 
         return uninstall.run()
-    from anchor.cli.commands import dispatch  # noqa: PLC0415 - only a verb needs it
+    from anchor.cli.commands import dispatch  # noqa: PLC0415 - only for client subcommands
 
     return dispatch.run(plan)
 
 
 def run_node(plan: RunNode) -> int:
-    """Serve one node until told to stop."""
+    """Run one node until it is stopped, and return the exit code."""
     import logging  # noqa: PLC0415 - a verb does without
 
     from anchor.cli import logs  # noqa: PLC0415 - the same
@@ -172,7 +172,7 @@ def run_node(plan: RunNode) -> int:
     if danger := address_checks.danger_of_listening(listener.getsockname()[0], settings):
         log.warning("%s", danger)
     log.info(
-        "starts: anchor %s, clients at %s://%s, nodes at %s, data in %s",
+        "starting anchor %s: client URL %s://%s, peer address %s, data directory %s",
         VERSION,
         "http" if credentials is None else "https",
         settings.http_address,
@@ -198,7 +198,7 @@ def run_node(plan: RunNode) -> int:
 
 
 def _credentials(settings: Settings) -> Credentials | None:
-    """Read what the node shall encrypt with, if it shall; raises StartError."""
+    """Load the node's TLS credentials, if TLS is enabled. Raises StartError."""
     if settings.credentials is None:
         return None
     from anchor.security.credentials import BadCredentials, Credentials  # noqa: PLC0415 - ssl
@@ -228,9 +228,10 @@ def _browsers(settings: Settings, credentials: Credentials | None) -> Browsers:
 
 
 def _start_over(settings: Settings, manager: ServiceManager) -> NoReturn:
-    """Wait for room on the disk, then be the same command anew: RocksDB has to be opened again.
+    """Wait for free disk space, then re-execute the program so that RocksDB is reopened.
 
-    For as much as that may take, and no more: with little room a node serves reads and deletions.
+    It waits only for the space needed to start; with little space a node still serves reads and
+    deletes.
     """
     import logging  # noqa: PLC0415 - a verb does without
     import signal  # noqa: PLC0415 - the same
@@ -240,31 +241,32 @@ def _start_over(settings: Settings, manager: ServiceManager) -> NoReturn:
 
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
-            signal.signal(number, signal.SIG_DFL)  # what was Gunicorn's to handle ends us now
+            signal.signal(number, signal.SIG_DFL)  # Gunicorn's handlers no longer apply
     room = Room(settings.directory)
     room.give_up()
     needed = max(START_BYTES, room.least_bytes)
     log = logging.getLogger("anchor.cli")
-    waits = f"waits until {needed >> 20} MiB are free on the disk, then starts again"
+    waits = f"disk full: waiting for {needed >> 20} MiB of free space before restarting"
     log.warning("%s", waits)
-    # Once at least: over a user's quota there seems to be room, and the next start ends here again.
+    # Always wait once. With an exceeded user quota the disk appears to have space, and the node
+    # would restart in a tight loop.
     time.sleep(_START_OVER_SECONDS)
     while room.free_bytes() < needed:
-        manager.tell("READY=1", "WATCHDOG=1", f"STATUS={waits}")  # nobody else need wait for it
+        manager.tell("READY=1", "WATCHDOG=1", f"STATUS={waits}")  # unblock dependent units
         time.sleep(_START_OVER_SECONDS)
-    log.info("there is room on the disk: starts again")
+    log.info("disk space is available; restarting")
     manager.give_back(os.environ)
-    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - as we were
+    os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own command line
 
 
 def _node_starter(
     settings: Settings, fatal: Fatal, credentials: Credentials | None, manager: ServiceManager
 ) -> Callable[[], Store]:
-    """Make the function that the HTTP worker calls, forked and patched, to bring the node up."""
-    _administrator(settings)  # what is wrong with it is said now
+    """Return the function that starts the node in the forked and monkey-patched worker."""
+    _administrator(settings)  # report an invalid file before forking
 
     def start_node() -> Store:
-        from anchor.node import open_node  # noqa: PLC0415 - it imports RocksDB
+        from anchor.node import open_node  # noqa: PLC0415 - imports RocksDB
         from anchor.storage import DiskFullError  # noqa: PLC0415 - the same
 
         try:
@@ -280,7 +282,7 @@ def _node_starter(
 
 
 def _keep_told(node: Node, manager: ServiceManager) -> None:
-    """Tell whoever started this service how the node is."""
+    """Report the node's status to systemd in the background."""
     import gevent  # noqa: PLC0415 - the worker's
 
     from anchor.node.monitoring import sd_notify  # noqa: PLC0415 - the same
@@ -289,7 +291,7 @@ def _keep_told(node: Node, manager: ServiceManager) -> None:
 
 
 def _judging(node: Node, settings: Settings, credentials: Credentials) -> Store:
-    """Let clients do what they may, and nothing else; have the node say so to the others."""
+    """Wrap the node in an authorizing store, and start the background tasks that it needs."""
     import gevent  # noqa: PLC0415 - the worker's
 
     from anchor.api.auth.authorized_store import judged  # noqa: PLC0415 - only where somebody is judged
@@ -307,7 +309,7 @@ def _judging(node: Node, settings: Settings, credentials: Credentials) -> Store:
 
 
 def _administrator(settings: Settings) -> bytes:
-    """Read the hash of the administrator's token, if the node's folder has one."""
+    """Return the hash of the administrator token from the ``--secure`` directory, or b""."""
     if settings.credentials is None:
         return b""
     from anchor.security.admin_hash import hash_in  # noqa: PLC0415 - only for whoever encrypts
@@ -319,6 +321,6 @@ def _administrator(settings: Settings) -> bytes:
 
 
 def printable_text(text: str) -> str:
-    """Replace what standard output has no character for: a name of ours may be in any bytes."""
+    """Escape characters that standard output cannot encode, such as those in a program name."""
     encoding = sys.stdout.encoding or "utf-8"
     return text.encode(encoding, "backslashreplace").decode(encoding)

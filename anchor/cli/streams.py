@@ -1,4 +1,4 @@
-"""Where verbs read from and write to: files, pipes and devices, and ``-`` for the standard ones."""
+"""Opens the inputs and outputs of subcommands: files, pipes, devices, or ``-`` for stdio."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ STANDARD = "-"
 
 @contextmanager
 def source(name: str) -> Iterator[BinaryIO]:
-    """Open what is to be read."""
+    """Open a file, or standard input, for reading."""
     if name == STANDARD:
         yield sys.stdin.buffer
         return
@@ -28,10 +28,9 @@ def source(name: str) -> Iterator[BinaryIO]:
 
 @contextmanager
 def destination(name: str) -> Iterator[BinaryIO]:
-    """Open what is to be written. A file gets its name once it is whole.
+    """Open an output. A regular file is replaced atomically once it is complete.
 
-    A pipe or a device is written to: to put a file in its place would break what it is for. So it
-    would with a symbolic link, which stays: the file it leads to is the one that is replaced.
+    Pipes and devices are written in place. A symbolic link is kept, and its target is replaced.
     """
     path = Path(os.path.realpath(name))
     if is_standard_output(name):
@@ -46,7 +45,7 @@ def destination(name: str) -> Iterator[BinaryIO]:
 
 
 def is_standard_output(name: str) -> bool:
-    """Whether that is where standard output goes, by whatever name: ``/dev/stdout`` is one."""
+    """Return whether the name refers to standard output, such as ``-`` or ``/dev/stdout``."""
     if name == STANDARD:
         return True
     with suppress(OSError, ValueError):
@@ -55,7 +54,7 @@ def is_standard_output(name: str) -> bool:
 
 
 def size_of(file: BinaryIO) -> int | None:
-    """Give the size of a file, None for a stream."""
+    """Return the size of a file, or None for a stream or an empty file."""
     with suppress(OSError):
         return os.fstat(file.fileno()).st_size or None
     return None

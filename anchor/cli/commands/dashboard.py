@@ -1,7 +1,7 @@
-"""The verb ``dashboard``, and ``--tui``: a node or a cluster with the dashboard in front.
+"""The ``dashboard`` subcommand, and ``--tui``, which also starts a node or cluster.
 
-What runs behind it is a child with a log in a file: it is the same command without ``--tui``, and
-ends with the dashboard. The dashboard speaks HTTP to it, as to any other.
+With ``--tui``, the same command without that flag runs as a child process that logs to a file and
+stops when the dashboard exits. The dashboard uses its HTTP API like any other client.
 """
 
 from __future__ import annotations
@@ -33,21 +33,21 @@ if TYPE_CHECKING:
 OK, ERROR = 0, 1
 
 FIRST_ANSWER_SECONDS = 15.0
-"""So long the dashboard lets a node start before it shows, whatever there is to see."""
+"""How long to wait for the node's first response before showing the dashboard anyway."""
 
 STOP_SECONDS = 15.0
-"""Longer than a cluster gives its nodes."""
+"""Longer than the time that a local cluster gives its nodes to stop."""
 
 LOG_LINES = 5
-"""Of the end of a log, to say why a node ended."""
+"""The number of log lines to print when the child exits unexpectedly."""
 
 POLL_SECONDS = 0.1
 
 
 def run(plan: RunDashboard) -> int:
-    """Show it until it is left, and return the exit code."""
+    """Run the dashboard until the user quits, and return the exit code."""
     if why := why_not(os.environ):
-        raise StartError(f"dashboard: {why}. Try the verbs status and members.")
+        raise StartError(f"dashboard: {why}. Use the status and members subcommands instead.")
     live = LiveDashboard(plan.endpoints, save_backup, is_read_only=plan.is_read_only)
     if plan.behind is None:
         _show(plan, live)
@@ -69,8 +69,8 @@ def _show(plan: RunDashboard, live: LiveDashboard) -> None:
 
 
 def speaks_unicode(environ: Mapping[str, str]) -> bool:
-    """Whether the terminal has more than ASCII, as far as the environment tells."""
-    if environ.get("TERM") == "linux":  # a console: its font lacks most of what we draw
+    """Return whether the locale and terminal type indicate Unicode support."""
+    if environ.get("TERM") == "linux":  # the Linux console font lacks most of the glyphs
         return False
     named = (environ.get(name) for name in ("LC_ALL", "LC_CTYPE", "LANG"))
     _, dot, encoding = next((name for name in named if name), "").partition(".")
@@ -78,7 +78,7 @@ def speaks_unicode(environ: Mapping[str, str]) -> bool:
 
 
 def save_backup(file: str, endpoints: Sequence[str]) -> str:
-    """Have another process save a backup, and say what it says; raises OSError if it fails."""
+    """Run ``snapshot save`` in a subprocess and return its output. Raises OSError on failure."""
     arguments = ["snapshot", "save", f"--endpoints={','.join(endpoints)}", "--", file]
     done = subprocess.run(  # noqa: S603 - our own program
         [*node_command(), *arguments],
@@ -94,7 +94,7 @@ def save_backup(file: str, endpoints: Sequence[str]) -> str:
 
 
 class Behind:
-    """A node or a cluster that runs for as long as this context, and logs to a file."""
+    """A context manager that runs a node or cluster as a child process and logs to a file."""
 
     def __init__(self, plan: RunNode | RunCluster, arguments: Sequence[str]) -> None:
         if isinstance(plan, RunCluster):
@@ -106,19 +106,19 @@ class Behind:
             log_format = plan.settings.log_format
         environ = {**os.environ, "ANCHOR_TUI": "no"}
         if log_format == "auto":
-            environ["ANCHOR_LOG_FORMAT"] = "text"  # a person will read it
+            environ["ANCHOR_LOG_FORMAT"] = "text"  # a person will read the file
         try:
             self._log.parent.mkdir(parents=True, exist_ok=True)
             self._file = self._log.open("ab")
-            self._began_at = self._file.tell()  # before that it is of earlier runs
+            self._began_at = self._file.tell()  # earlier content is from previous runs
         except OSError as error:
-            raise StartError(f"{self._log}: cannot be written: {error.strerror}.") from None
+            raise StartError(f"{self._log}: cannot write the log: {error.strerror}.") from None
         self._ended = threading.Event()
         self._then: Callable[[], None] = _nothing
         self._child = Child(name, [*node_command(), *arguments], environ)
 
     def __enter__(self) -> Self:
-        _say(f"{self._child.name} starts, its log is {self._log}")
+        _say(f"starting {self._child.name}; logging to {self._log}")
         self._child.watch(self._note, self._end)
         return self
 
@@ -128,10 +128,10 @@ class Behind:
         error: BaseException | None,
         traceback: TracebackType | None,
     ) -> None:
-        """Stop it, and wait until it has; a Ctrl-C meanwhile kills it."""
+        """Stop the child and wait for it to exit. Ctrl-C during the wait kills it."""
         try:
             if not self._ended.is_set():
-                _say(f"stops {self._child.name}")
+                _say(f"stopping {self._child.name}")
                 self._child.stop()
                 self._ended.wait(STOP_SECONDS)
         finally:
@@ -140,7 +140,7 @@ class Behind:
             self._file.close()
 
     def await_answer(self, endpoints: Sequence[str]) -> None:
-        """Wait until a node answers, for a while; raises StartError if it ends instead."""
+        """Wait a limited time for the first response. Raises StartError if the child exits."""
         deadline = time.monotonic() + FIRST_ANSWER_SECONDS
         with Client(endpoints, sessions=False) as client:
             while time.monotonic() < deadline and not self._ended.wait(POLL_SECONDS):
@@ -150,24 +150,24 @@ class Behind:
         self.check()
 
     def when_ended(self, then: Callable[[], None]) -> None:
-        """Have a function called when it ends, from a thread."""
+        """Register a callback for the child's exit; it may run in another thread."""
         self._then = then
         if self._ended.is_set():
             then()
 
     def check(self) -> None:
-        """Raise StartError with the end of the log if it has ended by itself."""
+        """Raise StartError with the end of the log if the child has exited."""
         if self._ended.is_set():
             self._child.finish_output(1.0)
             how = describe_exit(self._child.exit_code or 0)
             log = self._log.read_bytes()[self._began_at :].decode(errors="replace")
             said = [printable(line.removeprefix("anchor: ")) for line in log.splitlines()]
             raise StartError(
-                f"{self._child.name} {how}; the end of {self._log}:", *said[-LOG_LINES:]
+                f"{self._child.name} {how}; last lines of {self._log}:", *said[-LOG_LINES:]
             )
 
     def _note(self, _child: Child, line: bytes) -> None:
-        with contextlib.suppress(OSError, ValueError):  # a full disk stops no node
+        with contextlib.suppress(OSError, ValueError):  # a full disk must not stop the node
             self._file.write(line + b"\n")
             self._file.flush()
 
@@ -177,9 +177,9 @@ class Behind:
 
 
 def _say(line: str) -> None:
-    with contextlib.suppress(OSError):  # the terminal may be gone: that is no reason to do less
+    with contextlib.suppress(OSError):  # keep going if the terminal is gone
         print(f"anchor: {line}", flush=True)
 
 
 def _nothing() -> None:
-    """Do nothing: nobody wants to know yet."""
+    """The default exit callback."""

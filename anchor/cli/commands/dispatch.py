@@ -1,7 +1,7 @@
-"""Whatever asks a cluster something: which verb it is, and what is said where that fails.
+"""Runs a client subcommand and maps client errors to messages and exit codes.
 
-Results go to standard output, everything else to standard error in one line. The exit code says
-what happened, so that scripts need not read.
+Results go to standard output, and errors to standard error as one line. Scripts can rely on the
+exit code alone.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse import RunVerb
 
-# The function of each, below anchor.cli.commands: only its own file is loaded.
+# Each subcommand's function in anchor.cli.commands. Only the module in use is imported.
 VERBS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
     "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.lock", "elect": "lock.elect",
@@ -35,7 +35,7 @@ VERBS = {
 
 
 def function_of(verb: str) -> Callable[[Client, RunVerb], int]:
-    """Load what does a verb."""
+    """Import and return the function that implements a subcommand."""
     module, _, name = VERBS[verb].partition(".")
     found: Callable[[Client, RunVerb], int]
     found = getattr(import_module(f"anchor.cli.commands.{module}"), name)
@@ -43,7 +43,7 @@ def function_of(verb: str) -> Callable[[Client, RunVerb], int]:
 
 
 def run(plan: RunVerb) -> int:
-    """Do what the verb says and return the exit code."""
+    """Run the subcommand and return the exit code."""
     subject = " ".join((plan.verb, *plan.operands[:1]))
     look = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}.get(
         plan.verb, "the members"
@@ -57,20 +57,20 @@ def run(plan: RunVerb) -> int:
             return fail(subject, f"no leader: {error}", NO_LEADER)
         except Unreachable as error:
             if _is_leaderless(client):
-                # The node was still waiting for one when our patience ended.
+                # The node was still waiting for a leader when the client timed out.
                 return fail(subject, f"no leader: {error}", NO_LEADER)
             why = f"unreachable: {error}{where_else(plan.endpoints, error)}"
             return fail(subject, why, UNREACHABLE)
         except CommitUnknown as error:
-            return fail(subject, f"outcome unknown: {error}; read {look} to see", ERROR)
+            return fail(subject, f"outcome unknown: {error}; check {look} before retrying", ERROR)
         except (Refused, BadCredentials) as error:
             is_missing = isinstance(error, Refused) and error.status == 404
             return fail(subject, described(error), NOT_FOUND if is_missing else ERROR)
 
 
 def _is_leaderless(client: Client) -> bool:
-    """Whether nodes answer, and none of them knows a leader."""
-    from anchor.cli.commands import status  # noqa: PLC0415 - few verbs need it
+    """Return whether some nodes respond but none of them knows a leader."""
+    from anchor.cli.commands import status  # noqa: PLC0415 - rarely needed
 
     answers = status.statuses(client, min(client.timeout, status.LAST_QUESTION_SECONDS)).values()
     known = [answer for answer in answers if isinstance(answer, dict)]

@@ -1,9 +1,8 @@
-"""The verbs ``import`` and ``export``: keys and values as lines of JSON, in files or streams.
+"""The ``import`` and ``export`` subcommands, which transfer keys and values as JSON lines.
 
-A file is imported a block of lines at a time, so whatever ends it, what is done is known: every
-block that was answered, and of the one that was under way perhaps a part. A block is sent again
-only if a node has answered that it stopped: a copy that is still under way somewhere could come
-late, and undo what was written since.
+A file is imported in blocks of lines. After any failure, every acknowledged block was applied, and
+the block in flight may have been applied in part. A block is resent only if a node responded that
+it stopped processing it; otherwise a delayed copy could overwrite later writes.
 """
 
 from __future__ import annotations
@@ -34,16 +33,16 @@ if TYPE_CHECKING:
 
 BLOCK_BYTES = 1 << 20
 LINE_BYTES_MAX = 32 << 20
-"""More than the largest value has, however it is written."""
+"""Exceeds the size of the largest value in any encoding."""
 
 
 def import_file(client: Client, plan: RunVerb) -> int:
-    """Write what a file says."""
+    """Import the keys in a file."""
     return _transferred(import_lines, client, plan)
 
 
 def export_file(client: Client, plan: RunVerb) -> int:
-    """Write all keys and values to a file."""
+    """Export all keys and values."""
     return _transferred(export_lines, client, plan)
 
 
@@ -61,7 +60,7 @@ def _transferred(transfer: Callable[[Client, RunVerb], None], client: Client, pl
 
 
 def import_lines(client: Client, plan: RunVerb) -> None:
-    """Write what the lines of a file say. Raises ClientError, OSError and Unreadable."""
+    """Import a file and print the count. Raises ClientError, OSError or ImportFormatError."""
     name = plan.operands[0]
     with source(name) as file:
         content = content_of(file, BLOCK_BYTES)
@@ -69,12 +68,12 @@ def import_lines(client: Client, plan: RunVerb) -> None:
             done = _load(client, name, content, progress)
     said = f"{done} {content.unit}s are done"
     if content.leased.count:
-        said += f"; {content.leased.count} of them had leases, and stay until they are written anew"
+        said += f"; {content.leased.count} of them had leases and were imported without a TTL"
     print(said, flush=True)
 
 
 def _load(client: Client, name: str, content: Content, progress: Progress) -> int:
-    """Write all lines, and give their number; if it ends before, say how far it got."""
+    """Send all lines and return their count. On failure, report the progress and re-raise."""
     done = under_way = 0
     block = b""
     try:
@@ -94,7 +93,7 @@ def _load(client: Client, name: str, content: Content, progress: Progress) -> in
 
 
 def _blocks(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Give whole lines, about a MiB of them at a time."""
+    """Regroup the chunks into blocks of whole lines, about 1 MiB each."""
     rest = b""
     for piece in pieces:
         block, end, behind = piece.rpartition(b"\n")
@@ -104,13 +103,13 @@ def _blocks(pieces: Iterable[bytes]) -> Iterator[bytes]:
         else:
             rest += piece
             if len(rest) > LINE_BYTES_MAX:
-                raise Unreadable("the next line does not end where the longest one would")
+                raise Unreadable("the next line is longer than the limit of 32 MiB")
     if rest:
         yield rest + b"\n"
 
 
 def _named(refused: Refused, unit: str, count_before: int, block: bytes) -> Refused:
-    """Name what was refused by its number in the file, or a key of a snapshot by itself."""
+    """Rewrite an error's block-relative line number as a file position, or a snapshot's key."""
 
     def name(found: re.Match[str]) -> str:
         number = int(found[1])
@@ -128,17 +127,17 @@ def _named(refused: Refused, unit: str, count_before: int, block: bytes) -> Refu
 def _say_how_far(name: str, content: Content, done: int, under_way: int) -> None:
     how_far = f"{done} {content.unit}s are done"
     if under_way:
-        how_far += f", and perhaps some of the next {under_way}"
+        how_far += f", and possibly some of the next {under_way}"
     if done or under_way:
-        rest = f"leave those {done} out" if content.is_as_written else "import the whole file again"
-        how_far += f"; to go on, {rest}"
+        rest = f"skip the first {done}" if content.is_as_written else "import the whole file again"
+        how_far += f"; to resume, {rest}"
     fail(f"import {name}", how_far, 1)
 
 
 def export_lines(client: Client, plan: RunVerb) -> None:
-    """Write all keys and values to a file, or to standard output; raises ClientError, OSError."""
+    """Export to a file or to standard output. Raises ClientError or OSError."""
     name = plan.operands[0] if plan.operands else STANDARD
-    os.umask(0o077)  # it has all there is to know, as a data directory has
+    os.umask(0o077)  # an export is as sensitive as a data directory
     with destination(name) as written:
         count = _export(client, plan, written)
     if not is_standard_output(name) and Path(name).is_file():
@@ -146,7 +145,7 @@ def export_lines(client: Client, plan: RunVerb) -> None:
 
 
 def _export(client: Client, plan: RunVerb, written: BinaryIO) -> int:
-    """Write the lines as they come; give how many there were."""
+    """Stream the export to ``output`` and return the number of lines."""
     accept = {"Accept": "application/x-ndjson", "X-Consistency": plan.consistency}
     path = "/kv" if plan.revision is None else f"/kv?revision={plan.revision}"
     count = 0

@@ -1,4 +1,4 @@
-"""The verbs ``get``, ``put``, ``del`` and ``ls``."""
+"""The ``get``, ``put``, ``del`` and ``ls`` subcommands."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ def put(client: Client, plan: RunVerb) -> int:
     if len(plan.operands) == 2 and plan.operands[1] != "-":
         value = os.fsencode(plan.operands[1])
     elif len(plan.operands) == 1 and sys.stdin.isatty():
-        return fail("put", "give a VALUE, or '-' to type it and end with Ctrl-D", USAGE)
+        return fail("put", "missing VALUE; pass '-' to type it and end with Ctrl-D", USAGE)
     else:
         value = sys.stdin.buffer.read(MAX_VALUE_BYTES_LIMIT + 1)
         if len(value) > MAX_VALUE_BYTES_LIMIT:
-            return fail("put", "the value is over 3 MiB, more than any node takes", ERROR)
+            return fail("put", "the value exceeds the maximum size of 3 MiB", ERROR)
     ttl = None if plan.ttl_ms is None else plan.ttl_ms / 1000
     client.put(os.fsencode(plan.operands[0]), value, ttl=ttl)
     write(b"OK\n")
@@ -43,7 +43,7 @@ def put(client: Client, plan: RunVerb) -> int:
 
 
 def delete(client: Client, plan: RunVerb) -> int:
-    """Delete a key, or all that begin so."""
+    """Delete a key, or all keys with a prefix."""
     key = os.fsencode(plan.operands[0])
     if plan.as_prefix:
         write(b"%d keys are deleted\n" % client.delete_prefix(key))
@@ -54,7 +54,7 @@ def delete(client: Client, plan: RunVerb) -> int:
 
 
 def list_keys(client: Client, plan: RunVerb) -> int:
-    """Print keys: as they are, or on a terminal what can be shown of them."""
+    """Print keys, one per line. Control characters are escaped only on a terminal."""
     prefix = os.fsencode("".join(plan.operands))
     after: bytes | None = b""
     while after is not None:

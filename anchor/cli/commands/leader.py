@@ -1,4 +1,4 @@
-"""The verbs ``leader`` and ``leader transfer``."""
+"""The ``leader`` and ``leader transfer`` subcommands."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ if TYPE_CHECKING:
 
 
 def leader(client: Client, plan: RunVerb) -> int:
-    """Print who leads."""
+    """Print the current leader."""
     return _show_leader(client.leader(), plan)
 
 
 def transfer(client: Client, plan: RunVerb) -> int:
-    """Have another member lead, and print which."""
+    """Transfer leadership and print the new leader."""
     return _show_leader(client.transfer_leadership(*plan.operands), plan)
 
 

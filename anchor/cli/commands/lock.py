@@ -1,11 +1,12 @@
-"""The verbs ``lock`` and ``elect``: a command that runs while a lock is held, or while it leads.
+"""The ``lock`` and ``elect`` subcommands, which run a command while holding a lock.
 
-- It has a process group of its own, so that all it has started ends with it, and reads nothing from
-  a terminal. Signals that are to end this program go to the command.
-- When the lock is lost it gets SIGTERM; and SIGKILL before anybody else can have the lock.
-- What it leaves behind ends in the same way, before the lock is released.
-- It is killed at once if this program is. If this program is paused it runs on, and then the token
-  alone keeps it from doing harm.
+- The command runs in its own process group, so that its descendants can be terminated with it. It
+  does not read from the terminal. Termination signals are forwarded to it.
+- If the lock is lost, the command gets SIGTERM, and SIGKILL before another client can acquire the
+  lock.
+- Processes that it leaves behind are terminated the same way before the lock is released.
+- If this process is killed, the command is killed immediately. If this process is paused, the
+  command keeps running, and only the fencing token protects against it.
 """
 
 from __future__ import annotations
@@ -40,34 +41,34 @@ if TYPE_CHECKING:
 LOST, ENDED = "lost", "ended"
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
-_PAUSE_SECONDS = 1.0  # between two tries to lead, while the cluster is away
-_LEFT_SECONDS = 5.0  # for what a command has left behind, to end by itself
-_LOOK_SECONDS = 0.02  # and between two looks whether it has
+_PAUSE_SECONDS = 1.0  # between campaigns while the cluster is unavailable
+_LEFT_SECONDS = 5.0  # grace period for processes that the command left behind
+_LOOK_SECONDS = 0.02  # between checks whether they have exited
 
 
 class Stopped(BaseException):
-    """A signal that is to end this program came while there was no command."""
+    """A termination signal arrived while no command was running."""
 
     def __init__(self, number: int) -> None:
         self.exit_code = 128 + number
 
 
 def lock(client: Client, plan: RunVerb) -> int:
-    """Run a command once, while the lock is held; return its exit status."""
+    """Run the command once while holding the lock, and return its exit code."""
     return _with_runs(client, plan, _Runs.once)
 
 
 def elect(client: Client, plan: RunVerb) -> int:
-    """Run a command whenever this program leads, until it ends by itself."""
+    """Run the command whenever this process is elected, until the command exits on its own."""
     return _with_runs(client, plan, _Runs.while_it_leads)
 
 
 def _with_runs(client: Client, plan: RunVerb, run: Callable[[_Runs], int]) -> int:
-    """Do all of a verb; return the exit code."""
+    """Set up a ``_LockRunner``, call ``run`` with it, and return the exit code."""
     subject = f"{plan.verb} {printable(plan.operands[0], 80)}"
-    if shutil.which(plan.command[0]) is None:  # say so now, not when others are done
+    if shutil.which(plan.command[0]) is None:  # fail now rather than after waiting for the lock
         name = printable(plan.command[0], 80)
-        return fail(subject, f"{name}: there is no such program, or it may not be run", ERROR)
+        return fail(subject, f"{name}: command not found or not executable", ERROR)
     with contextlib.closing(Guard()) as guard, contextlib.closing(Mailbox()) as mailbox:
         runs = _Runs(client, plan, mailbox, guard, subject)
         try:
@@ -81,15 +82,15 @@ def _with_runs(client: Client, plan: RunVerb, run: Callable[[_Runs], int]) -> in
 
 
 class _Runs:
-    """Gets the lock, and runs the command while it is held."""
+    """Acquires the lock and runs the command while it is held."""
 
     def __init__(
         self, client: Client, plan: RunVerb, mailbox: Mailbox, guard: Guard, subject: str
     ) -> None:
-        self.are_over = False  # and signals end nothing any more
+        self.are_over = False  # once set, signals are ignored
         self._subject = subject
         self._was_lost = False
-        self._is_told = False  # to end, by a signal
+        self._is_told = False  # a termination signal was forwarded
         self._client = client
         self._plan = plan
         self._mailbox = mailbox
@@ -100,10 +101,10 @@ class _Runs:
         for number in _ENDING:
             if signal.getsignal(number) != signal.SIG_IGN:
                 signal.signal(number, self._on_signal)
-        signal.signal(signal.SIGTSTP, lambda _number, _frame: None)  # to pause is to lose the lock
+        signal.signal(signal.SIGTSTP, lambda _number, _frame: None)  # pausing would lose the lock
 
     def once(self) -> int:
-        """Wait for the lock, run the command, let go. Raises Stopped, Locked or a ClientError."""
+        """Acquire the lock, run the command and release. Raises Stopped, Locked or ClientError."""
         self._number += 1
         self._was_lost = False
         with contextlib.ExitStack() as releases:
@@ -117,10 +118,10 @@ class _Runs:
         return code if code >= 0 else 128 - code
 
     def while_it_leads(self) -> int:
-        """Do that again and again, until the command ends by itself.
+        """Repeat ``run_once`` until the command exits on its own.
 
-        If nobody can be asked at the beginning, perhaps no such cluster is there, and that is an
-        error. From then on it waits for the cluster, however long that is away.
+        An unreachable cluster is an error at the start, when the endpoints may be wrong. Later
+        outages are waited out indefinitely.
         """
         self._client.election(os.fsencode(self._plan.operands[0])).leader()
         is_away = False
@@ -133,9 +134,7 @@ class _Runs:
                 if not may_pass(error):
                     raise
                 if not is_away:
-                    complain(
-                        f"{self._subject}: {printable(str(error), 300)}; waits for the cluster"
-                    )
+                    complain(f"{self._subject}: {printable(str(error), 300)}; retrying")
                 is_away = True
                 time.sleep(_PAUSE_SECONDS)
                 continue
@@ -144,13 +143,13 @@ class _Runs:
                 return code
 
     def _acquire(self, releases: contextlib.ExitStack) -> Lock:
-        """Get it. On a terminal it is said for whom one waits."""
+        """Acquire the lock. On a terminal, first report who holds it."""
         wait = None if self._plan.wait_ms is None else self._plan.wait_ms / 1000
         if sys.stderr.isatty() and wait != 0:
             try:
                 return self._try(0.0, releases)
             except Locked as locked:
-                complain(f"{self._subject}: {printable(str(locked), 300)}; waits for it")
+                complain(f"{self._subject}: {printable(str(locked), 300)}; waiting")
         return self._try(wait, releases)
 
     def _try(self, wait: float | None, releases: contextlib.ExitStack) -> Lock:
@@ -162,7 +161,7 @@ class _Runs:
             value=None if self._plan.value is None else os.fsencode(self._plan.value),
             on_lost=lambda: self._mailbox.put(lost),
         )
-        releases.callback(found.release)  # first, as a signal may come right after
+        releases.callback(found.release)  # before acquiring, in case a signal follows at once
         found.acquire()
         return found
 
@@ -173,19 +172,19 @@ class _Runs:
             LOCK_TOKEN.encode(): str(held.token).encode(),
         }
         name = printable(self._plan.command[0], 80)
-        self._runs = True  # from here on signals are the command's
+        self._runs = True  # from now on, signals are forwarded to the command
         try:
-            process = subprocess.Popen(  # noqa: S603 - what the user wants to be run
+            process = subprocess.Popen(  # noqa: S603 - the user's command
                 self._plan.command,
                 env=environment,
                 stdin=subprocess.DEVNULL if sys.stdin is None or sys.stdin.isatty() else None,
                 process_group=0,
-                # Safe beside threads: it takes no lock.
+                # Safe with threads, because it takes no lock.
                 preexec_fn=self._guard.watch_me,  # noqa: PLW1509
             )
         except OSError as error:
             self._guard.rest()
-            complain(f"{self._subject}: {name} cannot be started: {error.strerror or error}")
+            complain(f"{self._subject}: cannot start {name}: {error.strerror or error}")
             self._runs = False
             return None
         threading.Thread(target=self._tell_end, args=(process,), daemon=True).start()
@@ -196,7 +195,7 @@ class _Runs:
         self._mailbox.put(ENDED)
 
     def _await_end(self, process: subprocess.Popen[bytes], held: Lock) -> int:
-        """Wait for the command, and see that it ends in time when the lock is lost."""
+        """Wait for the command to exit, terminating it in time if the lock is lost."""
         seconds: float | None = held.seconds_left
         while (event := self._mailbox.get(seconds)) != ENDED:
             if isinstance(event, signal.Signals):
@@ -208,7 +207,7 @@ class _Runs:
                     seconds = None
             elif event == (LOST, self._number) or held.lost:
                 self._was_lost = True
-                complain(f"{self._subject}: it is lost; the command is ended")
+                complain(f"{self._subject}: lock lost; terminating the command")
                 _signal(process, signal.SIGTERM)
             if seconds is not None:
                 seconds = held.grace_seconds if self._was_lost else held.seconds_left
@@ -225,7 +224,7 @@ class _Runs:
 
 
 def _signal(process: subprocess.Popen[bytes], number: int) -> bool:
-    """Tell the command, and all that it has started; False if nobody is there."""
+    """Signal the command's process group; return False if the group no longer exists."""
     try:
         os.killpg(process.pid, number)
     except (ProcessLookupError, PermissionError):
@@ -234,7 +233,7 @@ def _signal(process: subprocess.Popen[bytes], number: int) -> bool:
 
 
 def _end_the_rest(process: subprocess.Popen[bytes], seconds: float) -> None:
-    """End what a command has left behind: it is killed if it takes longer than this."""
+    """Terminate the processes that the command left behind, and kill them after ``seconds``."""
     ends = time.monotonic() + seconds
     _signal(process, signal.SIGTERM)
     while _signal(process, 0):
@@ -242,5 +241,5 @@ def _end_the_rest(process: subprocess.Popen[bytes], seconds: float) -> None:
             _signal(process, signal.SIGKILL)
             return
         time.sleep(_LOOK_SECONDS)
-        with contextlib.suppress(ChildProcessError):  # ours to bury if we are process 1
+        with contextlib.suppress(ChildProcessError):  # as PID 1, we must reap them
             os.waitpid(-process.pid, os.WNOHANG)

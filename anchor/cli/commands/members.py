@@ -1,4 +1,4 @@
-"""The verbs ``members`` and ``member …``: who belongs to the cluster."""
+"""The ``members`` subcommand, and ``member add``, ``remove`` and ``promote``."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def members(client: Client, plan: RunVerb) -> int:
-    """Print a line for each."""
+    """Print one row per member."""
     found = client.members()
     _add_versions(client, found)
     if plan.as_json:
@@ -42,7 +42,7 @@ def members(client: Client, plan: RunVerb) -> int:
 
 
 def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> None:
-    """Have each member that can be reached from here say which version it runs."""
+    """Add the version of each member that is reachable from here."""
     at = {str(each["http_address"]): each for each in members if each.get("http_address")}
     if not at:
         return
@@ -52,35 +52,35 @@ def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> None:
 
 
 def _members_code(members: Sequence[Mapping[str, Any]]) -> int:
-    """Only a leader knows the members for sure: say where none was seen."""
+    """Return the exit code, and warn if the list does not come from a leader."""
     if any(member.get("role") == "leader" for member in members):
         return OK
-    return fail("members", "no leader: this is what one node last knew", NO_LEADER)
+    return fail("members", "no leader: this is one node's last known member list", NO_LEADER)
 
 
 def add(client: Client, plan: RunVerb) -> int:
-    """Let a node in."""
+    """Add a node to the cluster."""
     client.join(plan.operands[0], plan.operands[1], voter=not plan.as_learner)
     write(b"OK\n")
     return OK
 
 
 def remove(client: Client, plan: RunVerb) -> int:
-    """Take a member out."""
+    """Remove a member from the cluster."""
     member_id, known = plan.operands[0], _known_ids(client)
     client.remove(member_id)
     write(b"OK\n")
-    if known and member_id not in known:  # which scripts that ask twice count on
+    if known and member_id not in known:  # still exits with 0, so that scripts can retry
         return fail(
             f"member remove {member_id}",
-            f"there was no such member; there are {_listed(known)}",
+            f"no such member; the members are {_listed(known)}",
             OK,
         )
     return OK
 
 
 def _known_ids(client: Client) -> set[str]:
-    """Ask who the members are; nobody if that is not to be had soon."""
+    """Return the member IDs, or an empty set if they cannot be fetched quickly."""
     try:
         return {str(member["id"]) for member in client.members(timeout=LAST_QUESTION_SECONDS)}
     except ClientError:
@@ -92,13 +92,13 @@ def _listed(ids: Iterable[str]) -> str:
 
 
 def promote(client: Client, plan: RunVerb) -> int:
-    """Give a member a vote."""
+    """Promote a learner to voter."""
     client.promote(plan.operands[0])
     write(b"OK\n")
     return OK
 
 
 def _without_unknown(headings: Sequence[str], rows: Sequence[Row]) -> tuple[list[str], list[Row]]:
-    """Leave out the columns that nobody knows anything for."""
+    """Drop the columns that are None in every row."""
     known = [at for at in range(len(headings)) if any(row[at] is not None for row in rows)]
     return [headings[at] for at in known], [[row[at] for at in known] for row in rows]

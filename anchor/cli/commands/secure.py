@@ -1,4 +1,4 @@
-"""The verb ``secure``: certificates, keys and the administrator's token."""
+"""The ``secure`` subcommand: creates certificates, keys and the administrator token."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 def run(plan: RunSecure) -> int:
-    """Do it and return the exit code."""
+    """Run the subcommand and return the exit code."""
     directory = plan.directory
     try:
         if plan.action == "new":
@@ -44,7 +44,7 @@ def run(plan: RunSecure) -> int:
     except OSError as error:
         why = f"{error.filename or directory}: {error.strerror or error}"
         return fail(f"secure {plan.action}", why, ERROR)
-    said = "Renewed" if plan.action == "renew" else "Made"
+    said = "Renewed" if plan.action == "renew" else "Created"
     if plan.action == "admin":
         print(_of_administrator(directory), flush=True)
     else:
@@ -57,54 +57,54 @@ def run(plan: RunSecure) -> int:
 def _of_administrator(directory: Path) -> str:
     token = directory / ADMIN_TOKEN_FILE
     shown_id = token_id(hash_of_token(token.read_bytes().strip()))
-    lines = [f"{_shown(token)} is the new administrator's token, {shown_id} in token list."]
+    lines = [f"The new administrator token is in {_shown(token)} (ID {shown_id} in 'token list')."]
     if (directory / AUTHORITY_FILE).exists():
         lines.append(
-            f"It holds once the new {ADMIN_HASH_FILE} is in the folder of a node that runs."
+            f"To activate it, copy the new {ADMIN_HASH_FILE} to a running node's directory."
         )
         lines += _remembered(directory)
     else:
         lines += [
-            f"It holds once a node runs with --secure {_shown(directory)}, beside --tls-cert,",
-            f"--tls-key and --tls-ca. Nodes need {ADMIN_HASH_FILE} alone: keep the token.",
+            f"To activate it, run a node with --secure {_shown(directory)} in addition to",
+            f"--tls-cert, --tls-key and --tls-ca. Nodes need only {ADMIN_HASH_FILE}, not the token.",
         ]
     return "\n".join(lines)
 
 
 def _what_now(plan: RunSecure) -> str:
     if plan.action == "renew":
-        return "Copy each to where it is used. Nodes take theirs as they run."
+        return "Copy the files to their machines. Running nodes reload them automatically."
     if not plan.nodes:
         return (
-            "Copy it to the client, which proves with it who it is. An administrator says what it\n"
-            f"may do, like: anchor.pyz user grant {plan.users[0]} --read PREFIX"
+            "Copy the certificate and key to the client. Then grant the user permissions:\n"
+            f"  anchor.pyz user grant {plan.users[0]} --read PREFIX"
         )
     lines = [
-        "Copy each node's folder to its machine, and start the node as ever with one more flag:",
-        "  --secure FOLDER",
+        "Copy each node's directory to its machine, and add this flag to the node's options:",
+        "  --secure DIR",
     ]
     if plan.action == "new":
         files = [_shown(plan.directory / name) for name in
                  (AUTHORITY_FILE, ADMIN_TOKEN_FILE, AUTHORITY_KEY_FILE)]  # fmt: skip
         lines += [
-            f"Clients need {files[0]}. Whoever has {files[1]} may do everything,",
-            f"and whoever has {files[2]} can be anybody: keep both to yourself.",
+            f"Clients need {files[0]}. {files[1]} grants full access, and",
+            f"{files[2]} can sign a certificate for any identity: keep both secret.",
         ]
         lines += _remembered(plan.directory)
     return "\n".join(lines)
 
 
 def _remembered(directory: Path) -> list[str]:
-    with contextlib.suppress(OSError):  # then they have to be told
+    with contextlib.suppress(OSError):  # clients then need --ca and --token-file
         before = remembered(os.environ)
         remember(directory, os.environ)
-        lines = ["On this machine, verbs and programs of yours find what they need."]
+        lines = ["Your subcommands and Python clients on this machine now use these by default."]
         if before is not None and _authority_of(before) != _authority_of(directory):
             authority, token = (
                 _shown(before / name) for name in (AUTHORITY_FILE, ADMIN_TOKEN_FILE)
             )
             lines += [
-                f"They found {_shown(before)} until now. For its nodes, tell them from here on:",
+                f"The previous default was {_shown(before)}. To connect to that cluster, pass:",
                 f"  --ca {authority} --token-file {token}",
             ]
         return lines

@@ -1,8 +1,7 @@
-"""The verbs ``snapshot save``, ``info`` and ``restore``: backups as files.
+"""The ``snapshot save``, ``info`` and ``restore`` subcommands.
 
-The file and its checks are in :mod:`anchor.storage.backup_format` and
-:mod:`anchor.storage.backup_reader`; what a restored directory is, in
-:mod:`anchor.storage.restore`.
+:mod:`anchor.storage.backup_format` defines the file, :mod:`anchor.storage.backup_reader` verifies
+it, and :mod:`anchor.storage.restore` creates a data directory from it.
 """
 
 from __future__ import annotations
@@ -36,8 +35,8 @@ if TYPE_CHECKING:
 
 
 def run(plan: RunSnapshot) -> int:
-    """Do what was asked for and return the exit code."""
-    os.umask(0o077)  # a backup has all there is to know, as a data directory has
+    """Run the subcommand and return the exit code."""
+    os.umask(0o077)  # a backup is as sensitive as a data directory
     subject = f"snapshot {plan.action}"
     try:
         if plan.source is not None:
@@ -47,7 +46,7 @@ def run(plan: RunSnapshot) -> int:
         else:
             _describe(plan.file, as_json=plan.as_json)
     except NoLeader as error:
-        hint = "--consistency stale does without one"
+        hint = "--consistency stale works without a leader"
         return fail(subject, f"no leader: {error}; {hint}", NO_LEADER)
     except Unreachable as error:
         hint = where_else(plan.source.endpoints, error) if plan.source is not None else ""
@@ -66,7 +65,7 @@ def run(plan: RunSnapshot) -> int:
 
 
 def _save(file: Path, asked: RunVerb) -> None:
-    """Write a backup; only a whole one gets its name."""
+    """Download a backup. The file appears only if the backup is complete and valid."""
     request = Request("GET", "/snapshot", headers={"X-Consistency": asked.consistency})
     timeout, patience = asked.timeout_ms / 1000, asked.patience_ms / 1000
     with (
@@ -76,7 +75,7 @@ def _save(file: Path, asked: RunVerb) -> None:
     ):
         backup = _receive(download, written)
     header = backup.header
-    # What goes down a pipe is the backup alone.
+    # Keep the summary out of a backup that is written to standard output.
     told = sys.stderr if is_standard_output(str(file)) else sys.stdout
     print(
         f"{printable(str(file))}: all data as of entry {header.last_included_index} of cluster "
@@ -87,7 +86,7 @@ def _save(file: Path, asked: RunVerb) -> None:
 
 
 def _receive(download: Download, written: BinaryIO) -> BackupReader:
-    """Check what arrives while it is written."""
+    """Verify the backup while writing it to ``output``."""
     with Progress("saving") as progress:
 
         def read(size: int) -> bytes:
@@ -147,7 +146,7 @@ def _restore(file: Path, settings: Settings) -> None:
         backup = BackupReader(_counted(content, progress), file)
         restore(backup, settings.directory, founder)
     users = (
-        "\nUsers and tokens are those of then, also such as were taken back since: see token list."
+        "\nThe backup's users and tokens were restored, even if revoked since; check 'token list'."
         if backup.has_users
         else ""
     )

@@ -1,4 +1,4 @@
-"""The verbs ``status`` and ``ready``: what each node says of itself."""
+"""The ``status`` and ``ready`` subcommands, which query each endpoint directly."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ if TYPE_CHECKING:
     from anchor.cli.parse import RunVerb
 
 LAST_QUESTION_SECONDS = 1.0
-"""After a call that had no answer in time: to learn whether a leader is what was missing."""
+"""The timeout for auxiliary requests, such as checking for a leader after a request timed out."""
 
 _READY_PAUSE_SECONDS = 0.1
 
 
 def status(client: Client, plan: RunVerb) -> int:
-    """Print a line for each endpoint."""
+    """Print one row per endpoint."""
     answers = statuses(client)
     if plan.as_json:
         shown = {
@@ -39,7 +39,7 @@ def status(client: Client, plan: RunVerb) -> int:
             fail("status", f"{endpoint}: {why}", ERROR)
     errors = [answer for answer in answers.values() if isinstance(answer, ClientError)]
     if unreachable := [error for error in errors if isinstance(error, Unreachable)]:
-        if hint := where_else(plan.endpoints, unreachable[0]):  # the output has said the rest
+        if hint := where_else(plan.endpoints, unreachable[0]):  # the table already shows the error
             fail("status", f"unreachable: {unreachable[0]}{hint}", UNREACHABLE)
         return UNREACHABLE
     if errors:
@@ -66,7 +66,7 @@ def _status_row(endpoint: str, answer: dict[str, Any] | ClientError) -> Row:
 
 
 def ready(client: Client, plan: RunVerb) -> int:
-    """Ask each endpoint in turn until it is ready, or the time is up."""
+    """Poll each endpoint until it is ready or ``--wait`` expires."""
     deadline = time.monotonic() + (plan.wait_ms or 0) / 1000
     for endpoint in client.endpoints:
         while why := _why_not_ready(client, endpoint):
@@ -90,7 +90,7 @@ def _why_not_ready(client: Client, endpoint: str) -> tuple[str, int] | None:
 def statuses(
     client: Client, timeout: float | None = None, endpoints: Iterable[str] | None = None
 ) -> dict[str, dict[str, Any] | ClientError]:
-    """Ask all endpoints at once, so that a dead one costs its timeout only once."""
+    """Fetch all statuses concurrently, so that unreachable endpoints time out together."""
     endpoints = client.endpoints if endpoints is None else tuple(endpoints)
 
     def ask(endpoint: str) -> dict[str, Any] | ClientError:
@@ -99,7 +99,7 @@ def statuses(
         except ClientError as error:
             return error
 
-    # Not a pool, which would have Ctrl-C wait for those that do not answer.
+    # Daemon threads rather than a pool, which would make Ctrl-C wait for unresponsive nodes.
     answers: dict[str, dict[str, Any] | ClientError] = {}
     asking = [
         threading.Thread(
@@ -115,5 +115,5 @@ def statuses(
 
 
 def knows_leader(status: dict[str, Any]) -> bool:
-    """Whether a node knows who leads the cluster that it belongs to."""
+    """Return whether the node knows a leader and belongs to the right cluster."""
     return bool(status.get("leader_id")) and not status.get("wrong_cluster")

@@ -1,4 +1,4 @@
-"""The verb ``txn``: a transaction, written as ``POST /txn`` takes it."""
+"""The ``txn`` subcommand, which sends a transaction in the format of ``POST /txn``."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from anchor.client import Client
 
 BYTES_MAX = 8 << 20
-"""More than any node takes."""
+"""Exceeds the largest transaction that any node accepts."""
 
 
 def transact(client: Client, plan: RunVerb) -> int:
-    """Do it, and print what was done."""
+    """Run the transaction and print the result as JSON."""
     if not plan.operands and sys.stdin.isatty():
-        return fail("txn", "give a FILE, or '-' to type it and end with Ctrl-D", USAGE)
+        return fail("txn", "missing FILE; pass '-' to type it and end with Ctrl-D", USAGE)
     name = plan.operands[0] if plan.operands else STANDARD
     try:
         with source(name) as file:
@@ -28,7 +28,7 @@ def transact(client: Client, plan: RunVerb) -> int:
     except OSError as error:
         return fail("txn", f"{name}: {error.strerror or error}", ERROR)
     if len(written) > BYTES_MAX:
-        return fail("txn", "it is over 8 MiB, more than any node takes", ERROR)
+        return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
     outcome = client.txn_json(written)
     write_json(outcome)
     return OK if outcome.get("succeeded") else NOT_AS_EXPECTED

@@ -1,4 +1,4 @@
-"""The verbs ``token …`` and ``user …``: who is known, and what they may do."""
+"""The ``token …`` and ``user …`` subcommands, which manage users and their permissions."""
 
 from __future__ import annotations
 
@@ -17,15 +17,15 @@ if TYPE_CHECKING:
 
 
 def new_token(client: Client, plan: RunVerb) -> int:
-    """Print a new one: whoever calls this puts it into a variable or a file."""
+    """Create a token and print only the token, so that scripts can capture it."""
     (name,) = plan.operands
     made = client.administer("POST", f"{_path(name)}/tokens", plan.grants)
     write(f"{made['token']}\n".encode())
     return OK
 
 
-def tokens(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - as all verbs have it
-    """Print a line for each."""
+def tokens(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - common handler signature
+    """Print one row per token."""
     rows = [
         (token["id"], user["name"], _day(token["created"]))
         for user in client.administer("GET", "/users")["users"]
@@ -36,14 +36,14 @@ def tokens(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - as all verbs
 
 
 def revoke_token(client: Client, plan: RunVerb) -> int:
-    """Take one back."""
+    """Revoke a token."""
     client.administer("DELETE", f"/tokens/{quote(plan.operands[0], safe='')}")
     write(b"OK\n")
     return OK
 
 
-def users(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - as all verbs have it
-    """Print a line for each."""
+def users(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - common handler signature
+    """Print one row per user."""
     rows = [
         (
             user["name"],
@@ -57,32 +57,32 @@ def users(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - as all verbs 
 
 
 def show(client: Client, plan: RunVerb) -> int:
-    """Print a line for each right."""
+    """Print one row per permission of a user."""
     user = client.administer("GET", _path(plan.operands[0]))
     write(table(("MAY", "WHAT"), [*_rights(user)]).encode())
     return OK
 
 
 def remove(client: Client, plan: RunVerb) -> int:
-    """Let one be known no more."""
+    """Delete a user and its tokens."""
     client.administer("DELETE", _path(plan.operands[0]))
     write(b"OK\n")
     return OK
 
 
 def grant(client: Client, plan: RunVerb) -> int:
-    """Give more rights."""
+    """Grant permissions to a user."""
     return _change(client, plan, "grant")
 
 
 def revoke(client: Client, plan: RunVerb) -> int:
-    """Take some back."""
+    """Revoke permissions from a user."""
     return _change(client, plan, "revoke")
 
 
 def _change(client: Client, plan: RunVerb, how: str) -> int:
     if not plan.grants:
-        why = "say which rights, like --read app/"
+        why = "specify the permissions, such as --read app/"
         return fail(f"user {how} {plan.operands[0]}", why, USAGE)
     client.administer("POST", _path(plan.operands[0]), {how: plan.grants})
     write(b"OK\n")

@@ -1,4 +1,4 @@
-"""The verb ``watch``: a line for each change, or a command that runs after changes."""
+"""The ``watch`` subcommand: prints one line per change, or runs a command after changes."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ _VALUE_CHARACTERS_MAX = 200
 
 
 def watch(client: Client, plan: RunVerb) -> int:
-    """Follow changes until somebody ends it."""
+    """Watch for changes until interrupted."""
     if plan.command:
-        from anchor.cli.commands import watch_exec  # noqa: PLC0415 - only a command needs it
+        from anchor.cli.commands import watch_exec  # noqa: PLC0415 - only needed with a command
 
-        # It runs at the start, after all that was before.
+        # The command runs at the start, which covers all earlier changes, so --since is unused.
         return watch_exec.react(lambda: _follow(client, plan, None), plan)
     is_for_people = sys.stdout.isatty()
     line_of = _text_of if is_for_people else _json_of
@@ -37,7 +37,7 @@ def watch(client: Client, plan: RunVerb) -> int:
                 write(line_of(change).encode() + b"\n")
     except Compacted as compacted:
         oldest = compacted.oldest_revision
-        why = f"changes up to revision {oldest} are forgotten; see what there is now, then go on"
+        why = f"changes up to revision {oldest} were compacted; read the current state and resume"
         return fail(f"watch {plan.operands[0]}", f"{why} with --since {oldest}", ERROR)
     return OK
 
@@ -48,11 +48,11 @@ def _follow(
     since: int | None,
     on_quiet: Callable[[int], None] | None = None,
 ) -> Watch:
-    """Begin to follow what the plan says."""
+    """Open the watch that the plan describes."""
     name = plan.operands[0]
 
     def say(error: ClientError) -> None:
-        complain(f"watch {printable(name, 80)}: {printable(str(error), 300)}; goes on trying")
+        complain(f"watch {printable(name, 80)}: {printable(str(error), 300)}; retrying")
 
     key = os.fsencode(name)
     if plan.as_prefix:
@@ -61,7 +61,7 @@ def _follow(
 
 
 def _tell_quiet(revision: int) -> None:
-    """Say that all up to there is printed: a script can go on behind it."""
+    """Print a progress line: all changes up to ``revision`` were printed."""
     write(b'{"revision":%d}\n' % revision)
 
 
@@ -72,7 +72,7 @@ def _kind_of(change: Change) -> str:
 
 
 def _text_of(change: Change) -> str:
-    """Write a change for a person."""
+    """Format a change for a terminal."""
     key = printable(os.fsdecode(change.key))
     if change.value is None:
         return f"{change.revision}  {_kind_of(change)}  {key}"
@@ -81,7 +81,7 @@ def _text_of(change: Change) -> str:
 
 
 def _json_of(change: Change) -> str:
-    """Write it for programs, as ``GET /watch`` does."""
+    """Format a change as JSON, as ``GET /watch`` does."""
     told: dict[str, Any] = {"revision": change.revision, "type": _kind_of(change)}
     told |= named("key", "key_encoding", change.key)
     if (entry := change.entry) is not None:

@@ -1,13 +1,13 @@
-"""Runs a command at the start and after changes, as the verb ``watch`` is told to.
+"""``watch -- COMMAND``: runs a command at the start and after changes.
 
-- One runs at a time. Whatever changes meanwhile makes one more run, once it has ended.
-- A run that fails is told of, and the next change makes another one. Only a command that cannot
-  even be started the first time ends it all.
-- Whoever follows may miss changes, after a long time away: then anything may have changed, and the
-  command runs again.
-- It has a process group of its own, and nothing to read. A signal that is to end this program goes
-  to the command; when that has ended, so does this program, by the same signal.
-- If this program is killed, the running command is killed too, with everything that it started.
+- Runs never overlap. Changes during a run trigger one more run after it.
+- A failed run is reported, and the next change triggers another. Only a failure to start the first
+  run is fatal.
+- If changes were compacted during a long disconnection, any key may have changed, so the command
+  runs again.
+- The command has its own process group and no standard input. A termination signal is forwarded to
+  it; after it exits, this process terminates with the same signal.
+- If this process is killed, the running command and its descendants are killed too.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from anchor.client import Watch
 
 NAMES_BYTES_MAX = 64 << 10
-"""Of changed keys: a system takes only so much in a variable."""
+"""The size limit of ANCHOR_WATCH_CHANGED; operating systems limit a variable's size."""
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 
@@ -43,8 +43,8 @@ CHANGED, ENDED = "changed", "ended"
 
 
 def react(open_watch: Callable[[], Watch], plan: RunVerb) -> int:
-    """Run the plan's command until a signal ends it; raises a ClientError."""
-    # The guard is forked first, so that it inherits no connection.
+    """Run the plan's command on changes until a signal arrives. Raises ClientError."""
+    # Fork the reaper first, so that it inherits no connection.
     with contextlib.closing(Guard()) as guard, contextlib.closing(Mailbox()) as mailbox:
         changes = Changes(open_watch(), mailbox)
         mailbox.listen_to_signals()
@@ -62,7 +62,7 @@ def react(open_watch: Callable[[], Watch], plan: RunVerb) -> int:
 
 
 class Changes:
-    """What changed since the command was started last: gathered by a thread, taken by another."""
+    """The keys changed since the command last started. One thread collects, another takes them."""
 
     def __init__(self, watch: Watch, mailbox: Mailbox) -> None:
         self._watch = watch
@@ -70,10 +70,10 @@ class Changes:
         self._lock = threading.Lock()
         self._revision = watch.revision
         self._keys: dict[bytes, None] = {}
-        self._size_bytes = NAMES_BYTES_MAX + 1  # at the start nobody knows what changed
+        self._size_bytes = NAMES_BYTES_MAX + 1  # at the start, any key may have changed
 
     def gather(self) -> None:
-        """Follow for ever; what ends that is left in the mailbox."""
+        """Collect changes indefinitely. A fatal error is put in the event queue."""
         try:
             while self._misses_some():
                 self._watch.begin_anew()
@@ -83,7 +83,7 @@ class Changes:
             self._mailbox.put(error)
 
     def _misses_some(self) -> bool:
-        """Follow until changes are forgotten, or the watch is closed."""
+        """Collect changes; return True after a compaction, or False if the watch was closed."""
         try:
             for change in self._watch:
                 self._add(change.key, change.revision)
@@ -99,13 +99,13 @@ class Changes:
             self._revision = revision
             if key in self._keys:
                 return
-            can_be_named = not {0, 10} & set(key)  # neither in a variable nor in a line
+            can_be_named = not {0, 10} & set(key)  # NUL and newline cannot be listed
             self._size_bytes += len(key) + 1 if can_be_named else NAMES_BYTES_MAX + 1
             if self._size_bytes <= NAMES_BYTES_MAX:
                 self._keys[key] = None
 
     def take(self) -> tuple[int, bytes]:
-        """Give the revision, and the changed keys, one a line; nothing if any may have changed."""
+        """Return and reset the revision and the changed keys, one per line (empty: any key)."""
         with self._lock:
             names = b"\n".join(self._keys) if self._size_bytes <= NAMES_BYTES_MAX else b""
             self._keys, self._size_bytes = {}, 0
@@ -113,7 +113,7 @@ class Changes:
 
 
 class Reactions:
-    """The runs of a command, one after the other."""
+    """Runs the command, one run at a time."""
 
     def __init__(self, plan: RunVerb, changes: Changes, mailbox: Mailbox, guard: Guard) -> None:
         self._guard = guard
@@ -123,9 +123,10 @@ class Reactions:
         self._process: subprocess.Popen[bytes] | None = None
 
     def run(self) -> signal.Signals | None:
-        """Run it whenever it has to; give the signal that ended that, None if it cannot be run.
+        """Run the command whenever it is due, and return the signal that ended the loop.
 
-        Raises a ClientError once no changes can be followed any more.
+        Returns None if the first run cannot start. Raises ClientError if the watch fails
+        permanently.
         """
         if not self._start():
             return None
@@ -157,7 +158,7 @@ class Reactions:
             WATCH_CHANGED.encode(): names,
         }
         try:
-            process = subprocess.Popen(  # noqa: S603 - what the user wants to be run
+            process = subprocess.Popen(  # noqa: S603 - the user's command
                 self._plan.command,
                 env=environment,
                 stdin=subprocess.DEVNULL,
@@ -181,10 +182,10 @@ class Reactions:
         code, self._process = self._process.wait(), None
         self._guard.rest()
         if code and is_told:
-            self._complain(f"{describe_exit(code)}; runs again after the next change")
+            self._complain(f"{describe_exit(code)}; it will run again after the next change")
 
     def _pass_on(self, event: signal.Signals | ClientError) -> None:
-        """Let the command end as this program shall."""
+        """Forward a termination signal to the running command."""
         if self._process is not None and isinstance(event, signal.Signals):
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._process.pid, event)

@@ -1,4 +1,4 @@
-"""Whether others can reach a node at the address it gives, as far as that shows from here."""
+"""Warnings about listen and advertised addresses, based only on local information."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def is_link_local(host: str) -> bool:
-    """Whether a host means something on one link only; with an IPv6 zone, on one machine only."""
+    """Return whether a host is a link-local address or has an IPv6 zone, which is machine-local."""
     try:
         return "%" in host or ipaddress.ip_address(host).is_link_local
     except ValueError:
@@ -21,7 +21,7 @@ def is_link_local(host: str) -> bool:
 
 
 def is_here(address: str, host: str, port: int) -> bool:
-    """Whether an address on this machine is the one listened on, however it is spelt."""
+    """Return whether ``address`` is a loopback spelling of the listen address ``host:port``."""
     where, number = split_address(address)
     if number != port:
         return False
@@ -30,7 +30,7 @@ def is_here(address: str, host: str, port: int) -> bool:
 
 
 def _loopbacks(host: str) -> set[str]:
-    """Which of this machine's own addresses a host means; none if it is another's."""
+    """Return the loopback addresses that a host stands for; empty for any other host."""
     if not is_loopback(host):
         return set()
     try:
@@ -40,44 +40,44 @@ def _loopbacks(host: str) -> set[str]:
 
 
 def doubt(address: str, settings: Settings) -> str:
-    """Say why others may not reach this node at an address it gives them; nothing if they may.
+    """Return a warning if other machines may not reach the advertised ``address``, otherwise "".
 
-    Loopback is right where all are on one machine, as in the first steps of everybody. It is
-    doubted only where this node listens for others, or has peers elsewhere.
+    Loopback is correct for a cluster on one machine, so it causes a warning only if the node
+    listens on another interface or has remote peers.
     """
     host, _ = split_address(address)
     if is_link_local(host):
-        return f"{host} is link-local: other machines may not be able to dial it; give one they can"
+        return f"{host} is link-local and may be unreachable for peers; use a routable address"
     expected = (settings.host, *(split_address(peer)[0] for peer in settings.peers))
     if not is_loopback(host) or all(map(is_loopback, expected)):
         return ""
-    advice = "--host and --advertise" if is_loopback(settings.host) else "the address others dial"
+    advice = "--host and --advertise" if is_loopback(settings.host) else "a routable address"
     return (
-        f"no other machine can reach this node at {address}; give {advice}, "
-        "unless all of them are this one"
+        f"other machines cannot reach this node at {address}; specify {advice}, "
+        "unless all nodes run on this machine"
     )
 
 
 def doubt_of_listening(listens_on: str, settings: Settings) -> str:
-    """Say why others may not get through to a node, though the address they are given is fine.
+    """Return a warning if the node listens on loopback but advertises another address.
 
-    A host's own name often means 127.0.1.1 on that host (Debian writes so to /etc/hosts). So it is
-    the address in use that is looked at, not ``--host``.
+    This checks the bound address rather than ``--host``, because a machine's own name often
+    resolves to 127.0.1.1 (Debian's default /etc/hosts).
     """
     if not is_loopback(listens_on) or is_loopback(split_address(settings.address)[0]):
         return ""
     return (
-        f"others are told to dial {settings.address}, but this node listens on {listens_on}, "
-        "which they cannot reach; give --host 0.0.0.0, unless something passes it on"
+        f"this node advertises {settings.address} but listens on {listens_on}, which other "
+        "machines cannot reach; use --host 0.0.0.0, unless a proxy forwards the traffic"
     )
 
 
 def danger_of_listening(listens_on: str, settings: Settings) -> str:
-    """Say what it means that others can reach a node that asks nobody who they are."""
+    """Return a warning if other machines can reach the node and authentication is off."""
     if settings.credentials is not None or is_loopback(listens_on):
         return ""
     ports = f"port {settings.http_port} or {settings.port}"
     return (
-        f"open to everybody: whoever reaches {ports} can read, change and delete all data; "
-        "--secure says who may do what (anchor.pyz help security)"
+        f"authentication is disabled: anyone who can reach {ports} can read, change and delete "
+        "all data; use --secure to restrict access (anchor.pyz help security)"
     )

@@ -1,4 +1,4 @@
-"""How many front processes a node has, where nobody says."""
+"""Chooses the number of front-end processes when ``--workers`` is not set."""
 
 from __future__ import annotations
 
@@ -10,23 +10,23 @@ from anchor.system.cgroup_limits import core_count, memory_bytes
 if TYPE_CHECKING:
     from anchor.settings import Settings
 
-_LEAST_CORES = 4  # with fewer, they would take from each other what they need
+_LEAST_CORES = 4  # with fewer, the processes would compete for CPU
 _MOST = 4
-_MEMORY_EACH_BYTES = 512 << 20  # so that what they take of it does not matter
+_MEMORY_EACH_BYTES = 512 << 20  # enough that a front-end process's memory is negligible
 
 
 def workers_of(node: Settings, nodes: int = 1) -> int:
-    """Give how many a node has that shares this machine with others: so many in all."""
+    """Return a node's front-end process count when ``nodes`` nodes share this machine."""
     return as_many_as_make_sense(nodes) if node.workers is None else node.workers
 
 
 def as_many_as_make_sense(nodes: int, platform: str = sys.platform) -> int:
-    """Give how many are for each of so many nodes on this machine."""
+    """Return the default front-end processes per node when ``nodes`` nodes share this machine."""
     if platform != "linux":
         return 0
     return min(workers_for(core_count() // nodes), memory_bytes() // nodes // _MEMORY_EACH_BYTES)
 
 
 def workers_for(cores: int) -> int:
-    """Give how many are for a node with so many cores, and memory enough: half as many."""
+    """Return the default for a node with ``cores`` cores and enough memory: half, at most 4."""
     return 0 if cores < _LEAST_CORES else min(cores // 2, _MOST)

@@ -1,10 +1,11 @@
-"""How options are read from flags, environment and file.
+"""Reads option values from flags, environment variables and the TOML file.
 
-Reading never stops at a mistake: it collects them, so that all are told at once. Each reader
-yields :class:`Given` values and appends to a list of problems, each problem one line that names
-the flag, variable or key at fault. Flags are read first, then the environment, then the file:
-each is told what has been ``decided`` and passes over the rest, which may be as wrong as it
-likes. Nothing here touches sockets, threads or logging: this runs before gevent patches them.
+The readers do not stop at an error, so that the user sees all errors at once. Each returns
+:class:`OptionValue` objects and appends to ``problems`` one line per error, naming the flag,
+variable or key. Flags are read first, then the environment, then the file. A reader skips the
+options in ``decided``, so an invalid value that is overridden causes no error.
+
+This module runs before gevent's monkey-patching, so it must not use sockets, threads or logging.
 """
 
 from __future__ import annotations
@@ -36,10 +37,10 @@ if TYPE_CHECKING:
 
 @frozen
 class Given:
-    """A value somebody gave, and in which words: ``label`` names the source for messages.
+    """A parsed value. ``label`` names its source in messages, such as ``--port 7001``.
 
-    The value is None where it could not be used; that has been said already. ``doubt`` is not
-    empty where the value looks like a slip; it is worth a warning if this value wins.
+    ``value`` is None if the text was invalid, which has already been reported. ``warning`` is shown
+    if the value takes effect.
     """
 
     value: object
@@ -49,7 +50,7 @@ class Given:
 
 @frozen
 class Flags:
-    """A command line taken apart: options, switches (flags without a value), the rest."""
+    """A parsed command line. Switches are flags without a value."""
 
     options: dict[str, Given]
     switches: frozenset[str]
@@ -64,27 +65,27 @@ def read_flags(
     problems: list[str],
     elsewhere: Mapping[str, str] = MappingProxyType({}),
 ) -> Flags:
-    """Take a command line apart. A list may be given piecemeal, anything else one value.
+    """Parse a command line. Only list options may be repeated with different values.
 
-    ``elsewhere`` says of flags that are none here where they belong.
+    ``misplaced`` maps flags that belong to another subcommand to their error message.
     """
     table = {option.flag: option for option in options}
     words = _sort_words(arguments, table, frozenset(switches))
     problems += [
         f"{name}: {elsewhere[name]}"
         if name in elsewhere
-        else f"{printable(name, 60)}: no such flag{_did_you_mean(name, words.known)}"
+        else f"{printable(name, 60)}: unknown flag{_did_you_mean(name, words.known)}"
         for name in words.unknown
     ]
     given: dict[str, Given] = {}
     for flag, texts in words.texts.items():
         option = table[flag]
         if not texts:
-            problems.append(f"{flag}: needs a value: {flag} {option.metavar}")
+            problems.append(f"{flag}: requires a value: {flag} {option.metavar}")
             given[option.name] = Given(None, flag)
             continue
         if len(set(texts)) > 1 and option.accepts != "list":
-            problems.append(f"{flag}: given {len(texts)} times; give it once")
+            problems.append(f"{flag}: specified {len(texts)} times; specify it once")
         text = ",".join(texts) if option.accepts == "list" else texts[-1]
         _accept(given, option, text, f"{flag} {_quoted(text)}", problems)
     unknown = tuple(name for name in words.unknown if name not in elsewhere)
@@ -93,7 +94,7 @@ def read_flags(
 
 @dataclass(slots=True)
 class _Words:
-    """The words of a command line by what they are; flags with the texts given to each."""
+    """The arguments by kind. ``texts`` maps each flag to its unparsed values."""
 
     known: list[str]
     texts: dict[str, list[str]] = field(default_factory=dict)
@@ -127,7 +128,7 @@ def _sort_words(
         elif argument.startswith("-") and argument != "-":
             words.unknown.append(name)
             if not equals and next_is_text:
-                rest.pop(0)  # its value, it seems: not worth a second complaint
+                rest.pop(0)  # probably the unknown flag's value; avoid a second error
         else:
             words.positionals.append(argument)
     return words
@@ -139,7 +140,7 @@ def read_environment(
     problems: list[str],
     decided: Container[str] = (),
 ) -> dict[str, Given]:
-    """Read the ``ANCHOR_*`` variables. An empty one counts as not set."""
+    """Read the ``ANCHOR_*`` variables. An empty variable counts as unset."""
     given: dict[str, Given] = {}
     for option in options:
         text = environ.get(option.variable, "")
@@ -150,9 +151,9 @@ def read_environment(
     return given
 
 
-# For a Service called "anchor" or "anchor-http", Kubernetes sets these in every container, as
-# Docker does for its links: ANCHOR_SERVICE_HOST=10.0.0.1, ANCHOR_PORT=tcp://10.0.0.1:8001,
-# ANCHOR_HTTP_PORT_8001_TCP_ADDR=10.0.0.1 ... They say where others are, and tell us nothing.
+# For a Service named "anchor" or "anchor-http", Kubernetes injects variables like these into every
+# container, as Docker does for links: ANCHOR_SERVICE_HOST=10.0.0.1,
+# ANCHOR_PORT=tcp://10.0.0.1:8001, ANCHOR_HTTP_PORT_8001_TCP_ADDR=10.0.0.1. They are not options.
 _LINK_NAME = re.compile(
     r"ANCHOR_(\w+_)?(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_[0-9]+_(TCP|UDP|SCTP)(_[A-Z]+)?)"
 )
@@ -164,12 +165,12 @@ def _is_link(name: str, text: str) -> bool:
 
 
 def unknown_variables(environ: Mapping[str, str]) -> list[str]:
-    """Warnings about ``ANCHOR_*`` variables that mean nothing, perhaps misspelt."""
+    """Return warnings about unknown, possibly misspelled ``ANCHOR_*`` variables."""
     options = (*NODE_OPTIONS, *VERB_OPTIONS, *DASHBOARD_OPTIONS)
     known = [option.variable for option in options]
     ours = {*known, SUPERVISED_VARIABLE, *WATCH_VARIABLES, LOCK_TOKEN, TOKEN, failpoints.VARIABLE}
     warnings = [
-        f"{printable(name, 60)}: no such variable, ignored{_did_you_mean(name, known)}"
+        f"{printable(name, 60)}: unknown variable, ignored{_did_you_mean(name, known)}"
         for name, text in sorted(environ.items())
         if name.startswith("ANCHOR_") and name not in ours and not _is_link(name, text)
     ]
@@ -181,28 +182,29 @@ def unknown_variables(environ: Mapping[str, str]) -> list[str]:
 def read_file(
     path: Path, options: Iterable[Option], problems: list[str], decided: Container[str] = ()
 ) -> dict[str, Given] | None:
-    """Read a TOML file; None if it is unreadable. An empty string or list counts as not set.
+    """Read a TOML file; return None if it cannot be read or parsed.
 
-    Its keys are the flags' names, or the variables', in any case and with ``-`` or ``_``.
+    Keys are flag or variable names, case-insensitive, with ``-`` or ``_``. An empty string or list
+    counts as unset.
     """
-    import tomllib  # noqa: PLC0415 - few have a file, and every verb would load this
+    import tomllib  # noqa: PLC0415 - rarely needed; keeps start-up fast
 
     shown = printable(str(path), 80)
     try:
         content = path.read_bytes()
     except OSError as error:
-        problems.append(f"--config {shown}: cannot be read: {error.strerror or error}")
+        problems.append(f"--config {shown}: cannot read the file: {error.strerror or error}")
         return None
     try:
-        # A byte order mark, or a comment in another encoding, says nothing about a node.
+        # Tolerate a byte order mark, and comments in another encoding.
         table = tomllib.loads(content.decode("utf-8-sig", "surrogateescape"))
     except (ValueError, RecursionError) as error:
-        from anchor.cli.config.toml_hints import cure_of  # noqa: PLC0415 - only mistakes pay for it
+        from anchor.cli.config.toml_hints import cure_of  # noqa: PLC0415 - only needed on errors
 
-        why = str(error).replace("Cannot overwrite a value", "a key is there twice")
+        why = str(error).replace("Cannot overwrite a value", "duplicate key")
         cure = cure_of(content, why)
         said = printable(why, 200) + (f"; {printable(cure, 200)}" if cure else "")
-        problems.append(f"--config {shown}: is not TOML: {said}")
+        problems.append(f"--config {shown}: invalid TOML: {said}")
         return None
     known = {option.name: option for option in options if option.name != "config"}
     given: dict[str, Given] = {}
@@ -220,14 +222,14 @@ def read_file(
             before = given.get(name)
             _accept(given, option, text, f"{where} = {_quoted(text)}", problems)
             if before is not None and before.value != given[name].value:
-                problems.append(f"{where}: given twice, as different things; give it once")
+                problems.append(f"{where}: set twice with different values; set it once")
     return given
 
 
 def _no_such_setting(name: str, value: object, known: Mapping[str, Option]) -> str:
     if isinstance(value, dict):
-        return "no such setting; the settings of this file stand above all [sections]"
-    return f"no such setting{_did_you_mean(name, list(known))}"
+        return "unknown setting; put settings at the top level, not in a [section]"
+    return f"unknown setting{_did_you_mean(name, list(known))}"
 
 
 _TOML_TYPES = {
@@ -239,7 +241,7 @@ _TOML_TYPES = {
 
 
 def _toml_text(option: Option, value: object) -> str | None:
-    """Give the value as it would stand on the command line; None if it is of another type."""
+    """Convert a TOML value to its command-line form; return None if it has the wrong type."""
     if isinstance(value, str):
         return value
     if option.accepts == "number" and isinstance(value, int | float) and value is not True:
@@ -263,11 +265,10 @@ def _accept(
 
 
 def _bare(option: Option, text: str) -> str:
-    """Take off the blanks and quotes around a value.
+    """Strip surrounding whitespace and quotes from a value.
 
-    They are there where a file of variables was written for a shell and read by something else:
-    ``docker --env-file`` keeps quotes, and the ends of Windows' lines. The data directory is taken
-    as it is: somebody's data may be there.
+    ``docker --env-file`` keeps shell quotes and Windows line endings. ``--dir`` is not stripped,
+    because data may already exist at the literal path.
     """
     if option.name == "dir":
         return text
@@ -276,13 +277,13 @@ def _bare(option: Option, text: str) -> str:
 
 
 def _quoted(text: str) -> str:
-    """Show text in a message as it may be typed; quotes only where they help the eye."""
+    """Format a value for a message, quoting it if it is empty or contains a space."""
     shown = printable(text, 80)
     return f"'{shown}'" if not shown or " " in shown else shown
 
 
 def _did_you_mean(word: str, known: Sequence[str]) -> str:
-    import difflib  # noqa: PLC0415 - only mistakes pay for it
+    import difflib  # noqa: PLC0415 - only needed on errors
 
     close = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
     return f"; did you mean {close[0]}?" if close else ""

@@ -1,6 +1,6 @@
-"""The tables of options: flags, variables in the environment, keys of a file.
+"""The option tables. An option is a flag, an environment variable and a TOML key.
 
-Nothing here touches sockets, threads or logging: this runs before gevent patches them.
+This module runs before gevent's monkey-patching, so it must not use sockets, threads or logging.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ if TYPE_CHECKING:
 
 @frozen
 class Option:
-    """One thing that can be told: ``--name``, ``ANCHOR_NAME``, ``name`` in the file.
+    """An option: ``--name``, ``ANCHOR_NAME``, or ``name`` in the configuration file.
 
-    ``accepts`` says which TOML types besides a string are meant: "number", "list", "switch" (a
-    boolean) or neither. A switch needs no value as a flag. ``doubt`` says of a good value why it
-    looks like a slip all the same; as a rule, nothing.
+    ``accepts`` names the TOML type that is allowed besides a string: "number", "list", "switch" (a
+    boolean, and a flag without a value) or "text" (none). ``warning_for`` returns a warning for a
+    value that is valid but probably unintended, and otherwise "".
     """
 
     name: str
@@ -34,229 +34,235 @@ class Option:
 
     @property
     def is_switch(self) -> bool:
-        """Whether the flag stands alone, without a value."""
+        """Whether the flag takes no value."""
         return self.accepts == "switch"
 
     @property
     def flag(self) -> str:
-        """The option on the command line."""
+        """The command-line flag."""
         return f"--{self.name}"
 
     @property
     def variable(self) -> str:
-        """The option in the environment."""
+        """The name of the environment variable."""
         return "ANCHOR_" + self.name.upper().replace("-", "_")
 
 
-_NODE, _NETWORK, _SECURITY = "A node", "Network", "Security"
-_TIMING, _BACKUPS, _OTHER = "Timing and limits", "Backups", "Logs and files"
+_NODE, _NETWORK, _SECURITY = "Node", "Network", "Security"
+_TIMING, _BACKUPS, _OTHER = "Timeouts and limits", "Backups", "Logging and configuration"
+_CLIENT = "Client options"
 
 NODE_OPTIONS: tuple[Option, ...] = (
-    Option("id", "NAME", value_types.node_id, _NODE, "this node's name, unique in its cluster"),
+    Option("id", "NAME", value_types.node_id, _NODE, "this node's ID, unique in its cluster"),
     Option("port", "PORT", value_types.port, _NODE,
-           "for the other nodes (default 7001)", "number"),
+           "port for peer traffic (default 7001)", "number"),
     Option("http-port", "PORT", value_types.port, _NODE,
-           "for clients: HTTP (default: --port plus 1000)", "number"),
+           "port for clients: HTTP and the etcd API (default: --port plus 1000)", "number"),
     Option("dir", "PATH", value_types.directory, _NODE,
-           "where the data lives (default ./data/NAME)", doubt=value_types.doubt_path),
+           "data directory (default ./data/NAME)", doubt=value_types.doubt_path),
     Option("peers", "HOST:PORT,...", value_types.addresses, _NODE,
-           "the other nodes of its cluster; without any it founds one by itself", "list"),
+           "peer addresses of the cluster to join; without them, a new node bootstraps a "
+           "single-node cluster", "list"),
     Option("bootstrap-expect", "N", value_types.whole_number(1, 9), _NODE,
-           "found one cluster together, once the N nodes that --peers names are there",
-           "number"),
+           "bootstrap a new cluster once the N nodes listed in --peers are running", "number"),
     Option("learner", "", value_types.yes_or_no, _NODE,
-           "join without a vote, and stay so", "switch"),
+           "join as a permanent non-voting member", "switch"),
     Option("replace", "", value_types.yes_or_no, _NODE,
-           "take the place of the member of this --id, whose data is lost", "switch"),
+           "replace the member with this --id, whose data was lost", "switch"),
     Option("replace-lost", "", value_types.yes_or_no, _NODE,
-           "do that by itself where the data is gone: while all others are up, and nothing of it "
-           "is lost", "switch"),
+           "replace it automatically if the data is missing, provided that all other members are "
+           "up and no write would be lost", "switch"),
     Option("cluster", "N", value_types.whole_number(2, 9), _NODE,
-           "run N nodes at once on this machine, 2 to 9, to try things out", "number"),
+           "run a local test cluster of N nodes (2 to 9)", "number"),
     Option("tui", "", value_types.yes_or_no, _NODE,
-           "show the dashboard in front of it, and write its log to a file", "switch"),
+           "show the dashboard, and write the log to a file", "switch"),
     Option("host", "HOST", value_types.host, _NETWORK,
-           "the interface to listen on (default 127.0.0.1)"),
+           "address to listen on (default 127.0.0.1)"),
     Option("advertise", "HOST[:PORT]", value_types.advertised, _NETWORK,
-           "the address other nodes dial (default: --host and --port; needed with 0.0.0.0 or ::)"),
+           "address that peers connect to (default: --host and --port; required if --host is "
+           "0.0.0.0 or ::)"),
     Option("http-advertise", "HOST[:PORT]", value_types.advertised, _NETWORK,
-           "the address clients are told (default: --advertise's host and --http-port)"),
+           "address advertised to clients (default: the host of --advertise, and --http-port)"),
     Option("secure", "DIR", value_types.directory, _SECURITY,
-           "encrypt, with the certificates in this folder, which secure new has made"),
+           "enable TLS and authentication, with the node's directory from 'secure new'"),
     Option("tls-cert", "FILE", value_types.directory, _SECURITY,
-           "a certificate from elsewhere, in PEM; nodes need the name urn:anchor:node:ID in it"),
-    Option("tls-key", "FILE", value_types.directory, _SECURITY, "its key"),
+           "node certificate from your own CA (PEM); it must contain the name urn:anchor:node:ID"),
+    Option("tls-key", "FILE", value_types.directory, _SECURITY, "private key for --tls-cert"),
     Option("tls-ca", "FILE", value_types.directory, _SECURITY,
-           "the authority that vouches for nodes and users"),
+           "CA certificate for verifying nodes and users"),
     Option("secure-mode", "MODE", value_types.one_of("strict", "permissive"), _SECURITY,
-           "permissive takes connections that are not encrypted too, while a cluster becomes "
-           "secure (default strict)"),
+           "strict or permissive; permissive also accepts plaintext connections while you "
+           "migrate a cluster to TLS (default strict)"),
     Option("allow-origin", "URL,...", value_types.origins, _SECURITY,
-           "web pages that may use it from a browser, like https://tools.example.com; and names by "
-           "which browsers may call it", "list"),
+           "origins allowed to send browser requests (CORS), such as https://tools.example.com; "
+           "browsers may also address the node by these host names", "list"),
     Option("election-timeout", "TIME", value_types.milliseconds(50, 600_000), _TIMING,
-           "silence after which a new leader is sought (default 1s); the same on all nodes",
-           "number", value_types.doubt_number(range(100), "ms", "s")),
+           "time without a heartbeat before a follower starts an election (default 1s); use the "
+           "same value on all nodes", "number", value_types.doubt_number(range(100), "ms", "s")),
     Option("heartbeat", "TIME", value_types.milliseconds(10, 60_000), _TIMING,
-           "how often the leader makes itself heard (default 200ms)", "number",
+           "interval between the leader's heartbeats (default 200ms)", "number",
            value_types.doubt_number(range(50), "ms", "s")),
     Option("request-timeout", "TIME", value_types.milliseconds(10, 600_000), _TIMING,
-           "how long a client's request may wait, for a leader too (default 5s)", "number",
+           "timeout for a client request, including the wait for a leader (default 5s)", "number",
            value_types.doubt_number(range(400), "ms", "s")),
     Option("max-value-bytes", "SIZE", value_types.byte_count(1, MAX_VALUE_BYTES_LIMIT), _TIMING,
-           "the largest value taken (default 1.5MiB, at most 3MiB)", "number",
+           "maximum value size (default 1.5MiB, at most 3MiB)", "number",
            value_types.doubt_number(range(1, 4), "B", "MiB")),
     Option("max-sessions", "N", value_types.whole_number(1, 100_000), _TIMING,
-           "sessions of clients; over it the one unused for longest ends (default 10000)",
-           "number"),
+           "maximum number of client sessions; beyond it, the least recently used one is evicted "
+           "(default 10000)", "number"),
     Option("snapshot-entries", "N", value_types.whole_number(10, 100_000_000), _TIMING,
-           "entries of log after which a snapshot takes their place (default 10000)", "number"),
+           "snapshot and compact the Raft log after this many entries (default 10000)", "number"),
     Option("snapshot-bytes", "SIZE", value_types.byte_count(64 << 10, 1 << 40), _TIMING,
-           "bytes of log after which a snapshot takes their place (default 64MiB)", "number"),
+           "snapshot and compact the Raft log after this many bytes (default 64MiB)", "number"),
     Option("snapshot-rate", "SIZE", value_types.byte_rate(128 << 10, 1 << 40), _TIMING,
-           "bytes a second of snapshots sent to other nodes (default 0: no limit)", "number"),
+           "rate limit for sending snapshots to peers, per second (default 0: no limit)", "number"),
     Option("quota-bytes", "SIZE", value_types.byte_count(0, 1 << 60), _TIMING,
-           "how much the data may take; deletions go through beyond it (default 0: no limit)",
+           "storage quota; deletes still succeed when it is exceeded (default 0: no limit)",
            "number", value_types.doubt_number(range(1, 10_000), "B", "GiB")),
     Option("workers", "N", value_types.whole_number(0, 64), _TIMING,
-           "processes that take in clients' requests besides the node's own (default: up to 4, by "
-           "cores and memory)", "number"),
+           "front-end processes that serve clients in addition to the main process (default: 0 "
+           "to 4, depending on cores and memory)", "number"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
-           "how long what was changed can be read and followed, and 10000 changes at least "
-           "(default 10m)", "number", value_types.doubt_number(range(100_000), "ms", "s")),
+           "how long old revisions stay available to reads and watches; at least 10000 changes "
+           "are kept (default 10m)", "number", value_types.doubt_number(range(100_000), "ms", "s")),
     Option("history-bytes", "SIZE", value_types.byte_count(1 << 20, 1 << 40), _TIMING,
-           "how much of that is kept at most (default 1GiB)", "number"),
+           "maximum size of that MVCC history (default 1GiB)", "number"),
     Option("remove-dead-after", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
-           "take out members that nobody has heard of for so long, like 24h (default: never)",
+           "remove members that have been unreachable this long, such as 24h (default: never)",
            "number", value_types.doubt_number(range(100_000), "ms", "h")),
-    Option("stay-at-protocol", "N", value_types.whole_number(OLDEST_PROTOCOL, NEWEST_PROTOCOL), _TIMING,
-           "speak no newer protocol, so that one can go back to the version before", "number"),
+    Option("stay-at-protocol", "N", value_types.whole_number(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
+           _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number"),
     Option("backup-to", "DIR", value_types.directory, _BACKUPS,
-           "back up all data to this folder, on one node of the cluster at a time"),
+           "write scheduled backups to this directory; each is taken by one node of the cluster"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
-           "how often (default 6h)", "number", value_types.doubt_number(range(100_000), "ms", "h")),
+           "interval between backups (default 6h)", "number",
+           value_types.doubt_number(range(100_000), "ms", "h")),
     Option("backup-keep", "N", value_types.whole_number(1, 100_000), _BACKUPS,
-           "how many of them stay (default 28)", "number"),
+           "number of backups to keep (default 28)", "number"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
-           "what to run after each, with the file's path as its last word"),
+           "command to run after each backup, with the file's path as its last argument"),
     Option("log-level", "LEVEL", value_types.one_of("debug", "info", "warning", "error"), _OTHER,
            "debug, info, warning or error (default info)"),
     Option("log-format", "FORMAT", value_types.one_of("auto", "text", "json"), _OTHER,
-           "text, json or auto: text on a terminal, else json (default auto)"),
+           "text, json or auto: text on a terminal, otherwise json (default auto)"),
     Option("config", "FILE", value_types.directory, _OTHER,
-           'read options from this TOML file: port = 9001, peers = ["a:9001"] ...'),
+           'read options from this TOML file: port = 7001, peers = ["a:7001"] ...'),
 )  # fmt: skip
 
-# Also of the dashboard. ANCHOR_TOKEN is a token itself: on a command line all could read it.
+# Shared with the dashboard. ANCHOR_TOKEN has no flag, because other users can read command lines.
 CLIENT_OPTIONS: tuple[Option, ...] = (
-    Option("endpoints", "HOST:PORT,...", value_types.endpoints, "Verbs",
-           "HTTP addresses of nodes, tried in turn; https:// may begin each (default "
+    Option("endpoints", "HOST:PORT,...", value_types.endpoints, _CLIENT,
+           "client addresses of the nodes, tried in order; prefix https:// for TLS (default "
            "localhost:8001)", "list"),
-    Option("ca", "FILE", value_types.directory, "Verbs",
-           "the authority that vouches for the nodes (default: that of the last secure new)"),
-    Option("token-file", "FILE", value_types.directory, "Verbs",
-           "has the token that says who asks (default: the administrator's, from there too)"),
-    Option("cert", "FILE", value_types.directory, "Verbs", "a certificate that says who asks"),
-    Option("key", "FILE", value_types.directory, "Verbs", "its key"),
+    Option("ca", "FILE", value_types.directory, _CLIENT,
+           "CA certificate for verifying the nodes (default: from the last 'secure new')"),
+    Option("token-file", "FILE", value_types.directory, _CLIENT,
+           "file with the authentication token (default: the administrator token from the last "
+           "'secure new')"),
+    Option("cert", "FILE", value_types.directory, _CLIENT, "client certificate for mutual TLS"),
+    Option("key", "FILE", value_types.directory, _CLIENT, "private key for --cert"),
 )  # fmt: skip
 
 VERB_OPTIONS: tuple[Option, ...] = (
     *CLIENT_OPTIONS,
-    Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, plain_unit_ms=1000), "Verbs",
-           "how long to try, like 500ms or 3s; a plain number is seconds (default 10s; 35s for "
-           "changes of the members)"),
-    Option("consistency", "LEVEL", value_types.one_of("linearizable", "lease", "stale"), "Verbs",
-           "of get, ls and export: linearizable, lease or stale (default linearizable)"),
+    Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, plain_unit_ms=1000), _CLIENT,
+           "timeout including retries, such as 500ms or 3s; a number without a unit is seconds "
+           "(default 10s; 35s for membership changes)"),
+    Option("consistency", "LEVEL", value_types.one_of("linearizable", "lease", "stale"), _CLIENT,
+           "read consistency: linearizable, lease or stale (default linearizable)"),
 )  # fmt: skip
 
-# Of the verb ready.
+# For ``ready``.
 WAIT_OPTION = Option(
-    "wait", "TIME", value_types.milliseconds(0, 86_400_000, plain_unit_ms=1000), "Verbs",
-    "how long to wait for it, like 30s (default: not at all)",
+    "wait", "TIME", value_types.milliseconds(0, 86_400_000, plain_unit_ms=1000), _CLIENT,
+    "how long to wait for readiness, such as 30s (default: do not wait)",
 )  # fmt: skip
 
-# Of the verbs lock and elect, and the second one of put.
-LOCK_WAIT_OPTION = Option(
-    "wait", "TIME", value_types.milliseconds(0, 86_400_000, plain_unit_ms=1000), "Verbs",
-    "how long to wait for others, like 1m (default: as long as it takes)",
-)  # fmt: skip
+# For ``put``.
 TTL_OPTION = Option(
-    "ttl", "TIME", value_types.milliseconds(1000, 31_536_000_000, plain_unit_ms=1000), "Verbs",
-    "it ends so long after it was written last, like 15s (default: it stays)",
+    "ttl", "TIME", value_types.milliseconds(1000, 31_536_000_000, plain_unit_ms=1000), _CLIENT,
+    "expire the key this long after the write, such as 15s (default: never)",
+)  # fmt: skip
+
+# For ``lock`` and ``elect``.
+LOCK_WAIT_OPTION = Option(
+    "wait", "TIME", value_types.milliseconds(0, 86_400_000, plain_unit_ms=1000), _CLIENT,
+    "how long to wait for other holders, such as 1m (default: no limit)",
 )  # fmt: skip
 LOCK_TTL_OPTION = Option(
-    "ttl", "TIME", value_types.milliseconds(1000, 86_400_000, plain_unit_ms=1000), "Verbs",
-    "how long after the death of a holder others have to wait (default 15s)",
+    "ttl", "TIME", value_types.milliseconds(1000, 86_400_000, plain_unit_ms=1000), _CLIENT,
+    "session TTL: how long others wait after the holder dies (default 15s)",
 )  # fmt: skip
 VALUE_OPTION = Option(
-    "value", "TEXT", str, "Verbs", "who this is, for others to see (default: process and host)",
+    "value", "TEXT", str, _CLIENT,
+    "identifies the holder to other clients (default: process ID and host name)",
 )  # fmt: skip
 
-# Of the verbs get, ls and export.
+# For ``get``, ``ls`` and ``export``.
 REVISION_OPTION = Option(
-    "revision", "N", value_types.revision, "Verbs", "as it was at this revision",
+    "revision", "N", value_types.revision, _CLIENT, "read at this revision (default: the latest)",
 )  # fmt: skip
 
-# Of the verb watch.
+# For ``watch``.
 SINCE_OPTION = Option(
-    "since", "N", value_types.revision, "Verbs",
-    "every change after this revision (default: from now on)",
+    "since", "N", value_types.revision, _CLIENT,
+    "start after this revision (default: the current one)",
 )  # fmt: skip
 
-# Of token new, user grant and user revoke.
+# For ``token new``, ``user grant`` and ``user revoke``.
 GRANT_OPTIONS: tuple[Option, ...] = (
-    Option("read", "PREFIX,...", value_types.keys, "Verbs",
-           "the right to read the keys that begin so; '' is all of them", "list"),
-    Option("write", "PREFIX,...", value_types.keys, "Verbs",
-           "the right to write and delete the keys that begin so", "list"),
-    Option("read-key", "KEY,...", value_types.keys, "Verbs", "the right to read a single key", "list"),
-    Option("write-key", "KEY,...", value_types.keys, "Verbs", "the right to write a single key", "list"),
+    Option("read", "PREFIX,...", value_types.keys, _CLIENT,
+           "permission to read keys with this prefix; '' means all keys", "list"),
+    Option("write", "PREFIX,...", value_types.keys, _CLIENT,
+           "permission to write and delete keys with this prefix", "list"),
+    Option("read-key", "KEY,...", value_types.keys, _CLIENT, "permission to read this key", "list"),
+    Option("write-key", "KEY,...", value_types.keys, _CLIENT,
+           "permission to write this key", "list"),
 )  # fmt: skip
 
-# Of verbs: the file of a node, for where that serves clients. No variable: it is for nodes.
+# For subcommands, as a flag only: ANCHOR_CONFIG applies to nodes.
 NODE_FILE_OPTION = Option(
-    "config", "FILE", value_types.directory, "Verbs",
-    "ask the node that this TOML file is for, instead of --endpoints",
+    "config", "FILE", value_types.directory, _CLIENT,
+    "connect to the node configured in this TOML file, instead of --endpoints",
 )  # fmt: skip
 
-# Of the verb dashboard, and of a node with --tui.
+# For ``dashboard`` and for a node with --tui.
 DASHBOARD_OPTIONS: tuple[Option, ...] = (
     Option("theme", "NAME", value_types.one_of("dark", "light", "mono"), "Dashboard",
-           "colours for a dark or a light terminal, or mono for none (default dark; mono if "
-           "NO_COLOR is set)"),
-    Option("ascii", "", value_types.yes_or_no, "Dashboard", "draw with ASCII alone", "switch"),
-    Option("read-only", "", value_types.yes_or_no, "Dashboard", "let nothing be changed", "switch"),
+           "color theme: dark, light or mono (default dark; mono if NO_COLOR is set)"),
+    Option("ascii", "", value_types.yes_or_no, "Dashboard", "use only ASCII characters", "switch"),
+    Option("read-only", "", value_types.yes_or_no, "Dashboard", "disable all changes", "switch"),
 )  # fmt: skip
 
-# Of recover, beside --dir. They stand on the command line alone: no variable recovers a node.
+# For ``recover``, as flags only: an environment variable must not trigger a recovery.
 OFFLINE_OPTIONS: tuple[Option, ...] = (
     Option("members", "ID=HOST:PORT,...", value_types.members, "Recovery",
-           "of recover: all voters there shall be, this node among them; usually it alone",
-           "list"),
+           "the new set of voters, including this node; usually only this node", "list"),
 )  # fmt: skip
 OFFLINE_SWITCHES = ("--show", "--yes")
 
-# Of secure. These stand on the command line alone, too.
+# For ``secure``, as flags only.
 SECURE_OPTIONS: tuple[Option, ...] = (
-    Option("node", "ID=HOST,...", value_types.nodes_and_hosts, "Security",
-           "a node, and the addresses and names at which clients reach it", "list"),
-    Option("any-node", "HOST,...", value_types.certified_hosts, "Security",
-           "one certificate for all nodes, as the pods of a StatefulSet share a secret; "
-           "*.NAME is any host there", "list"),
-    Option("user", "NAME,...", value_types.user_names, "Security",
-           "of add: a user, who can prove with it who it is", "list"),
+    Option("node", "ID=HOST,...", value_types.nodes_and_hosts, _SECURITY,
+           "a node's ID, and the IP addresses and host names that clients use for it", "list"),
+    Option("any-node", "HOST,...", value_types.certified_hosts, _SECURITY,
+           "one certificate shared by all nodes, such as the pods of a StatefulSet; *.NAME is a "
+           "wildcard", "list"),
+    Option("user", "NAME,...", value_types.user_names, _SECURITY,
+           "with add: issue a client certificate for this user", "list"),
 )  # fmt: skip
 
-# Set by ``--cluster`` for its children (see anchor.cli.local_cluster); not for people, and no mistake.
+# Internal: ``--cluster`` sets it for its child processes (see anchor.cli.local_cluster).
 SUPERVISED_VARIABLE = "ANCHOR_SUPERVISED"
 
-# Set by the verb watch for the command that it runs, which may well run other verbs.
+# Set by ``watch`` for its command, which may run anchor itself and must not warn about them.
 WATCH_VARIABLES = (
     WATCH_KEY, WATCH_REVISION, WATCH_CHANGED,
 ) = "ANCHOR_WATCH_KEY", "ANCHOR_WATCH_REVISION", "ANCHOR_WATCH_CHANGED"  # fmt: skip
 
-# Set by the verbs lock and elect for theirs.
-LOCK_TOKEN = "ANCHOR_LOCK_TOKEN"  # noqa: S105 - no secret
+# Set by ``lock`` and ``elect`` for their command.
+LOCK_TOKEN = "ANCHOR_LOCK_TOKEN"  # noqa: S105 - a variable name
 
-# Clients read it themselves, so that no plan and no message has it.
-TOKEN = "ANCHOR_TOKEN"  # noqa: S105 - a name
+# The client library reads it directly, so that the token never appears in a plan or a message.
+TOKEN = "ANCHOR_TOKEN"  # noqa: S105 - a variable name

@@ -1,4 +1,4 @@
-"""What people write where TOML is wanted, and how it becomes that."""
+"""Suggests corrections for a configuration file that is not valid TOML."""
 
 from __future__ import annotations
 
@@ -6,27 +6,27 @@ import re
 
 from anchor.api.kv.format_hints import OLD_MAC, is_utf_16
 
-_UTF_16 = "it is UTF-16, as Windows writes it; save it as UTF-8"
-_JSON = 'it is JSON; a setting is written id = "node1", one a line'
-# What a line that cannot be read looks like, and what helps; the first that fits.
+_UTF_16 = "the file is UTF-16; save it as UTF-8"
+_JSON = 'the file is JSON; write one setting per line, such as id = "node1"'
+# Patterns for the line that failed to parse, with their hints. The first match wins.
 _CURES = (
-    ("[\u201c\u201d\u201e\u2018\u2019]", "these are typographic quotes; write \" or '"),
-    ("\u00a0", "there is a no-break space; type a blank in its place"),
-    ("^```|^//", "that line is no setting; leave it out"),
-    (r"\\", "a backslash is an escape; put the text in single quotes"),
-    (r"^[\w-]+\s*:", 'a setting is written with =, like id = "node1"'),
+    ("[\u201c\u201d\u201e\u2018\u2019]", "replace the typographic quotes with \" or '"),
+    ("\u00a0", "replace the no-break space with an ordinary space"),
+    ("^```|^//", "that line is not a setting; remove it"),
+    (r"\\", "a backslash starts an escape sequence; put the text in single quotes"),
+    (r"^[\w-]+\s*:", 'use = instead of a colon, such as id = "node1"'),
     (
         r"[\w-]+\s*=\s*([\"'])[^\"']*\1\s*,?\s*[\"']",
-        'several stand in a list: ["host1:7001", "host2:7001"]',
+        'put several values in a list: ["host1:7001", "host2:7001"]',
     ),
 )
 _BARE = re.compile(r"([\w-]+)\s*=\s*([^\"'\[{\s#][^\"'#]*?)\s*(?:#.*)?")
 _SWITCHES = {"yes": "true", "on": "true", "no": "false", "off": "false"}
-_SWITCHES |= {"true": "true", "false": "false"}  # in capitals
+_SWITCHES |= {"true": "true", "false": "false"}  # for True and FALSE; the lookup is in lower case
 
 
 def cure_of(content: bytes, complaint: str) -> str:
-    """Say what helps where a file is no TOML, for which the parser gave a line; or nothing."""
+    """Return a hint for the parser's error message, or "" if none applies."""
     if is_utf_16(content):
         return _UTF_16
     text = content.decode("utf-8-sig", "replace")
@@ -42,6 +42,6 @@ def cure_of(content: bytes, complaint: str) -> str:
 
 
 def _as_toml(value: str) -> str:
-    if re.fullmatch(r"0+[0-9]+", value):  # a number has no zero in front
+    if re.fullmatch(r"0+[0-9]+", value):  # TOML forbids leading zeros
         return value.lstrip("0")
     return _SWITCHES.get(value.lower()) or f'"{value}"'

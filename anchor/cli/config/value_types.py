@@ -1,7 +1,7 @@
-"""What people write, turned into what programs use: one function per kind of value.
+"""Parsers for option values, one per type.
 
-Each takes the raw text and raises ``ValueError`` with the reason, in words that fit behind the
-name of the flag, variable or key at fault.
+Each takes the raw text and raises ``ValueError`` with a message that the caller prefixes with the
+flag, variable or key.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from anchor.settings import is_wildcard, join_address, parse_host, parse_port, s
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-# Control characters, line and paragraph separators, bidirectional overrides, half surrogates:
-# whatever could forge a line, hide one, or fail to encode.
+# Characters that could forge or hide a log line, or fail to encode: control characters, line and
+# paragraph separators, bidirectional overrides and lone surrogates.
 _UNPRINTABLE = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 _ESCAPES = {"\n": r"\n", "\r": r"\r", "\t": r"\t"}
 
@@ -28,12 +28,15 @@ _MILLISECOND_UNITS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000}
 
 
 def no_doubt(_text: str) -> str:
-    """Say nothing: whatever was accepted is meant."""
+    """Return no warning; the default of ``Option.warning_for``."""
     return ""
 
 
 def doubt_number(numbers: range, unit: str, likely: str) -> Callable[[str], str]:
-    """Make a doubt of plain numbers which, without a unit, are surely not in the one we take."""
+    """Return a function that warns when a number without a unit is in ``numbers``.
+
+    Such a number is read as ``unit``, although the user probably meant ``likely_unit``.
+    """
 
     def doubt(text: str) -> str:
         match = re.fullmatch(r"([0-9]{1,9})(\.0*)?", text)
@@ -41,22 +44,22 @@ def doubt_number(numbers: range, unit: str, likely: str) -> Callable[[str], str]
             return ""
         number = match[1]
         return (
-            f"is {number}{unit}, as it has no unit; write {number}{likely} if that is meant, "
-            f"else {number}{unit}"
+            f"has no unit and is read as {number}{unit}; write {number}{likely} if you meant that, "
+            f"otherwise {number}{unit}"
         )
 
     return doubt
 
 
 def doubt_path(text: str) -> str:
-    """Doubt quotes and blanks around a path: they are part of it, which nobody sees."""
+    """Warn about whitespace or quotes around a path, which become part of it."""
     if text == text.strip() and text[0] not in "\"'":
         return ""
-    return "blanks and quotes around it are part of the path; leave them out unless that is meant"
+    return "the surrounding spaces or quotes are part of the path; remove them if unintended"
 
 
 def printable(text: str, limit: int | None = None) -> str:
-    """Text that stays on its line whatever was in it, cut to ``limit`` characters."""
+    """Escape control characters, and truncate the text to ``limit`` characters."""
     if limit is not None and len(text) > limit:
         text = text[: limit - 1] + "…"
     return _UNPRINTABLE.sub(_escaped, text)
@@ -73,37 +76,37 @@ def _escaped(match: re.Match[str]) -> str:
 
 
 def node_id(text: str) -> str:
-    """1 to 64 letters, digits, dots, dashes and underscores."""
+    """Validate a node ID: 1 to 64 letters, digits, dots, dashes and underscores."""
     if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", text):
-        raise ValueError("an id is 1 to 64 of the letters A-Z a-z, digits, '.', '_' and '-'")
+        raise ValueError("an ID must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-'")
     return text
 
 
 def port(text: str) -> int:
-    """Check a TCP port."""
+    """Parse a TCP port."""
     return parse_port(text)
 
 
 def host(text: str) -> str:
-    """Check a host to listen on."""
+    """Parse a host to listen on."""
     return parse_host(text)
 
 
 def address(text: str) -> str:
-    """``host:port`` in its normal form."""
+    """Parse and normalize ``host:port``."""
     return join_address(*split_address(text))
 
 
 def yes_or_no(text: str) -> bool:
-    """Read a switch, as the environment has it."""
+    """Parse a boolean: yes, true, 1, no, false or 0."""
     found = {"yes": True, "true": True, "1": True, "no": False, "false": False, "0": False}
     if text.lower() not in found:
-        raise ValueError("is either yes or no")
+        raise ValueError("must be yes or no")
     return found[text.lower()]
 
 
 def advertised(text: str) -> str:
-    """``host`` or ``host:port`` that others can dial; the port may be left out."""
+    """Parse an advertised ``host`` or ``host:port``. Wildcard addresses are rejected."""
     try:
         where, number = split_address(text)
     except ValueError:
@@ -112,12 +115,12 @@ def advertised(text: str) -> str:
             raise
         where, number = parse_host(text), 0
     if is_wildcard(where):
-        raise ValueError("nobody can dial every interface; name the one that others reach")
+        raise ValueError("cannot advertise a wildcard address; use one that others can connect to")
     return join_address(where, number) if number else where
 
 
 def addresses(text: str) -> tuple[str, ...]:
-    """Comma-separated addresses, each once, in order. Empty text is no address at all."""
+    """Parse comma-separated addresses, keeping their order and dropping duplicates."""
     found: dict[str, None] = {}
     for part in filter(None, (piece.strip() for piece in text.split(","))):
         try:
@@ -128,21 +131,21 @@ def addresses(text: str) -> tuple[str, ...]:
 
 
 def endpoints(text: str) -> tuple[str, ...]:
-    """Comma-separated ``host:port``, each perhaps written as a URL; at least one."""
+    """Parse one or more comma-separated ``host:port`` addresses or HTTP(S) URLs."""
     found: dict[str, None] = {}
     for piece in filter(None, map(str.strip, text.split(","))):
         scheme = next((each for each in ("http://", "https://") if piece.startswith(each)), "")
         bare = piece.removeprefix(scheme).removesuffix("/")
         if "://" in bare:
-            raise ValueError("only http and https are spoken; write HOST:PORT")
+            raise ValueError("only http and https are supported; use HOST:PORT")
         found |= dict.fromkeys(scheme + each for each in addresses(bare))
     if not found:
-        raise ValueError("names no endpoint; write HOST:PORT, several with commas between")
+        raise ValueError("no endpoint specified; use HOST:PORT, separated by commas")
     return tuple(found)
 
 
 def origins(text: str) -> tuple[str, ...]:
-    """Read comma-separated origins of web pages, as browsers write them (RFC 6454 §6.2)."""
+    """Parse comma-separated web origins into the form that browsers send (RFC 6454 §6.2)."""
     return tuple(
         dict.fromkeys(_origin(piece.strip()) for piece in text.split(",") if piece.strip())
     )
@@ -150,10 +153,10 @@ def origins(text: str) -> tuple[str, ...]:
 
 def _origin(text: str) -> str:
     if text == "*":
-        raise ValueError("any page could do anything then; name those that may")
+        raise ValueError("'*' would give every website full access; list the allowed origins")
     found = re.fullmatch(r"([a-z][a-z0-9+.-]*)://([^/?#@\s]+?)/?", text.lower())
     if found is None:
-        raise ValueError("a page's origin is written like https://tools.example.com, no more")
+        raise ValueError("expected an origin without a path, such as https://tools.example.com")
     scheme, where = found.groups()
     host_name, separator, number = where.rpartition(":")
     if not separator or where.endswith("]"):
@@ -165,17 +168,17 @@ def _origin(text: str) -> str:
 
 
 def members(text: str) -> dict[str, str]:
-    """Read comma-separated ``id=host:port``; gives id to address. Names all that is wrong."""
+    """Parse comma-separated ``id=host:port`` into addresses by ID, reporting all errors at once."""
     found: dict[str, str] = {}
     wrong: list[str] = []
     for part in filter(None, (piece.strip() for piece in text.split(","))):
         name, separator, where = part.partition("=")
         shown = printable(part, 80)
         if not separator:
-            wrong.append(f"{shown}: a member is written ID=HOST:PORT, like node1=localhost:9001")
+            wrong.append(f"{shown}: expected ID=HOST:PORT, such as node1=localhost:7001")
             continue
         if name in found:
-            wrong.append(f"{shown}: {name} is there twice")
+            wrong.append(f"{shown}: {name} is listed twice")
         try:
             found[node_id(name)] = address(where)
         except ValueError as error:
@@ -183,85 +186,85 @@ def members(text: str) -> dict[str, str]:
     if wrong:
         raise ValueError("; ".join(wrong))
     if not found:
-        raise ValueError("names no member; write ID=HOST:PORT, several with commas between")
+        raise ValueError("no member specified; use ID=HOST:PORT, separated by commas")
     return found
 
 
 def nodes_and_hosts(text: str) -> dict[str, tuple[str, ...]]:
-    """Read comma-separated ``id=host``; a host alone is one more of the node before it."""
+    """Parse comma-separated ``id=host``. A host without an ID belongs to the preceding node."""
     found: dict[str, list[str]] = {}
     hosts: list[str] | None = None
     for part in filter(None, (piece.strip() for piece in text.split(","))):
         name, separator, host_name = part.rpartition("=")
         if separator:
             if name in found:
-                raise ValueError(f"{name} is there twice")
+                raise ValueError(f"{name} is listed twice")
             hosts = found[node_id(name)] = []
         if hosts is None or not host_name:
-            raise ValueError("a node is written ID=HOST, like node1=10.0.0.1")
+            raise ValueError("expected ID=HOST, such as node1=10.0.0.1")
         hosts += certified_hosts(host_name)
     if not found:
-        raise ValueError("names no node; write ID=HOST, like node1=10.0.0.1")
+        raise ValueError("no node specified; use ID=HOST, such as node1=10.0.0.1")
     return {name: tuple(hosts) for name, hosts in found.items()}
 
 
 def certified_hosts(text: str) -> tuple[str, ...]:
-    """Read comma-separated hosts that a certificate holds for; ``*.`` may stand before a name."""
+    """Parse comma-separated host names for a certificate, allowing ``*.`` wildcards."""
     hosts = [piece.strip() for piece in text.split(",") if piece.strip()]
     for host_name in hosts:
         if re.fullmatch(r".*[^:]:[0-9]+", host_name):
-            raise ValueError("a certificate holds for every port; leave it out")
+            raise ValueError("a certificate is valid for all ports; remove the port")
     return tuple(parse_host(host_name.removeprefix("*.")) and host_name for host_name in hosts)
 
 
 def user_names(text: str) -> tuple[str, ...]:
-    """Read comma-separated names of users."""
+    """Parse comma-separated user names."""
     return tuple(node_id(piece.strip()) for piece in text.split(",") if piece.strip())
 
 
 def keys(text: str) -> tuple[str, ...]:
-    """Read comma-separated keys, or what keys begin with."""
+    """Parse comma-separated keys or prefixes."""
     return tuple(text.split(","))
 
 
 def command(text: str) -> tuple[str, ...]:
-    """Take a command apart as a shell would; no shell runs it."""
+    """Split a command into arguments by shell quoting rules. It is later run without a shell."""
     try:
         words = shlex.split(text)
     except ValueError as error:
-        raise ValueError(f"is no command: {str(error).lower()}") from None
+        raise ValueError(f"invalid command: {str(error).lower()}") from None
     if not words:
-        raise ValueError("is no command")
+        raise ValueError("the command is empty")
     return tuple(words)
 
 
 def directory(text: str) -> Path:
-    """Read a path; ``~`` is the home directory."""
+    """Parse a file or directory path, expanding ``~``."""
     if not text:
         raise ValueError("the path is empty")
     if "\0" in text:
-        raise ValueError("a path holds no NUL")
+        raise ValueError("a path cannot contain a NUL character")
     try:
         return Path(text).expanduser()
     except RuntimeError:
-        raise ValueError("cannot tell where '~' is; write the whole path") from None
+        raise ValueError("cannot expand '~'; use an absolute path") from None
 
 
 def milliseconds(low: int, high: int, plain_unit_ms: int = 1) -> Callable[[str], int]:
-    """Make a parser of durations between two bounds: ``250ms``, ``1.5s``, ``2m`` or a number."""
+    """Return a parser of durations (``250ms``, ``1.5s``, ``2m``) from ``low`` to ``high`` ms."""
 
     def parse(text: str) -> int:
         match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,6})?) ?(ms|s|m|h)?", text.strip())
         if not match:
-            plain = "1500" if plain_unit_ms == 1 else "3, which is seconds"
-            raise ValueError(f"a duration is written like 1500ms, 1.5s or {plain}")
+            plain = "1500 (milliseconds)" if plain_unit_ms == 1 else "3 (seconds)"
+            raise ValueError(f"expected a duration such as 1500ms, 1.5s or {plain}")
         unit = _MILLISECOND_UNITS[match[2]] if match[2] else plain_unit_ms
         exact = Decimal(match[1]) * unit
         if not low <= exact <= high or exact != int(exact):
             why = f"must be whole milliseconds from {_duration(low)} to {_duration(high)}"
             other = "s" if plain_unit_ms == 1 else "ms"
             if not match[2] and low <= Decimal(match[1]) * _MILLISECOND_UNITS[other] <= high:
-                why += f"; perhaps {match[1]}{other} is meant"
+                why += f"; did you mean {match[1]}{other}?"
             raise ValueError(why)
         return int(exact)
 
@@ -269,18 +272,18 @@ def milliseconds(low: int, high: int, plain_unit_ms: int = 1) -> Callable[[str],
 
 
 def _duration(ms: int) -> str:
-    """Write it in the largest unit that needs no fraction."""
+    """Format a duration in the largest unit that needs no fraction."""
     unit, of_ms = [each for each in _MILLISECOND_UNITS.items() if ms % each[1] == 0][-1]
     return f"{ms // of_ms}{unit}" if ms else "0"
 
 
 def byte_count(low: int, high: int) -> Callable[[str], int]:
-    """Make a parser of sizes between two bounds: ``1MiB``, ``512KiB``, ``64kB`` or a number."""
+    """Return a parser of sizes (``1MiB``, ``64kB``, ``65536``) from ``low`` to ``high`` bytes."""
 
     def parse(text: str) -> int:
         match = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]{1,6})?) ?([A-Za-z]*)", text.strip())
         if not match or match[2].lower() not in _BYTE_UNITS:
-            raise ValueError("a size is written like 1MiB, 512KiB, 64KB or 65536")
+            raise ValueError("expected a size such as 1MiB, 512KiB, 64KB or 65536")
         exact = Decimal(match[1]) * _BYTE_UNITS[match[2].lower()]
         if not low <= exact <= high or exact != int(exact):
             raise ValueError(f"must be whole bytes from {low} to {high}")
@@ -290,7 +293,7 @@ def byte_count(low: int, high: int) -> Callable[[str], int]:
 
 
 def byte_rate(low: int, high: int) -> Callable[[str], int]:
-    """Make a parser of bytes a second between two bounds, written like sizes; 0 is no limit."""
+    """Return a parser of bytes per second, written like sizes. 0 means no limit."""
     count = byte_count(low, high)
 
     def parse(text: str) -> int:
@@ -300,7 +303,7 @@ def byte_rate(low: int, high: int) -> Callable[[str], int]:
 
 
 def whole_number(low: int, high: int) -> Callable[[str], int]:
-    """Make a parser of whole numbers between two bounds."""
+    """Return a parser of integers from ``low`` to ``high``."""
 
     def parse(text: str) -> int:
         if not re.fullmatch(r"[0-9]{1,9}", text) or not low <= int(text) <= high:
@@ -311,14 +314,14 @@ def whole_number(low: int, high: int) -> Callable[[str], int]:
 
 
 def revision(text: str) -> int:
-    """Read the number of a change; after a restore it is a large one."""
+    """Parse a revision. Revisions can be very large after a restore."""
     if not re.fullmatch(r"[0-9]{1,18}", text) or not int(text):
-        raise ValueError("a revision is a whole number from 1 on")
+        raise ValueError("a revision must be a positive integer")
     return int(text)
 
 
 def one_of(*words: str) -> Callable[[str], str]:
-    """Make a parser of a word out of several, in any case."""
+    """Return a case-insensitive parser that accepts only the given choices."""
 
     def parse(text: str) -> str:
         if text.lower() not in words:

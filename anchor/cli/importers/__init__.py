@@ -1,19 +1,18 @@
-"""Files for ``import`` that are no lines of JSON: taken where it is clear what is meant.
+"""Detects the format of an ``import`` file and converts it to JSON lines.
 
-=============================  ==============================================================
-``consul kv export``           an array of ``{"key", "flags", "value"}``, the value in base64;
-                               so is the answer to ``GET /v1/kv/?recurse``, with capitals
-``etcdctl get -w json``        ``{"header", "kvs"?: [{"key", "value"?}]}``, both in base64
-``etcdctl snapshot save``      etcd's database (``etcd_snapshot.py``, in a file of ``bbolt.py``)
-an array; objects of several   what ``import`` takes, as other tools print it
-lines
-a table (CSV)                  of two columns, under the line ``key,value``
-variables (``.env``)           ``NAME=value``, where all who read such files agree on the value
-=============================  ==============================================================
+==========================  ====================================================================
+``consul kv export``        an array of ``{"key", "flags", "value"}`` with base64 values; also
+                            the response to ``GET /v1/kv/?recurse``, with capitalized names
+``etcdctl get -w json``     ``{"header", "kvs"?: [{"key", "value"?}]}``, both in base64
+JSON array or multi-line    the objects of ``import``, as other tools print them
+objects                     (``json_exports.py`` reads these three formats)
+``etcdctl snapshot save``   etcd's database (``etcd_snapshot.py``, ``bbolt.py``)
+CSV                         two columns under the header ``key,value`` (``csv_env.py``)
+``.env``                    ``NAME=value``, if all common parsers agree on the value
+==========================  ====================================================================
 
-Anything else passes as it is, and so does a single line or element that makes no sense: the node
-that refuses it says why, and what helps. All of it is converted piece by piece, for a file may be
-larger than the memory.
+Other formats, and invalid lines or elements, are sent unchanged, so that the node rejects them with
+an explanation and a hint. Conversion is streaming, because a file may be larger than memory.
 """
 
 from __future__ import annotations
@@ -40,22 +39,22 @@ __all__ = ["Content", "Unreadable", "content_of"]
 
 @frozen
 class Content:
-    """What a file comes to: lines of JSON in pieces, whole lines where they were converted.
+    """An import file as chunks of JSON lines. Converted chunks consist of whole lines.
 
-    The pieces may raise Unreadable, behind all that could be read.
+    Iterating may raise ImportFormatError, after yielding everything before the error.
     """
 
     pieces: Iterator[bytes]
     unit: str = "line"
-    """What a line was in the file: that same line, or an element."""
+    """What one JSON line represents in the file: a "line", an "element" or a "key"."""
     is_as_written: bool = True
     lines_bytes: int | None = None
-    """How many there will be, where that is not nearly the size of the file."""
+    """The expected total size of the lines, if it differs much from the file size."""
     leased: Leased = field(default_factory=Leased)
 
 
 def content_of(file: BinaryIO, size: int) -> Content:
-    """Find out what is in a file, and give it in pieces of about ``size`` bytes."""
+    """Detect the file's format and return its content in chunks of about ``size`` bytes."""
     first = file.read(size)
     if is_bbolt(first):
         return _content_of_snapshot(file, size)
@@ -76,11 +75,11 @@ def content_of(file: BinaryIO, size: int) -> Content:
 
 
 def _content_of_snapshot(file: BinaryIO, size: int) -> Content:
-    from anchor.cli.importers.etcd_snapshot import Snapshot  # noqa: PLC0415 - nothing else needs protobuf
+    from anchor.cli.importers.etcd_snapshot import Snapshot  # noqa: PLC0415 - imports protobuf
 
     if not file.seekable():
         raise Unreadable(
-            "a snapshot of etcd cannot be read from a pipe; save it, and name the file"
+            "cannot read an etcd snapshot from a pipe; save it to a file and import that"
         )
     snapshot, leased = Snapshot(file), Leased()
     lines = _gathered(snapshot.lines(leased), size)
@@ -88,7 +87,7 @@ def _content_of_snapshot(file: BinaryIO, size: int) -> Content:
 
 
 def _goes_on(text: bytes) -> bool:
-    """Whether an object is that of etcd, or does not end on its line as those that we take do."""
+    """Return whether the text is etcd's JSON, or objects that are not one per line."""
     if re.match(rb'\{\s*"(header|kvs)"\s*:', text):
         return True
     line, is_whole, _ = text.partition(b"\n")
@@ -103,7 +102,7 @@ def _goes_on(text: bytes) -> bool:
 
 
 def _gathered(lines: Iterable[bytes], size: int) -> Iterator[bytes]:
-    """Give many lines at a time; those before an error too."""
+    """Join lines into chunks of about ``size`` bytes, yielding the partial one before an error."""
     gathered: list[bytes] = []
     size_bytes = 0
     unreadable: Unreadable | None = None

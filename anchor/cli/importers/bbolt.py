@@ -1,18 +1,18 @@
-"""Reads a bucket of a bbolt database, the file in which etcd keeps its keys.
+"""Reads a bucket of a bbolt database, etcd's storage format.
 
-====================  =============================================================================
-the file              pages of one size, numbered; the first two are metas, and the one with the
-                      higher transaction counts
-a page                its number, kind, count of elements, and how many more pages it goes on over
-a meta page           magic number, version, size of a page, the root bucket, the number behind the
-                      last page, the transaction, and FNV-1a (64 bits) of all these
-a branch page         for each page below: the place and size of its first key, its number
-a leaf page           for each element: whether it is a bucket, the place and sizes of key and value
-a bucket              the number of its first page; 0 if that stands right behind, for it is small
-====================  =============================================================================
+===========  ==================================================================================
+file         numbered pages of equal size; the first two are meta pages, and the one with the
+             higher transaction ID is current
+page header  page ID, type, element count, number of overflow pages
+meta page    magic number, version, page size, root bucket, high-water page ID, transaction ID,
+             and a 64-bit FNV-1a checksum of these
+branch page  per child page: offset and size of its first key, and its page ID
+leaf page    per element: a bucket flag, and the offset and sizes of its key and value
+bucket       its root page ID, or 0 for an inline bucket, whose page follows directly
+===========  ==================================================================================
 
-Whatever a damaged file says, no page is read twice, so it ends; and none over ``PAGE_BYTES_MAX``,
-so the memory does not.
+Even in a corrupt file, no page is read twice and none may exceed ``MAX_PAGE_BYTES``, which bounds
+time and memory.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from typing import BinaryIO
 
 PAGE_BYTES_MAX = 64 << 20
-"""With all it goes on over: up to four values that did not fit into one."""
+"""The limit for a page with its overflow pages, which hold up to four large values."""
 
 _PAGE = struct.Struct("<QHHI")
 _META = struct.Struct("<IIIIQQQQQQ")
@@ -44,7 +44,7 @@ _BRANCH, _LEAF = 1, 2
 _PAGE_SIZES = [1 << bits for bits in range(10, 18)]
 
 Element: TypeAlias = tuple[bytes, bytes, int, int]
-"""A key, its value, where that begins in the file, and whether it is a bucket: 0 or 1."""
+"""Key, value, file offset of the value, and whether it is a bucket (0 or 1)."""
 
 
 class _Meta(NamedTuple):
@@ -55,13 +55,13 @@ class _Meta(NamedTuple):
 
 
 def is_bbolt(beginning: bytes) -> bool:
-    """Whether a file that begins so is, or was, such a database."""
+    """Return whether the first bytes of a file contain the bbolt magic number in a meta page."""
     places = (0, *_PAGE_SIZES)
     return any(beginning.startswith(_MAGIC_BYTES, place + _PAGE.size) for place in places)
 
 
 class Database:
-    """A file, for as long as it is open. Everything here raises Unreadable."""
+    """An open bbolt file. All methods raise ImportFormatError if the file is invalid."""
 
     def __init__(self, file: BinaryIO) -> None:
         _keep_writers_out(file)
@@ -71,19 +71,19 @@ class Database:
         self.end = self._meta.pages * self._meta.page_size
         if self.end > self.size_bytes:
             raise Unreadable(
-                f"the file is cut off: it has {self.size_bytes} of at least {self.end} bytes"
+                f"the file is truncated: it has {self.size_bytes} of at least {self.end} bytes"
             )
 
     def read(self, at: int, size: int) -> bytes:
-        """Give this part of the file."""
+        """Read ``size`` bytes at ``offset``."""
         self._file.seek(at)
         found = self._file.read(size)
         if len(found) < size:
-            raise damaged(at, "the file ends in the middle")
+            raise damaged(at, "unexpected end of file")
         return found
 
     def bucket(self, name: bytes) -> Iterator[list[Element]]:
-        """Give what is in one of the outermost buckets, in the order of keys, a page at a time."""
+        """Return the elements of a top-level bucket in key order, one list per page."""
         seen = bytearray(self._meta.pages)
         for key, value, at, is_bucket in chain.from_iterable(self._leaves(self._meta.root, seen)):
             if key == name and is_bucket:
@@ -93,16 +93,14 @@ class Database:
                 if root:
                     return self._leaves(root, seen)
                 return iter([_elements(value[_BUCKET.size :], at + _BUCKET.size)])
-        raise Unreadable(f"it is no database of etcd: there is no bucket {name.decode()}")
+        raise Unreadable(f"not an etcd database: the bucket {name.decode()} is missing")
 
     def _newest_meta(self) -> _Meta:
-        """Find the two, also where the first one is damaged, which has the size of a page."""
+        """Return the newest valid meta page, trying all page sizes in case the first is corrupt."""
         places = [0, *_PAGE_SIZES]
         metas = [meta for place in places if (meta := self._meta_at(place)) is not None]
         if not metas:
-            raise Unreadable(
-                "it is damaged: neither of the pages that say where all is makes sense"
-            )
+            raise Unreadable("the file is corrupt: both meta pages are invalid")
         return max(metas)
 
     def _meta_at(self, place: int) -> _Meta | None:
@@ -118,14 +116,14 @@ class Database:
         return _Meta(transaction, page_size, root, pages)
 
     def _leaves(self, root: int, seen: bytearray) -> Iterator[list[Element]]:
-        """Give the elements of each leaf below a page."""
+        """Yield the elements of each leaf page under ``root``."""
         page_size = self._meta.page_size
         to_read = [root]
         while to_read:
             number = to_read.pop()
             at = number * page_size
             if not 1 < number < self._meta.pages:
-                raise damaged(at, "there is no such page")
+                raise damaged(at, "page ID out of range")
             _, kind, count, more = _PAGE.unpack(self.read(at, _PAGE.size))
             following = number + 1 + more
             if following > self._meta.pages or seen.find(1, number, following) >= 0:
@@ -133,7 +131,7 @@ class Database:
             seen[number:following] = b"\1" * (1 + more)
             size = (1 + more) * page_size
             if size > PAGE_BYTES_MAX:
-                raise damaged(at, f"a page has {size} bytes, more than etcd takes in a request")
+                raise damaged(at, f"a page has {size} bytes, more than etcd can write")
             page = self.read(at, size)
             if kind == _BRANCH:
                 to_read += reversed(_children(page, count, at))
@@ -142,38 +140,38 @@ class Database:
 
 
 def _keep_writers_out(file: BinaryIO) -> None:
-    """Lock it as bbolt does, which writes where others may still read."""
+    """Take a shared lock as bbolt does, because a writer would modify pages in place."""
     try:
         fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
         raise Unreadable(
-            "etcd is running on this file; stop it, or take what etcdctl snapshot save writes"
+            "etcd is using this file; stop etcd, or import a file from etcdctl snapshot save"
         ) from None
-    except OSError:  # there are no locks here
+    except OSError:  # the file system does not support locks
         return
 
 
 def damaged(at: int, why: str) -> Unreadable:
-    """Say where the file makes no sense."""
-    return Unreadable(f"it is damaged at byte {at}: {why}")
+    """Return the error for corruption at ``offset``."""
+    return Unreadable(f"the file is corrupt at byte {at}: {why}")
 
 
 def _children(page: bytes, count: int, at: int) -> list[int]:
     end = _PAGE.size + count * _BRANCH_ELEMENT.size
     if not count or end > len(page):
-        raise damaged(at, "a branch has no end")
+        raise damaged(at, "invalid element count in a branch page")
     return [child for _, _, child in _BRANCH_ELEMENT.iter_unpack(page[_PAGE.size : end])]
 
 
 def _elements(page: bytes, at: int) -> list[Element]:
-    """Take a leaf apart. Its elements do not overlap, so they are no larger than the page."""
+    """Parse a leaf page. Overlapping elements are rejected, which bounds their total size."""
     if len(page) < _PAGE.size:
         raise damaged(at, "a page is too short")
     _, kind, count, _ = _PAGE.unpack_from(page)
     place = _PAGE.size
     previous_end = place + count * _LEAF_ELEMENT.size
     if kind != _LEAF or previous_end > len(page):
-        raise damaged(at, "here should be a leaf")
+        raise damaged(at, "expected a leaf page")
     elements = []
     for flags, distance, key_size, value_size in _LEAF_ELEMENT.iter_unpack(
         page[place:previous_end]
@@ -182,7 +180,7 @@ def _elements(page: bytes, at: int) -> list[Element]:
         middle = begin + key_size
         end = middle + value_size
         if begin < previous_end or end > len(page):
-            raise damaged(at + place, "an element is not where it should be")
+            raise damaged(at + place, "invalid element offset")
         elements.append((page[begin:middle], page[middle:end], at + middle, flags))
         place += _LEAF_ELEMENT.size
         previous_end = end
@@ -190,7 +188,7 @@ def _elements(page: bytes, at: int) -> list[Element]:
 
 
 def fnv_1a(content: bytes) -> int:
-    """Give the checksum of a meta page."""
+    """Return the 64-bit FNV-1a hash, which meta pages use as their checksum."""
     digest = 0xCBF29CE484222325
     for byte in content:
         digest = (digest ^ byte) * 0x100000001B3 % (1 << 64)

@@ -1,7 +1,7 @@
-"""Tables and variables as lines of JSON.
+"""Converts CSV and ``.env`` files to JSON lines.
 
-A line stays the line that it was, so that a node's complaint names the one in the file. What cannot
-be read in one way only passes as it is, for the node to refuse.
+Line numbers are preserved, so that a node's error refers to the right line of the file. An
+ambiguous line is passed through unchanged, and the node rejects it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _HEADING = rb'("?)key\1([,;\t])("?)value\3\2*\r?(\n|\Z)'
 _SEPARATOR = rb"sep=.\r?\n"
-"""Which spreadsheets understand, and some write."""
+"""An optional first line that some spreadsheet programs write."""
 
 TABLE = re.compile(rb"(?:" + _SEPARATOR + rb")?" + _HEADING, re.IGNORECASE)
 VARIABLE = re.compile(rb"(export\s+)?[A-Za-z_][\w.-]*[ \t]*=")
@@ -31,17 +31,17 @@ LINE_BYTES_MAX = 4 * MAX_VALUE_BYTES_LIMIT
 _VARIABLE = re.compile(
     r"""(?:export\s+)?(?P<name>[A-Za-z_][\w.-]*)\s*=\s*+
     (?: '(?P<single>[^'\r]*)' (?:\s+\#.*)?
-      | "(?P<double>[^"\\$`\r]*)" (?:\s+\#.*)?  # some replace what begins with these
-      | (?P<bare>[^'"\\$`\r]*)  # a line end within is that of old Macs
+      | "(?P<double>[^"\\$`\r]*)" (?:\s+\#.*)?  # some parsers expand these characters
+      | (?P<bare>[^'"\\$`\r]*)  # a lone CR is a classic Mac line ending
     )""",
     re.VERBOSE | re.ASCII,
 )
 _COMMENT = re.compile(r"(\A|\s)#")
-"""Or a part of the value: it depends on who reads it."""
+"""Some parsers treat this as a comment, others as part of the value."""
 
 
 def lines_of_variables(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Give a line for each line of a file of variables."""
+    """Yield one JSON line for each line of a ``.env`` file."""
     for line in _lines(pieces):
         text = line.strip()
         if not text or text.startswith(b"#"):
@@ -58,7 +58,7 @@ def lines_of_variables(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def lines_of_table(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Give as many lines as a table has; a row is the first of its own, the others are empty."""
+    """Yield one line per line of a CSV file; a multi-line row is padded with empty lines."""
     lines = _lines(pieces)
     for line in lines:
         heading = _TABLE_HEADING.match(line.lstrip())
@@ -68,14 +68,14 @@ def lines_of_table(pieces: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _rows(lines: Iterator[bytes], separator: str) -> Iterator[bytes]:
-    import csv  # noqa: PLC0415 - only a table needs it
+    import csv  # noqa: PLC0415 - only needed for CSV
 
-    taken: list[bytes] = []  # by the next row
+    taken: list[bytes] = []  # the raw lines of the current row
 
     def texts() -> Iterator[str]:
         for line in lines:
             taken.append(line)
-            # What is no UTF-8 becomes half characters, which cannot be written.
+            # Invalid UTF-8 becomes lone surrogates, which fail to encode later.
             yield line.decode("utf-8", "surrogateescape")
 
     csv.field_size_limit(MAX_VALUE_BYTES_LIMIT)
@@ -86,27 +86,27 @@ def _rows(lines: Iterator[bytes], separator: str) -> Iterator[bytes]:
             yield _line_of_row(next(rows)) + b"\n" * (len(taken) - 1)
         except StopIteration:
             return
-        except (csv.Error, ValueError):  # it is no row of two columns, or no text
+        except (csv.Error, ValueError):  # not two columns, or not UTF-8
             yield b"".join(taken)
 
 
 def _line_of_row(row: list[str]) -> bytes:
-    """Pass over cells that are empty: those that were used once stay in a table."""
+    """Convert a row, ignoring the empty cells that spreadsheets leave behind."""
     key, value, *others = row
     if any(others):
-        raise ValueError("it has more than two columns")
+        raise ValueError("the row has more than two columns")
     return _line_of(key, value) if key or value else b"\n"
 
 
 def _lines(pieces: Iterable[bytes]) -> Iterator[bytes]:
-    """Give one line after the other, each with its end."""
+    """Split chunks into lines that end with a newline."""
     rest, count = b"", 0
     for piece in pieces:
         *whole, rest = (rest + piece).split(b"\n")
         yield from (line.removeprefix(codecs.BOM_UTF8) + b"\n" for line in whole)
         count += len(whole)
         if len(rest) > LINE_BYTES_MAX:
-            raise Unreadable(f"line {count + 1}: it is longer than any value")
+            raise Unreadable(f"line {count + 1}: the line exceeds the maximum value size")
     if rest:
         yield rest + b"\n"
 

@@ -1,11 +1,11 @@
-"""The keys in a database of etcd: a file of ``snapshot save``, or a member's ``snap/db``.
+"""Reads the keys in an etcd database: a file from ``snapshot save``, or a member's ``snap/db``.
 
-Its bucket ``key`` has every change since the last compaction: under the revision (8 bytes), ``_``
-and the place in its transaction (8 bytes), and ``t`` if it deleted the key, an ``mvccpb.KeyValue``.
-``snapshot save`` puts the SHA-256 of the database behind it.
+The bucket ``key`` holds an ``mvccpb.KeyValue`` for every change since the last compaction. Its key
+is the revision (8 bytes), ``_``, the sub-revision (8 bytes), and ``t`` for a tombstone. ``snapshot
+save`` appends the SHA-256 of the database.
 
-The file is judged before anything is written, and read twice: once to find the last change of each
-key, of which no more than the place is kept, and once for the values.
+The file is validated before anything is imported, and is read twice: first to find the location of
+each key's latest change, then to read the values.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _LINE = b'{"key":"%b","value":"%b","key_encoding":"base64","encoding":"base64"}\
 
 
 class Snapshot:
-    """The keys as they were last. Raises Unreadable, also if not all of them can be taken."""
+    """The live keys of a snapshot. Raises ImportFormatError if any of them cannot be imported."""
 
     def __init__(self, file: BinaryIO) -> None:
         self._database = Database(file)
@@ -45,12 +45,12 @@ class Snapshot:
 
     @property
     def lines_bytes(self) -> int:
-        """How long all lines are together, nearly."""
+        """The approximate total size of the JSON lines."""
         sizes = sum(place % (1 << _SIZE_BITS) for place in self._places)
         return sizes * 4 // 3 + len(_LINE) * len(self._places)
 
     def lines(self, leased: Leased) -> Iterator[bytes]:
-        """Give a line of JSON for each key, in the order in which they were created."""
+        """Yield one JSON line per key, in creation order."""
         for place in self._places:
             found = _read(self._database, place)
             leased.count += found.lease != 0
@@ -58,25 +58,25 @@ class Snapshot:
 
 
 def _check_digest(database: Database) -> None:
-    """Compare it, if there is one: a database without has whole pages."""
+    """Verify the trailing SHA-256. A file without one has a size that is a multiple of 512."""
     rest = database.size_bytes % 512
     if not rest:
         return
     digest = hashlib.sha256()
     size = database.size_bytes - digest.digest_size
     if rest != digest.digest_size or size < database.end:
-        raise Unreadable("the file is cut off amid its checksum; copy it again")
+        raise Unreadable("the file is truncated within its checksum; copy it again")
     with Progress("checking", size) as progress:
         for at in range(0, size, _BLOCK_BYTES):
             block = database.read(at, min(_BLOCK_BYTES, size - at))
             digest.update(block)
             progress.add(len(block))
     if digest.digest() != database.read(size, digest.digest_size):
-        raise Unreadable("it is damaged: its checksum is not that of its content; copy it again")
+        raise Unreadable("the file is corrupt: checksum mismatch; copy it again")
 
 
 def _find_last(database: Database) -> list[int]:
-    """Find the last change of each key that is there: its place in the file, and its size."""
+    """Return the location of each live key's latest change, as ``offset << 32 | size``."""
     last: dict[bytes, int] = {}
     with Progress("reading", database.end) as progress:
         before = b""
@@ -84,7 +84,7 @@ def _find_last(database: Database) -> list[int]:
             for revision, content, at, is_bucket in elements:
                 deletes = revision[_REVISION_BYTES:] == b"t"
                 if is_bucket or len(revision) != _REVISION_BYTES + deletes or revision <= before:
-                    raise damaged(at, "there is no revision where one should be")
+                    raise damaged(at, "invalid revision")
                 before = revision
                 key = _key_value(content, at).key
                 if deletes:
@@ -94,13 +94,11 @@ def _find_last(database: Database) -> list[int]:
             progress.add(sum(len(content) for _, content, _, _ in elements))
     for key, place in last.items():
         if len(key) > MAX_KEY_BYTES:
-            raise _too_large(key, f"has {len(key)} bytes, and a key", MAX_KEY_BYTES)
+            raise _too_large(key, f"has {len(key)} bytes", MAX_KEY_BYTES)
         if place % (1 << _SIZE_BITS) > MAX_VALUE_BYTES_LIMIT:
             size = len(_read(database, place).value)
             if size > MAX_VALUE_BYTES_LIMIT:
-                raise _too_large(
-                    key, f"has a value of {size} bytes, and one", MAX_VALUE_BYTES_LIMIT
-                )
+                raise _too_large(key, f"has a value of {size} bytes", MAX_VALUE_BYTES_LIMIT)
     return list(last.values())
 
 
@@ -115,14 +113,14 @@ def _key_value(content: bytes, at: int) -> KeyValue:
     except DecodeError:
         found = KeyValue()
     if not found.key:
-        raise damaged(at, "here should be a key and its value")
+        raise damaged(at, "invalid key-value record")
     return found
 
 
 def _too_large(key: bytes, what: str, most: int) -> Unreadable:
     name = printable(key.decode("utf-8", "surrogateescape"), 100)
     return Unreadable(
-        f"the key {name} {what} may have {most}; delete it in etcd, and save another snapshot"
+        f"the key {name} {what}, over the limit of {most}; delete it in etcd and save another snapshot"
     )
 
 

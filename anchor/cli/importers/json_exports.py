@@ -1,4 +1,4 @@
-"""JSON that other tools wrote, however long, as a line for each element."""
+"""Converts JSON exports of other tools to JSON lines, streaming files of any size."""
 
 from __future__ import annotations
 
@@ -12,26 +12,29 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 ELEMENT_CHARACTERS_MAX = 32 << 20
-"""More than the largest value has, however it is written."""
+"""Exceeds the size of the largest value in any encoding.
+
+22=class Unreadable(Exception):  # noqa: N818
+"""
 
 _LONGEST_WORD = len("-Infinity") + 3
 _OF_ETCD = re.compile(r'\{\s*"(header|kvs)"\s*:')
 _decode = json.JSONDecoder().raw_decode
 
 
-class Unreadable(Exception):  # noqa: N818 - says what the file is
-    """The file cannot be read from here on; says where, and why."""
+class Unreadable(Exception):  # noqa: N818
+    """The rest of an import file cannot be read. The message has the position and the reason."""
 
 
 @dataclass(slots=True)
 class Leased:
-    """Counts keys of etcd that would have ended with a lease: leases are not brought along."""
+    """Counts the etcd keys that had a lease. Leases are not imported."""
 
     count: int = 0
 
 
 def elements(pieces: Iterable[bytes], leased: Leased) -> Iterator[bytes]:
-    """Give a line for each element of all that is in a file; raises Unreadable."""
+    """Yield one JSON line per element of the file. Raises ImportFormatError."""
     text = _Text(pieces)
     while text.next():
         for element in _elements_of_document(text, leased):
@@ -58,8 +61,8 @@ def _elements_of_document(text: _Text, leased: Leased) -> Iterator[Any]:
         yield _write_of(text.value())
 
 
-def _write_of(element: Any) -> Any:  # noqa: ANN401 - whatever is in there
-    """Give what the line says for one element; itself, if that is not known."""
+def _write_of(element: Any) -> Any:  # noqa: ANN401 - any JSON value
+    """Convert an element of a Consul export; return any other element unchanged."""
     if isinstance(element, dict):
         for key, flags, value in (("key", "flags", "value"), ("Key", "Flags", "Value")):
             if {key, flags, value} <= element.keys():
@@ -67,19 +70,19 @@ def _write_of(element: Any) -> Any:  # noqa: ANN401 - whatever is in there
     return element
 
 
-def _write_of_etcd(element: Any) -> Any:  # noqa: ANN401 - the same
+def _write_of_etcd(element: Any) -> Any:  # noqa: ANN401 - any JSON value
     if isinstance(element, dict) and "key" in element:
         value = _value_in_base64(element.get("value"))
         return {"key": element["key"], "key_encoding": "base64", **value}
     return element
 
 
-def _value_in_base64(value: Any) -> dict[str, Any]:  # noqa: ANN401 - the same
+def _value_in_base64(value: Any) -> dict[str, Any]:  # noqa: ANN401 - any JSON value
     return {"value": "" if value is None else value, "encoding": "base64"}
 
 
 class _Text:
-    """JSON of which only a part is there at a time."""
+    """An incremental JSON reader that buffers only part of the input."""
 
     def __init__(self, pieces: Iterable[bytes]) -> None:
         self._pieces = iter(pieces)
@@ -87,17 +90,17 @@ class _Text:
         self._text = ""
         self._at = 0
         self._ended = False
-        self._is_text = True  # until what is behind that which is there turns out to be none
-        # Where the text that is there begins in the file.
+        self._is_text = True  # False if invalid UTF-8 follows the buffered text
+        # The position of the buffered text in the file.
         self._lines_before = 0
         self._characters_before = 0
 
     def next(self) -> str:
-        """Go to the next character that is no blank, and give it; nothing at the end."""
+        """Skip whitespace and return the next character without consuming it; "" at the end."""
         while True:
             while self._at < len(self._text):
                 character = self._text[self._at]
-                if not character.isspace() and character != "\ufeff":  # the mark of a next file
+                if not character.isspace() and character != "\ufeff":  # BOM of a concatenated file
                     return character
                 self._at += 1
             if self._ended and self._is_text:
@@ -105,23 +108,23 @@ class _Text:
             self._read_on()
 
     def begins_with(self, pattern: re.Pattern[str]) -> bool:
-        """Whether what comes next looks so."""
+        """Return whether the upcoming text matches the pattern."""
         while len(self._text) - self._at < 100 and not self._ended:
             self._read_on()
         return bool(pattern.match(self._text, self._at))
 
     def take(self, expected: str) -> str:
-        """Go past one of these characters, and give it."""
+        """Consume and return the next character, which must be one of ``expected``."""
         found = self.next()
         if not found:
-            raise self._unreadable("the file ends in the middle", self._at)
+            raise self._unreadable("unexpected end of file", self._at)
         if found not in expected:
-            raise self._unreadable(f"there is no {' or '.join(expected)}", self._at)
+            raise self._unreadable(f"expected {' or '.join(expected)}", self._at)
         self._at += 1
         return found
 
     def array(self) -> Iterator[Any]:
-        """Go past an array, and give its elements."""
+        """Consume an array and yield its elements."""
         self.take("[")
         if self.next() == "]":
             self.take("]")
@@ -131,8 +134,8 @@ class _Text:
             yield self.value()
             end = self.take(",]")
 
-    def value(self) -> Any:  # noqa: ANN401 - it is JSON
-        """Go past a value, and give it."""
+    def value(self) -> Any:  # noqa: ANN401 - any JSON value
+        """Consume and return a value."""
         self.next()
         while True:
             try:
@@ -140,27 +143,29 @@ class _Text:
             except json.JSONDecodeError as error:
                 is_over = self._ended and self._is_text
                 if is_over or not self._may_go_on(error):
-                    what = re.sub("( starting)? at$", "", error.msg)  # that is said in front
-                    raise self._unreadable(f"it is not JSON: {what}", error.pos) from None
+                    # the position comes first instead
+                    what = re.sub("( starting)? at$", "", error.msg)
+                    raise self._unreadable(f"invalid JSON: {what}", error.pos) from None
             except (ValueError, RecursionError) as error:
                 raise self._unreadable(str(error), self._at) from None
             else:
-                if end < len(self._text) or self._ended:  # else a number may go on
+                # a number could continue in the next chunk
+                if end < len(self._text) or self._ended:
                     self._at = end
                     return value
             if len(self._text) - self._at > ELEMENT_CHARACTERS_MAX:
-                raise self._unreadable("what begins here is larger than any value", self._at)
+                raise self._unreadable("this element exceeds the maximum value size", self._at)
             self._read_on()
 
     def _may_go_on(self, error: json.JSONDecodeError) -> bool:
-        """Whether it may only be wrong because the rest is not there yet."""
+        """Return whether the error may be caused only by input that has not been read yet."""
         is_at_end = error.pos >= len(self._text) - _LONGEST_WORD
         return is_at_end or error.msg.startswith("Unterminated string")
 
     def _read_on(self) -> None:
-        """Read as much again as there is, so that a long value is not looked at too often."""
+        """Read at least as much as is buffered, so that a long value is reparsed only a few times."""
         if not self._is_text:
-            why = "here is text that is not UTF-8; save the file as UTF-8"
+            why = "invalid UTF-8; save the file as UTF-8"
             raise self._unreadable(why, len(self._text))
         self._lines_before, self._characters_before = self._place(self._at)
         rest = [self._text[self._at :]]
@@ -177,7 +182,7 @@ class _Text:
         self._text, self._at = "".join(rest), 0
 
     def _place(self, at: int) -> tuple[int, int]:
-        """Count the lines before, and the characters before on the same line."""
+        """Return the zero-based line and column in the file of a buffer offset."""
         lines = self._text.count("\n", 0, at)
         if not lines:
             return self._lines_before, self._characters_before + at

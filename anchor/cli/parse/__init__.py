@@ -1,12 +1,13 @@
-"""What a command line asks for: the one place where sources are merged and settings made.
+"""Parses the command line, environment and configuration file into a plan.
 
-:func:`plan_for` returns a value that says what to do and does nothing itself: :class:`RunNode`,
-:class:`RunCluster`, :class:`RunVerb`, :class:`Show` (help, version) or another of ``actions.py``. So
-it can run before gevent patches the standard library, and ``__main__`` can see whether to patch.
+:func:`parse_command_line` returns a plan, a value that describes what to do: :class:`RunNode`,
+:class:`RunCluster`, :class:`RunSubcommand`, :class:`Show` (help, version) or another class in
+``actions.py``. Parsing has no side effects, so it can run before gevent's monkey-patching.
+:mod:`anchor.cli.run` executes the plan.
 
-``parser.py`` finds out which of them it is, ``node.py``, ``client_commands.py``, ``offline.py``,
-``secure.py``, ``service.py`` and ``dashboard.py`` make them, ``sources.py`` knows what was given
-where.
+``parser.py`` identifies the subcommand and delegates to ``node.py``, ``client_commands.py``,
+``offline.py``, ``secure.py``, ``service.py`` or ``dashboard.py``. ``sources.py`` merges flags,
+environment and file.
 """
 
 from __future__ import annotations

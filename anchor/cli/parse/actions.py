@@ -1,4 +1,4 @@
-"""The plans there are: each says what to do, and does nothing."""
+"""The plan classes: immutable descriptions of what a command line requests."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Show:
-    """Print this and be done; ``is_page``: through a pager, if there is a terminal."""
+    """Print a text and exit. A manual page (``is_page``) goes through a pager on a terminal."""
 
     text: str
     is_page: bool = False
@@ -23,7 +23,7 @@ class Show:
 
 @frozen
 class Mistakes:
-    """The command line cannot be obeyed. One line each; exit code 2."""
+    """Print usage errors, one per line, and exit with code 2."""
 
     lines: tuple[str, ...]
     hint: str = ""
@@ -32,7 +32,7 @@ class Mistakes:
 
 @frozen
 class RunNode:
-    """Run one node here."""
+    """Run one node."""
 
     settings: Settings
     warnings: tuple[str, ...] = ()
@@ -40,7 +40,7 @@ class RunNode:
 
 @frozen
 class RunCluster:
-    """Run several nodes as children. ``nodes`` have everything but their ``peers`` decided."""
+    """Run several nodes as child processes. Their settings are complete except for ``peers``."""
 
     nodes: tuple[Settings, ...]
     directory: Path
@@ -48,20 +48,22 @@ class RunCluster:
 
 
 Variables: TypeAlias = tuple[tuple[str, str], ...]
-"""What to set in the environment, where all clients look: whom to believe, and who asks."""
+"""Environment variables to set so that clients find the CA and their credentials."""
 
 DEFAULT_ENDPOINTS = ("localhost:8001",)
+DEFAULT_CONNECT_TIMEOUT_MS = 1_500
+"""How long to retry while no endpoint accepts a connection, unless ``--timeout`` is given."""
 
 
 @frozen
 class RunVerb:
-    """Talk to a cluster. ``operands`` are the arguments after the verb."""
+    """Run a client subcommand against a cluster. ``operands`` are its positional arguments."""
 
     verb: str
     operands: tuple[str, ...]
     endpoints: tuple[str, ...] = DEFAULT_ENDPOINTS
     timeout_ms: int = 10_000
-    patience_ms: int = 1_500  # while nobody is there at all, unless a timeout was asked for
+    patience_ms: int = DEFAULT_CONNECT_TIMEOUT_MS
     consistency: str = "linearizable"
     wait_ms: int | None = None
     as_json: bool = False
@@ -73,14 +75,14 @@ class RunVerb:
     value: str | None = None
     grants: Mapping[str, object] | None = None
     command: tuple[str, ...] = ()
-    """To run after changes, or while a lock is held."""
+    """The command that ``watch``, ``lock`` or ``elect`` runs."""
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 
 
 @frozen
 class RunRecover:
-    """Make a stopped node's directory the beginning of what goes on; ``show``: only look at it."""
+    """Force a new membership on a stopped node's data directory, or only ``show`` its state."""
 
     directory: Path
     members: Mapping[str, str]
@@ -92,21 +94,21 @@ class RunRecover:
 
 @frozen
 class RunSnapshot:
-    """Save a backup in ``file``, describe it, or restore it: ``action`` says which."""
+    """Run ``snapshot save``, ``info`` or ``restore`` (the ``action``) on ``file``."""
 
     action: str
     file: Path
     source: RunVerb | None = None
-    """Whom ``save`` asks for it."""
+    """The connection options for ``save``."""
     settings: Settings | None = None
-    """Those of the node whose directory ``restore`` makes."""
+    """The settings of the node whose data directory ``restore`` creates."""
     as_json: bool = False
     warnings: tuple[str, ...] = ()
 
 
 @frozen
 class RunSecure:
-    """Make certificates in ``directory``: ``action`` says which. ``nodes`` are ids and hosts."""
+    """Run ``secure ACTION`` on ``directory``. ``nodes`` maps node IDs to host names."""
 
     action: str
     directory: Path
@@ -117,29 +119,29 @@ class RunSecure:
 
 @frozen
 class RunDashboard:
-    """Show a cluster on this terminal; with ``node`` or ``cluster``, one that runs behind it."""
+    """Run the dashboard, and with ``--tui`` also the node or cluster in ``background``."""
 
     endpoints: tuple[str, ...]
-    theme: str | None = None  # None: whatever suits
+    theme: str | None = None  # None selects the default
     ascii_only: bool = False
     is_read_only: bool = False
     behind: RunNode | RunCluster | None = None
     arguments: tuple[str, ...] = ()
-    """How to start what runs behind it."""
+    """The command-line arguments that start ``background``."""
     variables: Variables = ()
     warnings: tuple[str, ...] = ()
 
 
 Setting: TypeAlias = str | int | bool | list[str]
-"""As a TOML file has it."""
+"""A value in the TOML configuration file."""
 
 
 @frozen
 class RunInstall:
-    """Make a service of a node with these settings.
+    """Install a node as a systemd service.
 
-    Its file becomes that of ``file``, if there is one, with ``changes``. ``secure`` is the folder
-    whose certificates it gets.
+    The service's configuration is ``file``, if any, with ``changes`` applied. ``secure`` is the
+    directory to copy certificates from.
     """
 
     settings: Settings
@@ -151,7 +153,7 @@ class RunInstall:
 
 @frozen
 class RunUninstall:
-    """Take the service back; the data stays."""
+    """Remove the systemd service and keep its data."""
 
     warnings: tuple[str, ...] = ()
 

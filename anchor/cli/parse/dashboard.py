@@ -1,4 +1,4 @@
-"""Plans the dashboard."""
+"""Parses ``dashboard`` and ``--tui``."""
 
 from __future__ import annotations
 
@@ -31,17 +31,17 @@ if TYPE_CHECKING:
 
 
 def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
-    """Decide what to do for the verb ``dashboard``."""
+    """Return the plan for ``dashboard``."""
     problems: list[str] = []
     options = (*CLIENT_OPTIONS, NODE_FILE_OPTION, *DASHBOARD_OPTIONS)
     elsewhere = {
-        option.flag: "belongs to a node; dashboard takes --endpoints" for option in NODE_OPTIONS
+        option.flag: "is a node option; use --endpoints with dashboard" for option in NODE_OPTIONS
     }
     flags = read_flags(arguments, options, SWITCHES, problems, elsewhere)
     if flags.switches & {"--help", "-h"}:
         return Show(of_dashboard(program))
     problems += [
-        f"{printable(word, 60)}: dashboard takes no such word; give --endpoints HOST:PORT"
+        f"{printable(word, 60)}: unexpected argument; use --endpoints HOST:PORT"
         for word in flags.positionals[1:]
     ]
     in_environment = (*CLIENT_OPTIONS, *DASHBOARD_OPTIONS)
@@ -59,7 +59,7 @@ def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str)
 
 
 def in_front_of(behind: RunNode | RunCluster, sources: Sources, arguments: Sequence[str]) -> Plan:
-    """Plan a node or a cluster, of these arguments, with the dashboard in front."""
+    """Return the plan for ``--tui``: the dashboard, with a node or cluster in the background."""
     nodes = behind.nodes if isinstance(behind, RunCluster) else (behind.settings,)
     endpoints = []
     for node in nodes:
@@ -89,7 +89,7 @@ def _made(endpoints: tuple[str, ...], sources: Sources) -> RunDashboard:
 
 
 def _without_ours(arguments: Sequence[str]) -> list[str]:
-    """Leave out the flags that are for the dashboard, and their values."""
+    """Remove ``--tui``, the dashboard flags and their values from the arguments."""
     ours = {option.flag: option for option in DASHBOARD_OPTIONS} | {
         option.flag: option for option in NODE_OPTIONS if option.name == "tui"
     }

@@ -1,4 +1,4 @@
-"""Plans a node, or a whole cluster on this machine."""
+"""Builds and validates the settings of a node, or of all nodes of ``--cluster``."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse.sources import Sources
 
 ELECTION_TO_HEARTBEAT = 3
-"""An election timeout must outlast a few heartbeats, or one lost packet unseats a leader."""
+"""An election timeout must span several heartbeats, or one lost packet triggers an election."""
 
 _TUNING = {
     "election-timeout": "election_timeout_ms",
@@ -50,7 +50,7 @@ _TUNING = {
 
 
 def _tuning(sources: Sources) -> dict[str, Any]:
-    """Gather the settings a node has whichever way it is started."""
+    """Return the settings that apply both to a single node and to ``--cluster``."""
     election, heartbeat = sources.get("election-timeout", 1000), sources.get("heartbeat", 200)
     if election < ELECTION_TO_HEARTBEAT * heartbeat:
         sources.problem(
@@ -60,7 +60,7 @@ def _tuning(sources: Sources) -> dict[str, Any]:
         )
     for name in ("backup-every", "backup-keep", "backup-then"):
         if name in sources.given and sources.lacks("backup-to") and sources.all_read:
-            sources.problem(f"{sources.label(name)}: needs --backup-to: the folder for backups")
+            sources.problem(f"{sources.label(name)}: requires --backup-to DIR")
     tuned = {setting: sources.get(option) for option, setting in _TUNING.items()}
     return {
         "host": sources.get("host", "127.0.0.1"),
@@ -69,24 +69,24 @@ def _tuning(sources: Sources) -> dict[str, Any]:
 
 
 def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
-    """Make the settings of one node; what is wrong is added to the problems of ``sources``."""
+    """Build the settings of one node. Errors are appended to ``sources.problems``."""
     if "id" not in sources.given and sources.all_read:
-        sources.problem("--id: is missing; give this node a name, like --id node1")
+        sources.problem("--id: is required; name this node, for example --id node1")
     node_id = sources.get("id", "")
     port = sources.get("port", DEFAULT_PORT)
     http_port = sources.get("http-port", port + HTTP_PORT_OFFSET)
     if http_port > 65535:
         sources.problem(
-            f"{sources.label('port')}: plus {HTTP_PORT_OFFSET} is no port; give --http-port too"
+            f"{sources.label('port')}: adding {HTTP_PORT_OFFSET} exceeds 65535; set --http-port"
         )
     if http_port == port:
-        sources.problem(f"{sources.label('http-port')}: is the same as --port; each needs its own")
+        sources.problem(f"{sources.label('http-port')}: must differ from --port")
     host = sources.get("host", "127.0.0.1")
     advertise = _with_port(sources.get("advertise", ""), port)
     if is_wildcard(host) and "advertise" not in sources.given:
         sources.problem(
-            f"{sources.label('host')}: listens everywhere, so nodes must be told what to dial; "
-            "give --advertise HOST"
+            f"{sources.label('host')}: peers cannot connect to a wildcard address; "
+            "add --advertise HOST"
         )
     reachable = split_address(advertise)[0] if advertise and not sources.problems else host
     own = advertise or join_address(host, port)
@@ -98,8 +98,8 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
     expected = sources.get("bootstrap-expect", 0)
     if sources.get("peers") and not peers and expected != 1:
         sources.problem(
-            f"{sources.label('peers')}: names only this node itself; "
-            "name others, or leave it out on the first node of a new cluster"
+            f"{sources.label('peers')}: lists only this node; "
+            "list other nodes, or omit it on the first node of a new cluster"
         )
     _check_joining(sources)
     settings = Settings(
@@ -113,19 +113,19 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
         learner=sources.get("learner", False),
         replace=sources.get("replace", False),
         replace_lost=sources.get("replace-lost", False),
-        # The one that --peers names founds its cluster as if it had none; all others join it.
+        # With --bootstrap-expect 1, the listed node bootstraps alone and all others join it.
         bootstrap_expect=expected if expected > 1 else 0,
         credentials=_credentials(sources),
         is_permissive=sources.get("secure-mode") == "permissive",
         **_tuning(sources),
     )
-    # Where something is wrong, what seems an address may be none.
+    # After an error the addresses may be invalid, so they are not checked.
     doubts = [] if sources.problems else _doubts_of_reach(sources, settings)
     return RunNode(settings, (*warnings, *doubts))
 
 
 def _credentials(sources: Sources) -> CredentialFiles | None:
-    """Find the files that the node proves with who it is; others may stand in for the folder's."""
+    """Return the node's TLS files. ``--tls-*`` options override the files in ``--secure``."""
     folder: Path | None = sources.get("secure")
     files = [sources.get(name) for name in ("tls-cert", "tls-key", "tls-ca")]
     certificate, key, authority = files
@@ -140,9 +140,9 @@ def _credentials(sources: Sources) -> CredentialFiles | None:
     if certificate and key and authority:
         return CredentialFiles(certificate, key, authority)
     if any(files) and sources.all_read:
-        sources.problem("--tls-cert, --tls-key and --tls-ca: go together; give all three")
+        sources.problem("--tls-cert, --tls-key and --tls-ca: must be used together; set all three")
     elif sources.get("secure-mode") and sources.all_read:
-        sources.problem(f"{sources.label('secure-mode')}: needs --secure, with certificates")
+        sources.problem(f"{sources.label('secure-mode')}: requires --secure DIR")
     return None
 
 
@@ -154,19 +154,21 @@ def _files_in(folder: Path) -> CredentialFiles:
 
 
 def _check_joining(sources: Sources) -> None:
-    """A node needs somebody to join, and cannot found a cluster in which it has no vote."""
+    """Check that the join options have ``--peers``, and that a learner does not bootstrap."""
     for name in ("bootstrap-expect", "learner", "replace", "replace-lost"):
         if sources.get(name) and sources.lacks("peers") and sources.all_read:
-            sources.problem(f"{sources.label(name)}: needs --peers: the addresses of the others")
+            sources.problem(
+                f"{sources.label(name)}: requires --peers with the other nodes' addresses"
+            )
     if sources.get("learner") and sources.get("bootstrap-expect"):
         sources.problem(
-            f"{sources.label('learner')}: contradicts {sources.label('bootstrap-expect')}: it is "
-            "for a node that joins a cluster"
+            f"{sources.label('learner')}: conflicts with {sources.label('bootstrap-expect')}: "
+            "a learner can only join an existing cluster"
         )
 
 
 def _doubts_of_reach(sources: Sources, settings: Settings) -> list[str]:
-    """Warnings about addresses at which others may not reach this node."""
+    """Return warnings about advertised addresses that may be unreachable."""
     advertised = "advertise" if "advertise" in sources.given else "host"
     addresses = {sources.label(advertised, settings.host): settings.address}
     if "http-advertise" in sources.given:
@@ -178,7 +180,7 @@ def _doubts_of_reach(sources: Sources, settings: Settings) -> list[str]:
 
 
 def _with_port(address: str, port: int) -> str:
-    """Add the port where an address has none; an empty address stays empty."""
+    """Add the port if the address has none. An empty address stays empty."""
     if not address:
         return ""
     try:
@@ -190,37 +192,39 @@ def _with_port(address: str, port: int) -> str:
 
 NOT_WITH_CLUSTER = {
     "id": "the nodes are named node1, node2 and so on",
-    "peers": "the nodes find each other",
-    "bootstrap-expect": "the nodes find each other",
-    "learner": "all its nodes have a vote",
-    **dict.fromkeys(("replace", "replace-lost"), "its nodes are new, or have their data"),
-    "advertise": "all its nodes are on this machine",
-    "http-advertise": "all its nodes are on this machine",
+    "peers": "the nodes' peers are set automatically",
+    "bootstrap-expect": "the cluster bootstraps automatically",
+    "learner": "all nodes are voters",
+    **dict.fromkeys(("replace", "replace-lost"), "the nodes are new or keep their data"),
+    "advertise": "all nodes run on this machine",
+    "http-advertise": "all nodes run on this machine",
     **dict.fromkeys(
         ("secure-mode", "tls-cert", "tls-key", "tls-ca"),
-        "--secure names the folder that secure new has made, with those of node1, node2 and so on",
+        "use --secure with the directory that 'secure new' created for node1, node2 and so on",
     ),
 }
 
 
 def plan_cluster(sources: Sources, warnings: tuple[str, ...]) -> RunCluster:
-    """Make the settings of all its nodes; what is wrong goes to ``sources`` as well."""
+    """Build the settings of all nodes. Errors are appended to ``sources.problems``."""
     for name, why in NOT_WITH_CLUSTER.items():
         if name in sources.given and sources.get(name) != ():
-            sources.problem(f"{sources.label(name)}: contradicts {sources.label('cluster')}: {why}")
+            sources.problem(
+                f"{sources.label(name)}: conflicts with {sources.label('cluster')}: {why}"
+            )
     size = sources.get("cluster", 2)
     port = sources.get("port", DEFAULT_PORT)
     http_port = sources.get("http-port", port + HTTP_PORT_OFFSET)
     for name, first in (("port", port), ("http-port", http_port)):
         if first + size - 1 > 65535:
             sources.problem(
-                f"{sources.label(name, first)}: {size} ports in a row from {first} end "
-                "past 65535; begin lower"
+                f"{sources.label(name, first)}: {size} consecutive ports from {first} would "
+                "exceed 65535; choose a lower port"
             )
     if abs(http_port - port) < size:
         sources.problem(
             f"{sources.label('http-port', http_port)}: the {size} ports from {http_port} and the "
-            f"{size} from {port} overlap; move one of them"
+            f"{size} from {port} overlap; change --port or --http-port"
         )
     directory = sources.get("dir") or Path("data")
     host = sources.get("host", "127.0.0.1")

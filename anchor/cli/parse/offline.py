@@ -1,6 +1,6 @@
-"""Plans ``recover`` and ``snapshot``.
+"""Parses ``recover`` and ``snapshot``.
 
-``snapshot restore`` takes the options of a node, since it makes the directory of one.
+``snapshot restore`` accepts node options, because it creates a node's data directory.
 """
 
 from __future__ import annotations
@@ -20,7 +20,15 @@ from anchor.cli.config.options import (
 )
 from anchor.cli.config.value_types import printable
 from anchor.cli.help import of_offline_verb
-from anchor.cli.parse.actions import Mistakes, Plan, RunRecover, RunSnapshot, RunVerb, Show
+from anchor.cli.parse.actions import (
+    DEFAULT_CONNECT_TIMEOUT_MS,
+    Mistakes,
+    Plan,
+    RunRecover,
+    RunSnapshot,
+    RunVerb,
+    Show,
+)
 from anchor.cli.parse.node import plan_node
 from anchor.cli.parse.sources import SWITCHES, Sources, ask_node_of_file, merged, variables_of
 
@@ -31,13 +39,13 @@ if TYPE_CHECKING:
 
 _DIRECTORY = tuple(option for option in NODE_OPTIONS if option.name == "dir")
 _ACTIONS = ("save", "info", "restore")
-# How a node gets into a cluster. A file, or the environment, says it for the time after: no more of
-# it than what is on the command line is meant for the restoring.
+# ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
+# configuration file, where they are meant for the node's later starts.
 _JOINING = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost")
 
 
 def plan_for(verb: str, arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
-    """Decide what to do."""
+    """Return the plan for ``recover`` or ``snapshot``."""
     problems: list[str] = []
     made: Plan | None
     if verb == "recover":
@@ -66,18 +74,18 @@ def _recover(
     sources = Sources({**from_environment, **flags.options})
     show, yes = "--show" in flags.switches, "--yes" in flags.switches
     problems += [
-        f"{printable(word, 60)}: recover takes no such word; several members have commas between"
+        f"{printable(word, 60)}: unexpected argument; separate members with commas"
         for word in flags.positionals[1:]
     ]
     if "dir" not in sources.given:
-        problems.append("--dir: is missing; give the data directory of a stopped node")
+        problems.append("--dir: is required; specify the data directory of a stopped node")
     if show and ("members" in sources.given or yes):
-        problems.append("--show: only looks; leave out --members and --yes")
+        problems.append("--show: cannot be combined with --members or --yes")
     if "--json" in flags.switches and not show:
-        problems.append("--json: belongs to --show")
+        problems.append("--json: requires --show")
     if not show and "members" not in sources.given and not flags.unknown:
         problems.append(
-            "--members: is missing; usually this node alone, like --members node1=localhost:9001"
+            "--members: is required; usually only this node, such as --members node1=localhost:7001"
         )
     if problems:
         return None
@@ -100,11 +108,11 @@ def _snapshot(
         return _HELP
     action, *operands = words.positionals[1:] or ("",)
     if action not in _ACTIONS:
-        given = f"{printable(action, 60)}: is none of" if action else "is followed by one of"
-        problems.append(f"snapshot: {given} save, info and restore")
+        given = f"unknown action {printable(action, 60)}" if action else "missing action"
+        problems.append(f"snapshot: {given}; use save, info or restore")
         return None
     if len(operands) != 1 and not words.unknown:
-        problems.append(f"snapshot {action}: is written snapshot {action} FILE")
+        problems.append(f"snapshot {action}: usage: snapshot {action} FILE")
     try:
         file = value_types.directory(operands[0]) if operands else Path()
     except ValueError as error:
@@ -123,12 +131,16 @@ def _save(
     ask_node_of_file(sources, flags, problems)
     names = {"endpoints": "endpoints", "timeout": "timeout_ms", "consistency": "consistency"}
     given = {names[name]: sources.get(name) for name in sources.given if name in names}
-    if "timeout_ms" in given:
-        given["patience_ms"] = given["timeout_ms"]
     if problems:
         return None
     warnings = tuple(unknown_variables(environ))
-    source = RunVerb("snapshot", (), variables=variables_of(sources, flags), **given)
+    source = RunVerb(
+        "snapshot",
+        (),
+        patience_ms=sources.get("timeout", DEFAULT_CONNECT_TIMEOUT_MS),
+        variables=variables_of(sources, flags),
+        **given,
+    )
     return RunSnapshot("save", file, source=source, warnings=warnings)
 
 
@@ -145,9 +157,9 @@ def _restore(
 ) -> Plan | None:
     flags = _read(arguments, NODE_OPTIONS, (), problems, "snapshot restore")
     if "cluster" in flags.options:
-        problems.append("--cluster: a backup is restored to one node; let the others join it")
+        problems.append("--cluster: restore the backup to one node, then join the others to it")
     problems += [
-        f"--{name}: what is restored is a cluster of its own; leave it out"
+        f"--{name}: a restore creates a new single-node cluster; remove this flag"
         for name in _JOINING
         if name in flags.options
     ]
@@ -167,10 +179,10 @@ def _read(
     verb: str,
 ) -> Flags:
     elsewhere = {
-        option.flag: f"does not belong to {verb}"
+        option.flag: f"does not apply to {verb}"
         for option in (*NODE_OPTIONS, *VERB_OPTIONS)
         if option not in options
     }
     if "--json" not in switches:
-        elsewhere["--json"] = f"does not belong to {verb}"
+        elsewhere["--json"] = f"does not apply to {verb}"
     return read_flags(arguments, options, (*SWITCHES, *switches), problems, elsewhere)

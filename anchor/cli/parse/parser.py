@@ -1,4 +1,4 @@
-"""Finds out which kind of plan a command line asks for."""
+"""The top-level parser: identifies the subcommand and delegates to its parser."""
 
 from __future__ import annotations
 
@@ -29,9 +29,9 @@ if TYPE_CHECKING:
 
 
 def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
-    """Decide what to do. ``arguments`` come without the program's name, which is ``program``."""
+    """Return the plan for ``arguments``, which exclude the program name ``program``."""
     plan = _plan(arguments, environ, program)
-    if isinstance(plan, Mistakes):  # what says why may repeat what was typed
+    if isinstance(plan, Mistakes):  # the errors may quote user input
         return Mistakes(tuple(map(printable, plan.lines)), plan.hint, plan.warnings)
     return plan
 
@@ -48,8 +48,7 @@ def _plan(arguments: Sequence[str], environ: Mapping[str, str], program: str) ->
     if "--version" in flags.switches:
         return Show(f"anchor {VERSION}")
     problems += [
-        f"{printable(word, 60)}: is neither a flag nor a verb{_guess(word)}"
-        for word in flags.positionals
+        f"{printable(word, 60)}: unknown subcommand{_guess(word)}" for word in flags.positionals
     ]
     decided = {*flags.options, *(NOT_WITH_CLUSTER if "cluster" in flags.options else ())}
     sources = merged(flags, environ, options, problems, decided)
@@ -60,7 +59,7 @@ def _plan(arguments: Sequence[str], environ: Mapping[str, str], program: str) ->
         nothing = not (arguments or sources.given)
         return Mistakes(tuple(problems), hint(program, first_time=nothing), warnings)
     if sources.get("tui"):
-        from anchor.cli.parse import dashboard  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import dashboard  # noqa: PLC0415 - imported on demand
 
         return dashboard.in_front_of(made, sources, arguments)
     return made
@@ -70,28 +69,28 @@ def _plan_any_verb(
     verb: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
 ) -> Plan:
     if verb == "secure":
-        from anchor.cli.parse import secure  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import secure  # noqa: PLC0415 - imported on demand
 
         return secure.plan_for(arguments, environ, program)
     if verb in {"install", "uninstall"}:
-        from anchor.cli.parse import service  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import service  # noqa: PLC0415 - imported on demand
 
         return service.plan_for(verb, arguments, environ, program)
     if verb in OFFLINE_VERBS:
-        from anchor.cli.parse import offline  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import offline  # noqa: PLC0415 - imported on demand
 
         return offline.plan_for(verb, arguments, environ, program)
     if verb == "dashboard":
-        from anchor.cli.parse import dashboard  # noqa: PLC0415 - the others need none of it
+        from anchor.cli.parse import dashboard  # noqa: PLC0415 - imported on demand
 
         return dashboard.plan_for(arguments, environ, program)
-    from anchor.cli.parse import client_commands as verbs  # noqa: PLC0415 - the others need none of it
+    from anchor.cli.parse import client_commands as verbs  # noqa: PLC0415 - imported on demand
 
     return verbs.plan_for(verb, arguments, environ, program)
 
 
 def _plan_help(words: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
-    """Show a page of the manual, or the help of a verb, if one is named after ``help``."""
+    """Return the plan for ``help``: the overview, a subcommand's help or a manual page."""
     command, *words = words or ("",)
     if command != "help" or not words:
         return Show(overview(program))
@@ -102,12 +101,12 @@ def _plan_help(words: Sequence[str], environ: Mapping[str, str], program: str) -
     name = " ".join(words).lower()
     if name in pages:
         return Show(manual.page(name), is_page=True)
-    wrong = f"help: {printable(name, 60)}: is neither a page nor a verb{_guess(name)}"
+    wrong = f"help: {printable(name, 60)}: unknown page or subcommand{_guess(name)}"
     return Mistakes((f"{wrong}; the pages are {', '.join(pages)}",))
 
 
 def _verb_in(arguments: Sequence[str]) -> str | None:
-    """Find the verb: the first words that are no flags and no flags' values."""
+    """Return the subcommand named by the first one or two positional arguments, if any."""
     options = (
         *NODE_OPTIONS, *DASHBOARD_OPTIONS, *VERB_OPTIONS, *OFFLINE_OPTIONS,
         *SECURE_OPTIONS,
@@ -123,20 +122,20 @@ def _verb_in(arguments: Sequence[str]) -> str | None:
 
 
 _FLAGS_OF_VERBS = {
-    option.flag: "belongs to the verbs, such as get, put and status" for option in VERB_OPTIONS
+    option.flag: "applies to subcommands such as get, put and status" for option in VERB_OPTIONS
 } | {
-    "--json": "belongs to status, members and leader",
-    **{f"--{name}": "belongs to recover" for name in ("members", "show", "yes")},
+    "--json": "applies to status, members and leader",
+    **{f"--{name}": "applies to recover" for name in ("members", "show", "yes")},
 }
 
 
 def _guess(word: str) -> str:
-    import difflib  # noqa: PLC0415 - only mistakes pay for it
+    import difflib  # noqa: PLC0415 - only needed on errors
 
     if re.search(r":[0-9]+$", word):
-        return "; put commas between addresses"
-    if word == "member":
-        return "; say member add, member remove or member promote"
+        return "; separate addresses with commas"
     verbs = [*VERBS, "dashboard", *OFFLINE_VERBS]
+    if group := [verb for verb in verbs if verb.startswith(f"{word} ")]:
+        return f"; use {', '.join(group[:-1])} or {group[-1]}" if group[1:] else ""
     close = difflib.get_close_matches(word, verbs, n=1)
     return f"; did you mean {close[0]}?" if close else ""

@@ -1,4 +1,4 @@
-"""Plans ``secure new``, ``add``, ``renew`` and ``admin``."""
+"""Parses ``secure new``, ``add``, ``renew`` and ``admin``."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _FOR_ALL = ("renew", "admin")
 
 
 def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
-    """Decide what to do."""
+    """Return the plan for ``secure``."""
     problems: list[str] = []
     flags = read_flags(arguments, SECURE_OPTIONS, SWITCHES, problems)
     if flags.switches & {"--help", "-h"}:
@@ -36,14 +36,14 @@ def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str)
     action, *operands = flags.positionals[1:] or ("",)
     directory = _directory_in(operands, action, problems)
     if action not in _ACTIONS:
-        said = f"{printable(action, 60)}: is none of" if action else "is followed by one of"
-        problems[:] = [f"secure: {said} new, add, renew and admin"]
+        said = f"unknown action {printable(action, 60)}" if action else "missing action"
+        problems[:] = [f"secure: {said}; use new, add, renew or admin"]
     elif action in _FOR_ALL and flags.options:
-        problems.append(f"secure {action}: is for all that is there; leave the flags out")
+        problems.append(f"secure {action}: applies to the whole directory; remove the flags")
     elif action == "new" and users:
-        problems.append("--user: belongs to secure add")
+        problems.append("--user: applies only to secure add")
     elif action not in _FOR_ALL and not (flags.options or flags.unknown):
-        problems.append(f"secure {action}: name a node, like --node node1=10.0.0.1")
+        problems.append(f"secure {action}: specify a node, such as --node node1=10.0.0.1")
     if problems:
         return Mistakes(tuple(problems), f"Try: {program} secure --help")
     return RunSecure(action, directory, nodes, users, tuple(unknown_variables(environ)))
@@ -51,7 +51,7 @@ def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str)
 
 def _directory_in(operands: Sequence[str], action: str, problems: list[str]) -> Path:
     if len(operands) != 1:
-        problems.append(f"secure {action}: is written secure {action} DIR")
+        problems.append(f"secure {action}: usage: secure {action} DIR")
         return Path()
     try:
         return value_types.directory(operands[0])

@@ -1,7 +1,7 @@
-"""Plans ``install`` and ``uninstall``.
+"""Parses ``install`` and ``uninstall``.
 
-What ``install`` is told is what a node would be told. The service has it in a file; what that said
-before, or the file named by ``--config``, holds where nothing else is said now.
+``install`` accepts node options and stores them in the service's configuration file. Options that
+are omitted keep their values from that file, or from the file named by ``--config``.
 """
 
 from __future__ import annotations
@@ -28,8 +28,8 @@ CERTIFICATES = Path("/etc/anchor/secure")
 DATA = Path("/var/lib/anchor/data")
 
 _ELSEWHERE = {
-    "--cluster": "is for trying things out; a service is one node",
-    "--tui": "a service has no terminal; see the verb dashboard",
+    "--cluster": "is for local testing; a service runs one node",
+    "--tui": "a service has no terminal; use the dashboard subcommand",
 }
 _OPTIONS = tuple(option for option in NODE_OPTIONS if option.flag not in _ELSEWHERE)
 
@@ -41,11 +41,11 @@ def plan_for(
     program: str,
     file: Path = SETTINGS_FILE,
 ) -> Plan:
-    """Decide what to do; ``file`` has the settings of the service that is there already."""
+    """Return the plan. ``file`` is the configuration of an already installed service, if any."""
     problems: list[str] = []
     options = _OPTIONS if verb == "install" else ()
     strangers = {
-        option.flag: f"does not belong to {verb}"
+        option.flag: f"does not apply to {verb}"
         for option in (*NODE_OPTIONS, *VERB_OPTIONS)
         if option not in options
     }
@@ -54,7 +54,7 @@ def plan_for(
     if flags.switches & {"--help", "-h"}:
         return Show(of_offline_verb(verb, program))
     problems += [
-        f"{value_types.printable(word, 60)}: {verb} takes no such word"
+        f"{value_types.printable(word, 60)}: unexpected argument for {verb}"
         for word in flags.positionals[1:]
     ]
     hint = f"Try: {program} {verb} --help"
@@ -69,8 +69,8 @@ def plan_for(
         return Mistakes(tuple(problems), hint, node.warnings)
     changes = _said_now(arguments, environ, sources) | _whole_paths(sources)
     if "log-format" not in sources.given:
-        changes["log-format"] = "text"  # journalctl shows it to people
-    changes.pop("replace", None)  # it is for one start, and must not be there at the next
+        changes["log-format"] = "text"  # people read it with journalctl
+    changes.pop("replace", None)  # applies to one start only
     folder = sources.get("secure")
     if folder is not None:
         changes["secure"] = str(CERTIFICATES)
@@ -80,7 +80,7 @@ def plan_for(
 def _said_now(
     arguments: Sequence[str], environ: Mapping[str, str], sources: Sources
 ) -> dict[str, Setting]:
-    """Give what flags and variables say, as it stands in a file: in the words it was said in."""
+    """Return the flags and variables as TOML values, keeping the user's spelling (``1.5s``)."""
     in_words = [replace(option, parse=str, doubt=value_types.no_doubt) for option in _OPTIONS]
     said = read_environment(environ, in_words, [])
     said |= read_flags(arguments, in_words, SWITCHES, []).options
@@ -100,7 +100,7 @@ def _setting(option: Option, text: str, value: object) -> Setting:
 
 
 def _whole_paths(sources: Sources) -> dict[str, Setting]:
-    """Give the paths that mean nothing to a service, which is started elsewhere, and the data's."""
+    """Return the path options as absolute paths; the service has another working directory."""
     return {
         name: str(given.value.absolute())
         for name, given in sources.given.items()

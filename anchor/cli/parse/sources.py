@@ -1,4 +1,4 @@
-"""Where the values of a plan come from: flags, then the environment, then a file."""
+"""Merges option values. Flags override the environment, which overrides the file."""
 
 from __future__ import annotations
 
@@ -19,38 +19,38 @@ if TYPE_CHECKING:
 
 SWITCHES = ("--help", "-h", "--version")
 DEFAULT_PORT = 7001
-"""So that HTTP is at 8001, which is where the verbs look."""
+"""Gives the HTTP port 8001, which is the default endpoint of the subcommands."""
 
 
 @dataclass(slots=True)
 class Sources:
-    """The merged values, and the list that problems found later are added to."""
+    """The merged option values, and the list of errors found so far."""
 
     given: dict[str, Given]
     problems: list[str] = field(default_factory=list)
-    all_read: bool = True  # else what seems to be missing may stand in what was not understood
+    all_read: bool = True  # if not, a seemingly missing option may be in the unreadable input
 
-    def get(self, name: str, default: Any = None) -> Any:  # noqa: ANN401 - the table of options has the types
-        """Return the value that won, or the default."""
+    def get(self, name: str, default: Any = None) -> Any:  # noqa: ANN401 - the option table defines the types
+        """Return the effective value, or the default."""
         given = self.given.get(name)
         return default if given is None or given.value is None else given.value
 
     def label(self, name: str, default: object = "") -> str:
-        """Name the source that won, with its value, for a message."""
+        """Return the source and text of the effective value, for use in a message."""
         given = self.given.get(name)
         return f"--{name} (default {default})" if given is None else given.label
 
     def doubts(self) -> list[str]:
-        """Warnings about values that won and look like slips."""
+        """Return warnings about effective values that are probably unintended."""
         return [f"{each.label}: {each.doubt}" for each in self.given.values() if each.doubt]
 
     def lacks(self, name: str) -> bool:
-        """Whether nobody gave it, or only an empty list; not if it was given wrongly."""
+        """Return whether the option is unset or an empty list. An invalid value counts as set."""
         given = self.given.get(name)
         return given is None or given.value == ()
 
     def problem(self, line: str) -> None:
-        """Add a line to what is wrong."""
+        """Record an error."""
         self.problems.append(line)
 
 
@@ -61,7 +61,7 @@ def merged(
     problems: list[str],
     decided: AbstractSet[str],
 ) -> Sources:
-    """Add to the flags what the environment and the file say of what is not ``decided`` yet."""
+    """Merge the flags with the environment and the file, skipping the ``decided`` options."""
     from_environment = read_environment(environ, options, problems, decided)
     config = flags.options.get("config") or from_environment.get("config")
     from_file: dict[str, Given] | None = {}
@@ -73,7 +73,7 @@ def merged(
 
 
 def ask_node_of_file(asked: Sources, flags: Flags, problems: list[str]) -> None:
-    """Let a verb with ``--config`` ask the node on this machine that the file is for."""
+    """For a subcommand with ``--config``, take the endpoint and CA from that node's file."""
     file = asked.get("config")
     if file is None or "endpoints" in flags.options:
         return
@@ -93,7 +93,7 @@ def ask_node_of_file(asked: Sources, flags: Flags, problems: list[str]) -> None:
 
 
 def variables_of(asked: Sources, flags: Flags) -> Variables:
-    """Have all clients know what was asked for, those in other processes too."""
+    """Return the credential options as environment variables, which child processes inherit."""
     options = {option.name: option.variable for option in CLIENT_OPTIONS}
     found = {
         options[name]: str(asked.get(name).absolute())
@@ -101,5 +101,5 @@ def variables_of(asked: Sources, flags: Flags) -> Variables:
         if asked.get(name) is not None
     }
     if "token-file" in flags.options:
-        found[TOKEN] = ""  # a flag wins
+        found[TOKEN] = ""  # --token-file overrides ANCHOR_TOKEN
     return tuple(sorted(found.items()))

@@ -1,8 +1,8 @@
-"""Child processes that never outlive their parent, and their output line by line.
+"""Child processes that never outlive their parent, with line-by-line output.
 
-A child is the leader of its own process group, so that a terminal's Ctrl-C reaches the parent
-alone, and so that a kill reaches whatever the child started itself. Where the kernel can do it
-(Linux), a child is told to stop the moment its parent dies, even by ``kill -9``.
+Each child leads its own process group, so that the terminal's Ctrl-C reaches only the parent and a
+kill reaches the child's descendants. On Linux, the kernel sends the child SIGTERM when the parent
+dies, even by ``kill -9``.
 """
 
 from __future__ import annotations
@@ -27,14 +27,16 @@ if TYPE_CHECKING:
 _PR_SET_PDEATHSIG = 1
 
 OUTPUT_LINES_MAX = 10_000
-"""Lines held for a terminal that does not take them; beyond that they are dropped, not waited
-for: a node whose log blocks would miss its heartbeats."""
+"""Lines to buffer for a stalled terminal.
+
+Further lines are dropped, because a node that blocked on its log would miss heartbeats.
+"""
 
 LINE_BYTES_MAX = 64 * 1024
 
 
 class Child:
-    """One child process; ``on_exit(child)`` and ``on_line(child, line)`` come from threads."""
+    """A child process. The ``on_line`` and ``on_exit`` callbacks run in background threads."""
 
     def __init__(self, name: str, command: Sequence[str], environ: Mapping[str, str]) -> None:
         self.name = name
@@ -45,7 +47,6 @@ class Child:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             process_group=0,
-            # Safe here: children are started before any thread is.
             preexec_fn=_die_with_parent(os.getpid()),  # noqa: PLW1509 - no thread has been started yet
         )
         self.pid = self._process.pid
@@ -53,15 +54,15 @@ class Child:
 
     @property
     def exit_code(self) -> int | None:
-        """None while it runs; minus the signal's number where one killed it."""
+        """None while the child runs; the negated signal number if a signal killed it."""
         return self._process.returncode
 
     def watch(
         self, on_line: Callable[[Child, bytes], None], on_exit: Callable[[Child], None]
     ) -> None:
-        """Begin to report what the child says and when it ends."""
+        """Start the threads that report the child's output and exit."""
         output = self._process.stdout
-        assert output is not None  # noqa: S101 - a pipe was asked for
+        assert output is not None  # noqa: S101 - stdout is a pipe
 
         def read() -> None:
             with output:
@@ -70,7 +71,7 @@ class Child:
 
         def wait() -> None:
             self._process.wait()
-            # What it started has no parent now. It may finish; the last sweep is by kill().
+            # Terminate its orphaned descendants; kill() removes any that remain.
             self._signal_group(signal.SIGTERM)
             on_exit(self)
 
@@ -79,17 +80,17 @@ class Child:
         threading.Thread(target=wait, daemon=True, name=f"{self.name} end").start()
 
     def finish_output(self, timeout: float) -> None:
-        """Wait until its last line is out; not for ever, as somebody may have inherited its end."""
+        """Wait up to ``timeout`` for the end of output; a descendant may hold the pipe open."""
         if self._reader is not None:
             self._reader.join(timeout)
 
     def stop(self) -> None:
-        """Ask the child to end."""
+        """Send SIGTERM to the child."""
         if self.exit_code is None:
             self._process.terminate()
 
     def kill(self) -> None:
-        """End the child and all that it started, at once."""
+        """Send SIGKILL to the child and its descendants."""
         self._signal_group(signal.SIGKILL)
 
     def _signal_group(self, number: int) -> None:
@@ -98,7 +99,7 @@ class Child:
 
 
 def describe_exit(code: int) -> str:
-    """Put an exit code in words: ``exited with 1``, ``was killed by SIGKILL``."""
+    """Describe an exit code: ``exited with 1``, ``was killed by SIGKILL``."""
     if code >= 0:
         return f"exited with {code}"
     try:
@@ -122,18 +123,18 @@ def _die_with_parent(parent: int) -> Callable[[], None] | None:
 
     def ask_kernel() -> None:
         prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
-        if os.getppid() != parent:  # it died before we could ask
+        if os.getppid() != parent:  # the parent died before prctl
             os.kill(os.getpid(), signal.SIGTERM)
 
     return ask_kernel
 
 
 class Mailbox:
-    """Events for one thread, from other threads and from signal handlers.
+    """An event queue for one consumer thread, fed by other threads and by signal handlers.
 
-    A queue of the standard library would not do: a signal that arrives just before a thread goes
-    to sleep on a lock does not wake it. Here the interpreter writes to a socket for each signal
-    (``signal.set_wakeup_fd``), and that is what the thread sleeps on.
+    ``queue.Queue`` is not enough: a signal that arrives just before the thread blocks on a lock
+    does not wake it. This queue blocks on a socket instead, to which the interpreter writes for
+    each signal (``signal.set_wakeup_fd``).
     """
 
     def __init__(self) -> None:
@@ -143,13 +144,13 @@ class Mailbox:
         self._wake.setblocking(False)
 
     def listen_to_signals(self) -> None:
-        """Be woken by signals too, whose handlers then ``put`` what they have to say."""
+        """Wake the consumer on signals, so that their handlers can run and ``put`` events."""
         signal.set_wakeup_fd(self._wake.fileno(), warn_on_full_buffer=False)
 
     def put(self, event: object) -> None:
-        """Leave an event; safe from any thread and any handler."""
+        """Add an event. Safe to call from any thread or signal handler."""
         self._events.append(event)
-        with contextlib.suppress(OSError):  # full: it is awake; closed: nobody waits any more
+        with contextlib.suppress(OSError):  # full: a wake-up is pending; closed: no consumer
             self._wake.send(b"\0")
 
     def get(self, timeout: float | None) -> object | None:
@@ -164,14 +165,14 @@ class Mailbox:
         return self._events.popleft()
 
     def close(self) -> None:
-        """Let go of signals and sockets."""
+        """Stop signal wake-ups and close the sockets."""
         signal.set_wakeup_fd(-1)
         self._awake.close()
         self._wake.close()
 
 
 class Printer:
-    """Prints lines in its own thread, so that a stuck terminal holds up nobody else."""
+    """Prints lines from its own thread, so that a stalled terminal blocks no other thread."""
 
     def __init__(self, stream: IO[bytes], on_broken: Callable[[], None]) -> None:
         self._stream = stream
@@ -184,14 +185,14 @@ class Printer:
         self._thread.start()
 
     def line(self, line: bytes) -> None:
-        """Print a line soon; drop it where far too many are waiting."""
+        """Queue a line for printing, or drop it if the queue is full."""
         try:
             self._queue.put_nowait(line)
         except queue.Full:
             self._dropped += 1
 
     def finish(self, timeout: float) -> None:
-        """Print what is left, but not for ever."""
+        """Print the remaining lines, waiting a limited time."""
         with contextlib.suppress(queue.Full):
             self._queue.put(None, timeout=timeout)
         self._thread.join(timeout)
@@ -200,7 +201,7 @@ class Printer:
         broken = False
         while (line := self._queue.get()) is not None:
             if broken:
-                continue  # keep emptying the queue until told to finish
+                continue  # keep draining the queue until finish()
             if self._dropped:
                 line = b"... %d lines were dropped here\n" % self._dropped + line
                 self._dropped = 0

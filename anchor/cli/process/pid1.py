@@ -1,9 +1,9 @@
-"""Being process 1, as in a container, without what that asks of a program.
+"""A minimal init for running as PID 1, as in a container.
 
-Process 1 inherits every orphan in its PID namespace and has to wait for each, or it stays there as
-a zombie; and a signal that it does not handle is not delivered at all, such as SIGTERM while a node
-is starting. So process 1 does nothing but that. The program itself runs as its child: an ordinary
-process, in which Gunicorn and subprocess can wait for their own children and for no others.
+PID 1 inherits every orphan in its PID namespace and must reap them, or they remain as zombies. It
+also does not receive signals for which it has no handler, such as SIGTERM while a node starts. So
+PID 1 only reaps and forwards signals, and the program runs in its child. That child is an ordinary
+process, in which Gunicorn and subprocess wait only for their own children.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ _SI_KERNEL = 0x80  # siginfo_t: sent by the kernel, not by a process
 
 
 def leave_it_to_another() -> None:
-    """Return in a child of this process, which stays behind and ends as the child does."""
-    # Blocked signals wait for us, also those that would be dropped otherwise.
+    """Fork and return in the child. The parent acts as init and exits with the child's status."""
+    # Blocked signals stay pending, even those that PID 1 would otherwise discard.
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {*_PASSED_ON, signal.SIGCHLD})
     child = os.fork()
     if child:
@@ -31,22 +31,22 @@ def leave_it_to_another() -> None:
 
 
 def _look_after(child: int) -> NoReturn:
-    """Pass signals on and wait for whoever ends, until that is the child."""
-    _wait_for_all(child)  # of those who ended before SIGCHLD was blocked, nothing will be heard
+    """Forward signals and reap processes until the child exits."""
+    _wait_for_all(child)  # no SIGCHLD is pending for exits before it was blocked
     while True:
         told = signal.sigwaitinfo({*_PASSED_ON, signal.SIGCHLD})
         if told.si_signo == signal.SIGCHLD:
             _wait_for_all(child)
         elif told.si_code != _SI_KERNEL or told.si_signo not in _FROM_TERMINAL:
-            os.kill(child, told.si_signo)  # what a terminal sends has reached the child too
+            os.kill(child, told.si_signo)  # terminal signals already reach the child
 
 
 def _wait_for_all(child: int) -> None:
-    """Take note of all that have ended: one SIGCHLD may stand for several."""
+    """Reap all exited processes (one SIGCHLD may cover several); exit if the child is one."""
     while True:
         ended, status = os.waitpid(-1, os.WNOHANG)
         if ended == child:
             code = os.waitstatus_to_exitcode(status)
-            os._exit(code if code >= 0 else 128 - code)  # as shells say it
+            os._exit(code if code >= 0 else 128 - code)  # the shell convention
         if not ended:
             return

@@ -1,6 +1,6 @@
-"""A small process that outlives this one just long enough to kill a command and all it has started.
+"""A helper process that kills a command's process group if this process is killed.
 
-The kernel can do that too, but for the command alone.
+The kernel's parent-death signal would reach only the command, not its descendants.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ _NOT_FOR_IT = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, sig
 
 
 class Guard:
-    """Kills the process group that it watches if this process is killed.
+    """Kills the registered process group when this process dies.
 
-    It is a fork, so let no thread begin before it.
+    The constructor forks, so create it before starting any thread.
     """
 
     def __init__(self) -> None:
@@ -28,30 +28,30 @@ class Guard:
         os.close(hears)
 
     def watch_me(self) -> None:
-        """Watch the group that this process leads: for a command, right before it begins.
+        """Register the calling process's group. Use it as a command's ``preexec_fn``.
 
-        The guard hears that this program was killed once nobody holds the pipe's other end. The
-        command's process does until it begins, so it cannot begin unwatched.
+        The reaper acts when the pipe's last write end closes. The command's process holds one until
+        it calls exec, so the command cannot start unregistered.
         """
         self._watch(os.getpid())
 
     def rest(self) -> None:
-        """Watch nothing, until the next command begins."""
+        """Unregister the process group."""
         self._watch(0)
 
     def _watch(self, group: int) -> None:
-        with contextlib.suppress(BrokenPipeError):  # somebody has killed it
+        with contextlib.suppress(BrokenPipeError):  # the reaper was killed
             os.write(self._tells, b"%d\n" % group)
 
     def close(self) -> None:
-        """Let it end, and wait for that."""
+        """Stop the reaper and wait for it to exit."""
         os.close(self._tells)
         with contextlib.suppress(ChildProcessError):
             os.waitpid(self._pid, 0)
 
 
 def _guard(hears: int) -> NoReturn:
-    """Wait for the other end of the pipe to be closed, whatever closes it."""
+    """Read group IDs until the pipe closes, then kill the last registered group."""
     try:
         os.setpgid(0, 0)
         for number in _NOT_FOR_IT:

@@ -1,7 +1,4 @@
-"""Puts in order what a process was given by whoever started it.
-
-None of it was meant for us, and each of it has kept a node from starting, or from stopping.
-"""
+"""Resets process state inherited from the parent that could keep a node from starting or stopping."""
 
 from __future__ import annotations
 
@@ -11,39 +8,39 @@ import sys
 
 _STANDARD_STREAMS = {0: "stdin", 1: "stdout", 2: "stderr"}
 
-# Libraries of a node read these, and were told by its own code what to do. They come from hosts
-# and images on which other programs use the same libraries.
+# Prefixes of variables that would override how the node configures its libraries. Hosts and images
+# set them for other programs that use the same libraries.
 _OF_LIBRARIES = (
     "FALCON_", "GEVENT", "GUNICORN_", "LIBEV_", "PROMETHEUS_", "PROTOCOL_BUFFERS_",
     "prometheus_multiproc_dir",
-    "LISTEN_FDS", "LISTEN_PID",  # sockets from systemd, which Gunicorn would serve instead of ours
-    "PURE_PYTHON",  # a tenth of the speed
+    "LISTEN_FDS", "LISTEN_PID",  # Gunicorn would serve systemd's sockets instead of ours
+    "PURE_PYTHON",  # makes gevent ten times slower
     "WEB_CONCURRENCY",
 )  # fmt: skip
 
 
 def put_in_order() -> None:
-    """Open the standard streams that are closed, and hear all signals."""
+    """Reopen closed standard streams, and reset the signal mask and handlers."""
     for number, name in _STANDARD_STREAMS.items():
         try:
             os.fstat(number)
         except OSError:
-            # Else the next file to be opened, a database's perhaps, would get what we print.
-            os.open(os.devnull, os.O_RDWR)  # the lowest free number, so this one
-            setattr(sys, name, open(number, "r+" if number else "r", closefd=False))  # noqa: SIM115 - for good
+            # Otherwise the next file opened, possibly the database, would receive our output.
+            os.open(os.devnull, os.O_RDWR)  # takes the lowest free descriptor, which is this one
+            setattr(sys, name, open(number, "r+" if number else "r", closefd=False))  # noqa: SIM115 - stays open
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
     if signal.getsignal(signal.SIGCHLD) == signal.SIG_IGN:
-        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # else nobody learns how children end
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # otherwise children's exit codes are lost
     if os.getpid() != 1 and signal.getsignal(signal.SIGINT) == signal.default_int_handler:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)  # no traceback until something is carried out
+        signal.signal(signal.SIGINT, signal.SIG_DFL)  # no traceback on Ctrl-C during imports
 
 
 def shield_libraries() -> None:
-    """Let nothing that was meant for another program decide how a node's libraries work."""
+    """Remove library variables meant for other programs, and leave a deleted working directory."""
     for name in list(os.environ):
         if name.startswith(_OF_LIBRARIES):
             del os.environ[name]
     try:
-        os.getcwd()  # noqa: PTH109 - what Gunicorn does
-    except OSError:  # it was deleted; so whatever a node was told to use is a whole path
+        os.getcwd()  # noqa: PTH109 - the same call as Gunicorn's
+    except OSError:  # the directory was deleted, so only absolute paths can work anyway
         os.chdir("/")

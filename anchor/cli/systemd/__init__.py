@@ -1,14 +1,14 @@
-"""A node as a service of systemd: ``anchor.pyz install``, and ``uninstall``.
+"""Runs a node as a systemd service: ``anchor.pyz install`` and ``uninstall``.
 
-====================  ==============================================================================
-``install.py``     puts the file, its settings and the unit in their places, and starts it
-``uninstall.py``   takes them back; the data stays
-``paths.py``         where all of that is
-``unit.py``           the text of the unit; that in ``examples/`` is made of it too
-``settings_file.py``  changes the settings, and leaves the rest of their file as it is
-``host.py``        what is asked of this machine: who we are, systemd, the service's user
-====================  ==============================================================================
+====================  ==================================================================
+``install.py``        installs the program, its settings and the unit, and starts it
+``uninstall.py``      removes them and keeps the data
+``paths.py``          the installation paths
+``unit.py``           the unit file, from which the one in ``examples/`` is generated
+``settings_file.py``  edits the TOML settings and preserves the rest of the file
+``host.py``           ``systemctl``, the service user and checks of this machine
+====================  ==================================================================
 
-Whatever can be known to be wrong is found before anything is changed, and takes one line
-(:class:`anchor.cli.preflight.StartError`). To install once more changes what differs.
+Errors that can be detected in advance raise :class:`anchor.cli.preflight.StartError` before
+anything is changed. A repeated ``install`` changes only what differs.
 """

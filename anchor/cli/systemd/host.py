@@ -1,4 +1,4 @@
-"""What is asked of this machine: who we are, systemd, and the service's user."""
+"""Access to this machine: the root check, ``systemctl`` and the service's user account."""
 
 from __future__ import annotations
 
@@ -15,45 +15,45 @@ from anchor.cli.systemd.paths import NAME, is_hidden
 
 _BOOTED = Path("/run/systemd/system")  # sd_booted(3)
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_COMMENT = "anchor, a key-value store"  # by which we know the user that we have made
+_COMMENT = "anchor, a key-value store"  # marks the account as created by ``install``
 
 
 def check(verb: str) -> None:
-    """Raise StartError unless this is root, on a machine that systemd runs."""
+    """Raise StartError unless this process is root on a machine booted with systemd."""
     if not _BOOTED.is_dir():
         raise StartError(
-            f"{verb}: is for systemd, which does not run this machine; what does can start the "
-            "node with the same flags (see: anchor.pyz help containers)"
+            f"{verb}: requires systemd, which is not running on this machine; use another process "
+            "manager to start the node with the same flags (see: anchor.pyz help containers)"
         )
     if os.geteuid() != 0:
-        raise StartError(f"{verb}: needs root: sudo {shlex.join(sys.argv)}")
+        raise StartError(f"{verb}: requires root: sudo {shlex.join(sys.argv)}")
 
 
 def interpreter() -> str:
-    """Find the Python that the service is run by: this one, or one of its version that all see."""
+    """Return a Python that the service can access: this one, or a system one of that version."""
     version = f"python{sys.version_info.major}.{sys.version_info.minor}"
     ours = Path(sys.executable).resolve()
     for found in (ours, shutil.which(version, path=_PATH)):
         if found is not None and not is_hidden(Path(found)):
             return str(found)
     raise StartError(
-        f"install: {ours}: no service sees this Python; install {version} for the whole machine "
+        f"install: {ours}: the service cannot access this Python; install {version} system-wide "
         f"(Debian: apt install {version})"
     )
 
 
 def systemctl(*words: str) -> None:
-    """Have systemd do something; raises StartError with what it says if it does not."""
+    """Run ``systemctl``. Raises StartError with its error message if it fails."""
     run("systemctl", *words)
 
 
 def state() -> str:
-    """Ask how the service is: ``active``, ``activating``, ``inactive`` and the like."""
+    """Return the service's ActiveState, such as ``active``, ``activating`` or ``inactive``."""
     return run("systemctl", "show", "--value", "--property=ActiveState", NAME).strip()
 
 
 def make_user() -> bool:
-    """Make the service's user, unless it is there; whether it was made."""
+    """Create the service user if it does not exist; return whether it was created."""
     try:
         pwd.getpwnam(NAME)
     except KeyError:
@@ -64,7 +64,7 @@ def make_user() -> bool:
 
 
 def remove_user() -> bool:
-    """Remove it, if we have made it."""
+    """Delete the service user if ``install`` created it; return whether it was deleted."""
     try:
         is_ours = pwd.getpwnam(NAME).pw_gecos == _COMMENT
     except KeyError:
@@ -75,13 +75,13 @@ def remove_user() -> bool:
 
 
 def run(*command: str) -> str:
-    """Run a program of the system's; raises StartError with what it says if it fails."""
+    """Run a system program and return its output. Raises StartError if it fails."""
     try:
-        done = subprocess.run(  # noqa: S603 - the system's own
+        done = subprocess.run(  # noqa: S603 - a system program
             command, capture_output=True, text=True, check=False, env=_environment()
         )
     except FileNotFoundError:
-        raise StartError(f"{command[0]}: is not on this machine") from None
+        raise StartError(f"{command[0]}: command not found") from None
     if done.returncode:
         said = done.stderr.strip().splitlines() or [f"exited with {done.returncode}"]
         raise StartError(f"{' '.join(command)}: {said[0]}")

@@ -1,4 +1,4 @@
-"""Puts a node's file, its settings and its unit in their places, and has systemd run it."""
+"""``install``: writes the program, its settings and its unit file, and starts the service."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _REPLACE = "ANCHOR_REPLACE"
 
 
 def run(plan: RunInstall) -> int:
-    """Do it, and say what was done; raises StartError before anything is, if that can be known."""
+    """Install the service and print each change. Checks raise StartError before any change."""
     host.check("install")
     program, python = _program(), host.interpreter()
     state = host.state()
@@ -42,23 +42,24 @@ def run(plan: RunInstall) -> int:
         is_done = False
         print(line, flush=True)
     if is_done:
-        print("nothing to do: all is as it should be")
+        print("nothing to do: the service is up to date")
     print("", *_what_now(plan.settings), sep="\n", flush=True)
     return 0
 
 
 def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> Iterator[str]:
-    """Do it step by step, and say each that has changed something."""
+    """Perform the installation, yielding a message for each step that changed something."""
     if "\nDynamicUser=yes" in _text_of(UNIT):
-        host.systemctl("stop", NAME)  # else its passing user would be taken for the one to make
+        # otherwise its dynamic user would look like an existing account
+        host.systemctl("stop", NAME)
         is_active = False
     if host.make_user():
-        yield f"made the user {NAME}"
+        yield f"created the user {NAME}"
     if plan.secure is not None and _copy_certificates(plan.secure):
         yield f"copied the certificates to {CERTIFICATES}"
     for directory in _elsewhere(plan.settings):
         if _lend(directory):
-            yield f"gave {directory} to the user {NAME}"
+            yield f"changed the owner of {directory} to {NAME}"
     has_changed = yield from _put_files(plan, program, python)
     host.systemctl("daemon-reload")
     host.systemctl("enable", "--quiet", NAME)
@@ -69,7 +70,7 @@ def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> 
 
 
 def _put_files(plan: RunInstall, program: Path, python: str) -> Generator[str, None, bool]:
-    """Write the program, its settings and the unit; return whether any of them has changed."""
+    """Write the program, its settings and the unit; return whether any of them changed."""
     settings, there = plan.settings, _text_of(SETTINGS_FILE)
     before = settings_file.NEW if plan.file is None else _text_of(plan.file)
     after = settings_file.changed(before, plan.changes)
@@ -92,7 +93,9 @@ def _put_files(plan: RunInstall, program: Path, python: str) -> Generator[str, N
 def _program() -> Path:
     program = Path(sys.argv[0])
     if not zipfile.is_zipfile(program):
-        raise StartError("install: needs anchor.pyz, one file; python3 build_zipapp.py makes it")
+        raise StartError(
+            "install: must be run from anchor.pyz; build it with python3 build_zipapp.py"
+        )
     return program
 
 
@@ -104,19 +107,20 @@ def _text_of(path: Path) -> str:
 
 
 def _check(settings: Settings, *, is_at_rest: bool) -> None:
-    """Raise StartError for what would keep the service from starting."""
+    """Raise StartError for anything that would keep the service from starting."""
     paths = {"--dir": settings.directory, "--backup-to": settings.backup_to}
     if settings.credentials is not None:
-        if settings.credentials.admin_hash is None:  # no folder, whose files are copied
+        # no --secure directory, so the files are not copied
+        if settings.credentials.admin_hash is None:
             paths["--tls-key"] = settings.credentials.key
         _check_credentials(settings)
     for flag, path in paths.items():
         if path is not None and is_hidden(path.resolve()):
             raise StartError(
-                f"{flag} {path}: no service sees this place; move it elsewhere, to {STATE} say"
+                f"{flag} {path}: the service cannot access this path; move it, for example to {STATE}"
             )
     _check_directory(settings.directory)
-    if is_at_rest:  # else it may have them itself: also while it fails, and is started anew
+    if is_at_rest:  # otherwise the service itself may hold the ports, even while restarting
         preflight.check_port_free(settings.host, settings.port, "--port")
         preflight.check_port_free(settings.host, settings.http_port, "--http-port")
 
@@ -125,13 +129,13 @@ def _check_directory(directory: Path) -> None:
     if (directory / LOCK_FILE).exists():
         return
     if any(_names_in(directory)):
-        raise StartError(f"--dir {directory}: holds other things than a node's data")
+        raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
     with suppress(OSError, ValueError):
         before = Path(str(settings_file.settings_in(SETTINGS_FILE.read_text()).get("dir", DATA)))
         if (before / LOCK_FILE).exists():
             raise StartError(
-                f"--dir {directory}: is empty, and the service has its data in {before}: stop it "
-                f"(systemctl stop {NAME}) and move that there first, or delete it"
+                f"--dir {directory}: is empty, but the service has data in {before}; stop the "
+                f"service (systemctl stop {NAME}), then move or delete that data"
             )
 
 
@@ -151,13 +155,16 @@ def _names_in(directory: Path) -> Iterator[str]:
 
 
 def _elsewhere(settings: Settings) -> list[Path]:
-    """The directories that the service writes to, beside those that systemd makes for it."""
+    """Return the directories that the service writes to outside its state directory."""
     found = [settings.directory.absolute(), settings.backup_to]
     return [path for path in found if path is not None and not path.is_relative_to(STATE)]
 
 
 def _lend(directory: Path) -> bool:
-    """Let the service have a directory; one that others have filled stays theirs."""
+    """Create a directory and chown it to the service user; return whether the owner changed.
+
+    A directory that holds other files than a node's data keeps its owner.
+    """
     is_new = not directory.exists()
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     if directory.owner() == NAME or not (
@@ -170,7 +177,7 @@ def _lend(directory: Path) -> bool:
 
 
 def _copy_certificates(folder: Path) -> bool:
-    """Copy them to where the service may read them, and nobody else; whether any has changed."""
+    """Copy the certificates, readable only by the service; return whether any changed."""
     CERTIFICATES.mkdir(mode=0o755, parents=True, exist_ok=True)
     changed = [
         _put(
@@ -186,7 +193,7 @@ def _copy_certificates(folder: Path) -> bool:
 
 
 def _put(path: Path, content: bytes, mode: int, *, owner: str = "root") -> bool:
-    """Have a file say this, whole or not at all; whether it did not before."""
+    """Write a file atomically unless it already has this content; return whether it changed."""
     with suppress(OSError):
         if path.read_bytes() == content:
             return False
@@ -199,9 +206,9 @@ def _put(path: Path, content: bytes, mode: int, *, owner: str = "root") -> bool:
 
 
 def _start(*, replaces: bool) -> None:
-    """Start it, anew if it runs. Raises StartError with what its log says if it does not.
+    """Start or restart the service. Raises StartError with the last logged error if it fails.
 
-    ``replaces``: this once it may take the place of the member whose data is lost.
+    ``replaces`` sets ``--replace`` for this start only.
     """
     since = f"--since=@{int(time.time())}"
     try:
@@ -213,7 +220,7 @@ def _start(*, replaces: bool) -> None:
         asked = ("journalctl", "--unit", NAME, since, "--priority", "err", "--lines", "1")
         why = host.run(*asked, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
         raise StartError(
-            f"{NAME}.service does not start, and goes on trying: "
+            f"{NAME}.service failed to start and will keep retrying: "
             f"{why or f'see journalctl -u {NAME}'}"
         ) from None
     finally:
@@ -222,7 +229,7 @@ def _start(*, replaces: bool) -> None:
 
 
 def _forget_old_builds(program: Path) -> None:
-    """Remove what other versions have unpacked: the service runs from its own by now."""
+    """Delete the files that other versions of the program unpacked into the cache."""
     with zipfile.ZipFile(program) as archive:
         build = json.loads(archive.read("environment.json"))["build_id"]
     for path in CACHE.glob(f"{PROGRAM.name}_*"):
@@ -234,9 +241,9 @@ def _what_now(settings: Settings) -> list[str]:
     where = f"{'https' if settings.credentials else 'http'}://{settings.http_address}"
     lines = [
         f"{settings.node_id} serves clients at {where}; its data is in {settings.directory}",
-        f"Its log: journalctl -u {NAME}",
-        f"Its settings: {SETTINGS_FILE}, then systemctl restart {NAME}",
+        f"Log: journalctl -u {NAME}",
+        f"Settings: edit {SETTINGS_FILE}, then run systemctl restart {NAME}",
     ]
     if settings.bootstrap_expect:
-        lines.append("Install it on the other hosts too: they found a cluster once all are there")
+        lines.append("Install the other nodes too: the cluster bootstraps once all are running")
     return lines

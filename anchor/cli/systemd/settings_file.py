@@ -1,4 +1,4 @@
-"""Changes settings in a TOML file, and leaves its comments and all else as they are."""
+"""Edits settings in a TOML file while preserving comments and other content."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import Setting
 
 NEW = """\
-# The settings of this node; `anchor.pyz help flags` has all there are. After a change:
+# This node's settings; `anchor.pyz help flags` lists them all. After a change, run:
 # systemctl restart anchor
 """
 
 
 def changed(text: str, changes: Mapping[str, Setting]) -> str:
-    """Give the text with these settings."""
+    """Return the TOML text with the changes applied."""
     wanted = {**settings_in(text), **changes}
     for name, value in changes.items():
         statement = re.compile(rf"^{name}[ \t]*=[ \t]*(\[[^\]]*\]|[^\n#]*[^\n# ])", re.MULTILINE)
@@ -31,14 +31,14 @@ def changed(text: str, changes: Mapping[str, Setting]) -> str:
         is_right = settings_in(text) == wanted
     except ValueError:
         is_right = False
-    # Written in a way that was not foreseen, such as port = \"\"\"7001\"\"\": all of it anew.
+    # The edit failed on unusual syntax, such as a triple-quoted string, so rewrite the file.
     return text if is_right else NEW + "".join(f"{k} = {_written(v)}\n" for k, v in wanted.items())
 
 
 def settings_in(text: str) -> dict[str, Setting]:
-    """Read them, by the names of their flags; raises ValueError for what is no TOML.
+    """Return the settings by flag name. Raises ValueError for invalid TOML.
 
-    A name that is there twice, in two spellings, counts as none: so nobody takes it for settled.
+    A setting that appears twice with different spellings is omitted, because it is ambiguous.
     """
     table = tomllib.loads(text.removeprefix("\ufeff"))
     names = [key.lower().replace("_", "-").removeprefix("anchor-") for key in table]
@@ -50,7 +50,7 @@ def settings_in(text: str) -> dict[str, Setting]:
 
 
 def differences(before: str, after: str) -> list[str]:
-    """Say what another text changes, a line for each setting."""
+    """Return one line for each setting that is new or different in ``after``."""
     old, new = settings_in(before), settings_in(after)
     return [
         f"{name} = {_written(value)}" + (f", was {_written(old[name])}" if name in old else "")
@@ -60,5 +60,5 @@ def differences(before: str, after: str) -> list[str]:
 
 
 def _written(value: Setting) -> str:
-    """Write it as TOML does: JSON's words are the same, but for DEL."""
+    """Format a TOML value. JSON syntax is the same, except that TOML requires DEL to be escaped."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

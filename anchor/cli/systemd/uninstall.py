@@ -1,4 +1,4 @@
-"""Takes the service back: all but the data."""
+"""``uninstall``: removes the service and keeps its data."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT
 
 
 def run() -> int:
-    """Do it, and say what stays."""
+    """Remove the service and print what remains."""
     host.check("uninstall")
     if not (UNIT.exists() or SETTINGS_FILE.exists() or PROGRAM.exists()):
         print("nothing to do: no service is installed", flush=True)
@@ -27,8 +27,8 @@ def run() -> int:
     for directory in (CERTIFICATES, CACHE.resolve()):
         shutil.rmtree(directory, ignore_errors=True)
     with suppress(OSError):
-        SETTINGS_FILE.parent.rmdir()  # unless somebody keeps more there
-    CACHE.unlink(missing_ok=True)  # a link, if systemd kept it for a passing user
+        SETTINGS_FILE.parent.rmdir()  # fails if it contains other files
+    CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
     host.systemctl("daemon-reload")
     left = [Path(str(settings.get("dir", DATA)))]
     if "backup-to" in settings:
@@ -38,18 +38,18 @@ def run() -> int:
     print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
     there = [str(path) for path in left if path.exists()]
     if there:
-        print(f"The data stays in {' and '.join(there)}: delete it once nobody needs it")
+        print(f"The data remains in {' and '.join(there)}; delete it when it is no longer needed")
     if settings.get("peers"):
         node_id = settings.get("id", "ID")
         print(
-            f"The other members still count {node_id} as one of them; if it is gone for good, say "
-            f"there: {PROGRAM.name} member remove {node_id}"
+            f"{node_id} is still a member of its cluster. To remove it permanently, run on "
+            f"another node: {PROGRAM.name} member remove {node_id}"
         )
     return 0
 
 
 def _give_to_root(directories: list[Path]) -> None:
-    """Leave nothing behind to a user that is gone: the next one made could get its number."""
+    """Chown the service's files to root, because a future user could get the same UID."""
     for directory in directories:
         for path in (directory, *directory.rglob("*")):
             if _owner(path) in {NAME, None}:
@@ -58,7 +58,7 @@ def _give_to_root(directories: list[Path]) -> None:
 
 
 def _owner(path: Path) -> str | None:
-    """Name the user that a file belongs to; None where it has none."""
+    """Return the name of the file's owner, or None if its UID has no account."""
     try:
         return path.owner()
     except FileNotFoundError:

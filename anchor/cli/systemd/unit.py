@@ -1,6 +1,6 @@
-"""The unit: how systemd runs a node, and what it lets it do.
+"""The systemd unit file, with a sandbox that forbids whatever a node does not need.
 
-What is forbidden is what no node needs. ``systemd-analyze security anchor`` shows what is left.
+``systemd-analyze security anchor`` shows the remaining exposure.
 """
 
 from __future__ import annotations
@@ -16,18 +16,18 @@ _UNIT = """\
 Description=anchor, a key-value store on Raft
 Wants=network-online.target
 After=network-online.target
-# Try on for ever: what keeps it from starting (a disk, an address, a name) may come any time.
+# Retry forever: a missing disk, address or DNS name may become available at any time.
 StartLimitIntervalSec=0
 
 [Service]
 ExecStart={command}
-# The node, a child of the main process, says when it is up, and that it lives. If it does not for
-# so long, it hangs, and is started anew. To open much data takes as long as it takes.
+# The node, a child of the main process, reports readiness and pings the watchdog. If the pings
+# stop, systemd restarts it. Opening a large database can take arbitrarily long.
 Type=notify
 NotifyAccess=all
 WatchdogSec=60
 TimeoutStartSec=infinity
-# SIGTERM goes to the main process alone, so that a leader can hand over in peace.
+# Send SIGTERM only to the main process, so that a leader can transfer leadership first.
 KillMode=mixed
 TimeoutStopSec=15
 Restart=on-failure
@@ -43,7 +43,7 @@ CacheDirectory=anchor
 CacheDirectoryMode=0700
 UMask=0077
 {more}
-# All else on this machine it can read at most, and much of it not even that.
+# The rest of the system is read-only or inaccessible.
 ProtectSystem=strict
 ProtectHome=yes
 PrivateTmp=yes
@@ -74,11 +74,11 @@ WantedBy=multi-user.target
 
 _LOW_PORTS = "CAP_NET_BIND_SERVICE"
 FIRST_FREE_PORT = 1024
-"""Those below it are for root, and for who has that capability."""
+"""Lower ports require root or CAP_NET_BIND_SERVICE."""
 
 
 def unit(command: str, writes_to: Sequence[Path] = (), ports: Sequence[int] = ()) -> str:
-    """Write it for this command, which also writes to these directories, and has these ports."""
+    """Return the unit file for a command that writes to ``writes_to`` and listens on ``ports``."""
     capabilities = _LOW_PORTS if any(port < FIRST_FREE_PORT for port in ports) else ""
     more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in writes_to]
     if capabilities:
@@ -87,6 +87,6 @@ def unit(command: str, writes_to: Sequence[Path] = (), ports: Sequence[int] = ()
 
 
 def quoted(word: str) -> str:
-    """Write a word so that systemd takes it as it is: '%' begins a specifier there, '$' a name."""
+    """Quote an argument for systemd, which expands '%' specifiers and '$' variables."""
     escaped = word.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%").replace("$", "$$")
     return f'"{escaped}"' if escaped != word or " " in word else word
