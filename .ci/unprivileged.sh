@@ -1,10 +1,11 @@
 # Sourced by .ci/run when root starts it: lets `nobody` work as a user of a fresh Debian would.
 # shellcheck shell=bash
 
-install_packages() { # installs what is missing; the compiler is for the tests that root runs
+install_packages() { # the packages from curl on are for the system tests
     command -v apt-get >/dev/null || return 0
     local package missing=()
-    for package in python3 python3-venv git ca-certificates curl gcc libc6-dev; do
+    for package in python3 python3-venv git ca-certificates curl gcc libc6-dev jq openssl systemd \
+        exfatprogs exfat-fuse; do
         [ "$(dpkg-query -Wf '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] ||
             missing+=("$package")
     done

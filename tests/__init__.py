@@ -1,1 +1,1 @@
-"""The tests; they mirror the packages."""
+"""The tests. Their directories mirror the packages; ``README.md`` describes the system tests."""

@@ -1,12 +1,13 @@
-"""Run the tests: ``python3 -m tests`` on a machine that has nothing but a supported Python.
+"""Runs the tests on a machine that has only a supported Python.
 
-The first run makes a virtual environment below ``.cache/`` and installs what the lock files in
-``.build/`` list; it is made anew whenever one of them or the interpreter changes.
+The first run creates a virtual environment below ``.cache/`` from the lock files in ``.build/``.
+The environment is recreated when a lock file or the interpreter changes.
 
-``python3 -m tests``                runs all tests, then checks that every branch of the pure
-                                    packages was taken
-``python3 -m tests ARGUMENT…``      hands the arguments to pytest instead: paths, -k, -x …
-``python3 -m tests --environment``  only makes the environment and prints its interpreter's path
+``python3 -m tests``                runs the default tier: no root, and only packages from PyPI
+``python3 -m tests --all``          runs the default tier and the system tests
+``python3 -m tests --system``       runs only the system tests
+``python3 -m tests ARGUMENT…``      passes the arguments to pytest instead: paths, -k, -x …
+``python3 -m tests --environment``  only creates the environment and prints its interpreter's path
 """
 
 import fcntl
@@ -24,14 +25,14 @@ from build_zipapp import (
     create_environment,
     install,
 )
-from tests.tracing import PURE_PACKAGES
+from tests.branch_coverage import PURE_PACKAGES
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 
 def main(arguments: "list[str]") -> int:
-    """Do what the arguments ask; the exit status of what was run."""
+    """Run the command line and return its exit status."""
     try:
         python = environment()
     except BuildError as error:
@@ -40,14 +41,20 @@ def main(arguments: "list[str]") -> int:
     if arguments == ["--environment"]:
         print(python)
         return 0
-    return run_some(python, arguments) if arguments else run_all(python)
+    if not arguments:
+        return run_default_tier(python)
+    if arguments == ["--system"]:
+        return run_in_parallel(python, "--tier=system")
+    if arguments == ["--all"]:
+        return max(run_default_tier(python), run_in_parallel(python, "--tier=system"))
+    return run(python, "pytest", *arguments)
 
 
 def environment() -> "Path":
-    """Make the environment where there is none that fits; the path of its interpreter."""
+    """Create the virtual environment if necessary, and return the path of its interpreter."""
     lock = (LOCKS / "development.txt").read_bytes()
-    made_for = hashlib.sha256(f"{sys.version} {sys.base_prefix}".encode() + lock).hexdigest()
-    directory = ROOT / ".cache" / f"environment-{made_for[:12]}"
+    digest = hashlib.sha256(f"{sys.version} {sys.base_prefix}".encode() + lock).hexdigest()
+    directory = ROOT / ".cache" / f"environment-{digest[:12]}"
     finished = directory / "finished"
     if finished.exists():
         return directory / "bin" / "python"
@@ -55,8 +62,8 @@ def environment() -> "Path":
     directory.parent.mkdir(exist_ok=True)
     with directory.with_suffix(".lock").open("w") as lock_file:
         fcntl.flock(lock_file, fcntl.LOCK_EX)
-        if not finished.exists():  # or another has made it meanwhile
-            print(f"tests: making {directory.relative_to(ROOT)} …", file=sys.stderr, flush=True)
+        if not finished.exists():  # another process may have created it meanwhile
+            print(f"tests: creating {directory.relative_to(ROOT)} …", file=sys.stderr, flush=True)
             python = create_environment(directory)
             install(python, "tools")
             install(python, "development")
@@ -64,31 +71,27 @@ def environment() -> "Path":
     return directory / "bin" / "python"
 
 
-def run_some(python: "Path", arguments: "list[str]") -> int:
-    """Hand the arguments to pytest."""
-    return run(python, "pytest", *arguments)
-
-
-def run_all(python: "Path") -> int:
-    """Run all tests on all cores, and look at the branches of the pure packages.
-
-    Each branch has to be taken by a test that does the same each time; then come all others. Most
-    of these wait for other processes half of their time, and longer: there are more at once.
-    """
-    cores = min(os.cpu_count() or 1, 8)
-    parallel = ["--dist=worksteal", "--durations=20", "--numprocesses"]
+def run_default_tier(python: "Path") -> int:
+    """Run the default tier, and require full branch coverage of the pure packages."""
+    traced = ["--tier=default", "-m", "traced", *(f"tests/{name}" for name in PURE_PACKAGES)]
     coverage = [*(f"--cov=anchor.{name}" for name in PURE_PACKAGES), "--cov-report="]
-    demand = ["--show-missing", "--skip-covered", "--fail-under=100"]
-    pure = [f"tests/{name}" for name in PURE_PACKAGES]
-    return (
-        run(python, "pytest", *parallel, str(cores), *coverage, "-m", "traced", *pure)
-        or run(python, "coverage", "report", *demand)
-        or run(python, "pytest", *parallel, str(cores + 3), "-m", "not traced")
+    report = ["report", "--show-missing", "--skip-covered", "--fail-under=100"]
+    return max(
+        run_in_parallel(python, *coverage, *traced, extra_workers=0)
+        or run(python, "coverage", *report),
+        run_in_parallel(python, "--tier=default", "-m", "not traced"),
     )
 
 
+def run_in_parallel(python: "Path", *arguments: str, extra_workers: int = 3) -> int:
+    """Run pytest with more workers than cores, because many tests wait for other processes."""
+    workers = min(os.cpu_count() or 1, 8) + extra_workers
+    options = ["--dist=worksteal", "--durations=10", f"--numprocesses={workers}"]
+    return run(python, "pytest", *options, *arguments)
+
+
 def run(python: "Path", module: str, *arguments: str) -> int:
-    """Run a module of the environment in the checkout, showing all it says."""
+    """Run a module of the environment in the checkout, and return its exit status."""
     return subprocess.run([python, "-m", module, *arguments], cwd=ROOT, check=False).returncode
 
 

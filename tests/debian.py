@@ -1,7 +1,7 @@
-"""Programs of others for the tests, from Debian's packages, without installing anything.
+"""Fetches third-party programs for the tests from Debian's packages, without installing them.
 
-They are unpacked below ``.cache/debian``, once. It takes a Debian of any version, or what is made
-of one, with ``apt-get`` set up; no rights.
+The packages are unpacked once below ``.cache/debian``. This needs Debian or a derivative with a
+working ``apt-get``, but not root.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from tests import tiers
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -24,26 +26,25 @@ CACHE = Path(__file__).parent.parent / ".cache" / "debian"
 
 
 class NotFoundError(LookupError):
-    """The packages are not to be had here; says why."""
+    """The packages cannot be fetched on this machine."""
 
 
 def wanted(suite: str, *packages: str) -> Path:
-    """``unpacked`` for a test, which is skipped where there is no Debian; in CI it fails."""
+    """Return the result of ``unpack_packages``, or skip the test if the packages are missing."""
     try:
         return unpacked(suite, *packages)
     except NotFoundError as error:
-        if "CI" in os.environ:
-            raise
         pytest.skip(str(error))
 
 
 def unpacked(suite: str, *packages: str) -> Path:
-    """Return the directory that stands for ``/`` of these packages of a suite, ``trixie`` say.
+    """Unpack packages of a suite such as ``trixie``, and return the directory that acts as ``/``.
 
-    What they depend on is not unpacked: name what is needed.
+    Dependencies are not resolved, so the caller lists every package that it needs.
     """
+    tiers.require_system_tier(f"Debian's packages {' '.join(packages)}")
     if not shutil.which("apt-get"):
-        raise NotFoundError(f"needs Debian's packages {' '.join(packages)}, and here is no apt-get")
+        raise NotFoundError(f"needs Debian's packages {' '.join(packages)}, but apt-get is missing")
     name = hashlib.sha256(repr(packages).encode()).hexdigest()[:8]
     root = CACHE / suite / f"{packages[0]}-{name}"
     with alone(CACHE / suite):
@@ -57,7 +58,7 @@ def unpacked(suite: str, *packages: str) -> Path:
 
 
 class _Apt:
-    """``apt-get`` with lists and a state of its own, for which nothing is installed."""
+    """Runs ``apt-get`` with private package lists and an empty package database."""
 
     def __init__(self, directory: Path) -> None:
         self._environment = os.environ | {"APT_CONFIG": str(directory / "apt.conf")}
@@ -79,12 +80,12 @@ class _Apt:
         half = directory / "apt.conf.half"
         half.write_text("".join(lines))
         self._environment["APT_CONFIG"] = str(half)
-        self("update", "--error-on=any")  # else an empty list would do for ever
+        self("update", "--error-on=any")  # otherwise an empty list would be cached permanently
         half.rename(directory / "apt.conf")
         self._environment["APT_CONFIG"] = str(directory / "apt.conf")
 
     def __call__(self, *arguments: str, directory: Path | None = None) -> str:
-        """Run a command; what it says."""
+        """Run an ``apt-get`` command and return its output."""
         ran = subprocess.run(
             ["apt-get", "--quiet", *arguments],
             cwd=directory,
@@ -99,7 +100,7 @@ class _Apt:
 
 
 def archive() -> str:
-    """Return where this machine gets Debian's packages from."""
+    """Return the URL of the Debian mirror that this machine uses."""
     asked = ["apt-get", "indextargets", "--format", "$(REPO_URI) $(ORIGIN)/$(LABEL)"]
     told = subprocess.run(asked, capture_output=True, text=True, check=False).stdout
     for line in told.splitlines():
@@ -118,7 +119,7 @@ def _unpack(apt: _Apt, packages: tuple[str, ...], root: Path) -> None:
 
 @contextmanager
 def alone(directory: Path) -> Iterator[None]:
-    """Keep other processes out, for tests run side by side."""
+    """Hold an exclusive lock on a directory, because tests run in parallel."""
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

@@ -1,4 +1,4 @@
-"""Programs in Go for the tests, compiled with Debian's Go against etcd's own client."""
+"""Compiles the tests' Go programs with Debian's Go and etcd's client library."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from tests.debian import alone, wanted
 
 CACHE = Path(__file__).parent.parent / ".cache" / "go"
 
-# What etcd's client is made of. The package of its sources depends on a hundred more: its server's.
+# The dependencies of etcd's client. Its source package also depends on a hundred packages that only
+# the server needs.
 PACKAGES = (
     "golang-go",
     "golang-1.19-go",
@@ -35,9 +36,9 @@ PACKAGES = (
 
 
 def built(source: Path) -> Path:
-    """Return the program that a directory of Go files makes; compiled where it has changed.
+    """Compile a directory of Go files unless it is cached, and return the program.
 
-    Skips the test where there is no Go to be had. The first one takes a minute of processor time.
+    Skips the test if Go cannot be fetched. The first build takes a minute of CPU time.
     """
     debian = wanted("bookworm", *PACKAGES) / "usr"
     content = b"".join(path.read_bytes() for path in sorted(source.glob("*.go")))
@@ -50,8 +51,8 @@ def built(source: Path) -> Path:
                 "GOCACHE": str(CACHE / "cache"),
                 "GO111MODULE": "off",
                 "CGO_ENABLED": "0",
-                "GOGC": "off",  # a compiler is gone before it has made much garbage
-                "GOMEMLIMIT": "1GiB",  # and if not, it looks for some
+                "GOGC": "off",  # the compiler is short-lived, so it needs no garbage collection
+                "GOMEMLIMIT": "1GiB",  # unless it reaches this limit
             }
             build = [str(debian / "bin/go"), "build", "-o", str(program), "."]
             subprocess.run(build, cwd=source, env=os.environ | settings, check=True)

@@ -1,4 +1,4 @@
-"""Rules of Linux's packet filter, by nftables: installed, or unpacked from Debian's packages."""
+"""Runs nftables, from the system or from Debian's packages, to set packet filter rules."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from functools import cache
 
 from tests.debian import unpacked
 
-# What nftables consists of, for a machine that has not installed it.
+# nftables and its libraries, for a machine on which it is not installed.
 PACKAGES = (
     "nftables", "libnftables1", "libnftnl11", "libmnl0", "libxtables12", "libjansson4", "libedit2",
     "libbsd0", "libmd0", "libtinfo6", "libgmp10",
@@ -17,13 +17,14 @@ PACKAGES = (
 
 
 class RefusedError(RuntimeError):
-    """The rules were not taken; says why."""
+    """nftables rejected the rules."""
 
 
 def nft(command: str) -> str:
-    """Carry all of this out, or nothing; gives what is said to it.
+    """Run nftables commands atomically and return their output.
 
-    Raises :exc:`RefusedError`, and :exc:`tests.debian.NotFoundError` where there is no nftables.
+    Raises :exc:`RulesRejectedError`, or :exc:`tests.debian.NotFoundError` if nftables is
+    unavailable.
     """
     program, environment = find()
     ran = subprocess.run(
@@ -41,7 +42,7 @@ def nft(command: str) -> str:
 
 @cache
 def find() -> tuple[str, dict[str, str]]:
-    """Find nftables, installed or not; and what it needs in its environment."""
+    """Return the path of ``nft`` and the environment variables that it needs."""
     if installed := shutil.which("nft"):
         return installed, {}
     root = unpacked("bookworm", *PACKAGES)

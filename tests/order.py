@@ -1,6 +1,6 @@
-"""The order in which the workers of a run take tests: what takes long is started first.
+"""Orders the tests so that each pytest-xdist worker starts with long ones.
 
-At the end it would have the others wait for the one that took it last.
+A long test that starts last would leave the other workers idle.
 """
 
 from __future__ import annotations
@@ -20,12 +20,12 @@ def long_ones_first(
     workers: int,
     module_of: Callable[[T], object] = id,
 ) -> list[T]:
-    """Deal the long ones out, each worker's before what else it gets; the rest keeps its order.
+    """Distribute the long tests to the start of each worker's share; the rest keep their order.
 
-    Those of a module go to one worker: they share what is set up for them, a cluster mostly.
+    The long tests of a module go to the same worker, because they usually share a cluster.
 
-    pytest-xdist gives the first worker the first share of the list, and so on; with ``worksteal``
-    a worker that has nothing left takes from the end of another's.
+    pytest-xdist gives the first worker the first share of the list, and so on. With ``worksteal``,
+    an idle worker takes tests from the end of another worker's share.
     """
     modules = [list(each) for _, each in groupby(filter(is_long, tests), module_of)]
     hands: list[list[T]] = [[] for _ in range(workers)]

@@ -1,8 +1,8 @@
-"""Ports for what tests start, of which no two processes of tests are given the same.
+"""Allocates ports so that no two test processes get the same one.
 
-Tests run side by side, and a node that starts, or is down for a while, does not hold its port. So
-ports are claimed in blocks: who binds the first of a block as a port of UDP, which nobody here
-speaks, has the block until it ends. They lie below those that the kernel gives to connections.
+Tests run in parallel, and a node that is starting or stopped does not hold its port. A process
+therefore claims a whole block by binding the block's first port with UDP, which no test uses
+otherwise. The blocks lie below the kernel's ephemeral range.
 """
 
 from __future__ import annotations
@@ -12,22 +12,22 @@ import socket
 from collections import deque
 from contextlib import suppress
 
-HTTP_ABOVE = 1000  # where ``--cluster`` listens to clients, above where it listens to nodes
+HTTP_ABOVE = 1000  # ``--cluster`` puts each client port this far above the peer port
 _BLOCK = 50
-# Every other thousand begins blocks: the one above has their ports for clients.
+# Blocks start in every second thousand; the next thousand holds their client ports.
 _FIRSTS = [first for low in range(10_000, 32_000, 2000) for first in range(low, low + 1000, _BLOCK)]
-_CLAIMS = 10  # of 220 blocks, for one process; what it took first is free again by then
+_CLAIMS = 10  # blocks per process, of 220; by then the ports of its oldest block are free again
 
 
 class Ports:
-    """Those that this process has claimed."""
+    """The port blocks that this process has claimed."""
 
     def __init__(self) -> None:
         self._claims: deque[socket.socket] = deque()
         self._left = range(0)
 
     def take(self, count: int) -> int:
-        """Take so many in a row, with those for clients above them; the first is returned."""
+        """Allocate ``count`` consecutive ports and their client ports, and return the first."""
         if count > _BLOCK:
             raise ValueError(f"{count} ports are more than a block of {_BLOCK}")
         while True:
@@ -38,7 +38,7 @@ class Ports:
                 return taken[0]
 
     def close(self) -> None:
-        """Let go of all of them."""
+        """Release all blocks."""
         while self._claims:
             self._claims.popleft().close()
 
@@ -58,7 +58,7 @@ class Ports:
 
 
 def _is_free(port: int) -> bool:
-    """Whether it can be listened on."""
+    """Return whether a server could listen on the port."""
     with socket.socket() as probe:
         try:
             probe.bind(("127.0.0.1", port))
@@ -71,12 +71,12 @@ _ports = Ports()
 
 
 def ports_in_a_row(count: int) -> int:
-    """The first of so many ports; those ``HTTP_ABOVE`` them are free too."""
+    """Return the first of ``count`` consecutive free ports, whose client ports are free too."""
     return _ports.take(count)
 
 
 def free_ports(count: int) -> list[int]:
-    """So many ports, in no order to rely on."""
+    """Return ``count`` free ports, in no particular order."""
     half = (count + 1) // 2
     first = _ports.take(half) if count else 0
     return [first + above + number for above in (0, HTTP_ABOVE) for number in range(half)][:count]

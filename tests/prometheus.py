@@ -1,4 +1,4 @@
-"""Prometheus's own judge of metrics, alerts and queries."""
+"""Fetches ``promtool``, which validates metrics, alert rules and queries."""
 
 from __future__ import annotations
 
@@ -6,5 +6,5 @@ from tests.debian import wanted
 
 
 def promtool() -> str:
-    """Return the program."""
+    """Return the path of the program."""
     return str(wanted("trixie", "promtool") / "usr/bin/promtool")

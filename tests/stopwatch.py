@@ -1,4 +1,4 @@
-"""How long something took, without what a busy machine took from everybody meanwhile."""
+"""Measures elapsed time without the delays that a busy machine adds to every process."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ STEP_SECONDS = 0.01
 
 
 class Stopwatch:
-    """Counts short waits, as a context. ``seconds`` goes on until its end.
+    """A context manager that measures time by counting short sleeps.
 
-    Who has to wait longer for the processor than it asked for is not charged for that. So what is
-    in time on a machine with nothing else to do is in time on any.
+    A sleep that ends late because the CPU is busy still counts as one step. A time limit that holds
+    on an idle machine therefore also holds on a loaded one.
     """
 
     def __init__(self) -> None:
-        self._steps: list[float] = []  # when each ended
+        self._steps: list[float] = []  # the time at which each step ended
         self._ended = threading.Event()
         self._counting = threading.Thread(target=self._count, daemon=True)
 
@@ -39,11 +39,11 @@ class Stopwatch:
 
     @property
     def seconds(self) -> float:
-        """The time until now, or until the end."""
+        """The time counted so far, or until the context ended."""
         return len(self._steps) * STEP_SECONDS
 
     def seconds_between(self, began: float, ended: float) -> float:
-        """The time between two moments of the monotonic clock."""
+        """Return the time counted between two readings of the monotonic clock."""
         return sum(began < step <= ended for step in self._steps) * STEP_SECONDS
 
     def _count(self) -> None:

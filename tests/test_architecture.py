@@ -1,7 +1,8 @@
-"""The layers hold in a running interpreter too, where deferred imports would show."""
+"""Checks the layering at run time, the import graph, and the names that documents mention."""
 
 from __future__ import annotations
 
+import graphlib
 import json
 import re
 import subprocess
@@ -10,11 +11,12 @@ import tomllib
 from pathlib import Path
 from typing import Any
 
+import grimp
 import pytest
 
 ROOT = Path(__file__).resolve().parent.parent
 
-# What would give the pure packages a clock, a disk, a network, a thread or a log.
+# Modules that would give the pure packages access to a clock, disk, network, thread or log.
 MACHINERY = frozenset(
     {
         "asyncio",
@@ -49,7 +51,7 @@ FRAMEWORKS = frozenset(
 
 
 def modules_loaded_by(statement: str) -> frozenset[str]:
-    """Find all modules that a statement loads beyond those of an interpreter that runs nothing."""
+    """Return the modules that a statement imports into a fresh interpreter."""
     program = (
         "import sys; before = set(sys.modules)\n"
         f"{statement}\n"
@@ -62,7 +64,7 @@ def modules_loaded_by(statement: str) -> frozenset[str]:
 
 
 def families(modules: frozenset[str]) -> frozenset[str]:
-    """Name the packages that modules belong to: ``hpack.table`` is of ``hpack``."""
+    """Return the modules together with their parent packages."""
     return frozenset(
         ".".join(parts[:length])
         for parts in (module.split(".") for module in modules)
@@ -71,13 +73,11 @@ def families(modules: frozenset[str]) -> frozenset[str]:
 
 
 def test_core_loads_nothing_that_knows_time_or_the_machine() -> None:
-    """Importing the core loads no I/O, no thread, no logging, no framework, no protobuf."""
     loaded = families(modules_loaded_by("import anchor.raft"))
     assert not loaded & (MACHINERY | FRAMEWORKS | {"google"})
 
 
 def test_state_machine_loads_nothing_but_protobuf() -> None:
-    """What the state machine loads beyond protobuf's own needs knows no framework either."""
     protobuf = modules_loaded_by("import google.protobuf.message, google.protobuf.descriptor_pool")
     generated = modules_loaded_by("import anchor.fsm.fsm_pb2")
     loaded = families(modules_loaded_by("import anchor.fsm") - protobuf - generated)
@@ -85,18 +85,17 @@ def test_state_machine_loads_nothing_but_protobuf() -> None:
 
 
 def test_client_loads_the_standard_library_alone() -> None:
-    """Whoever embeds the client gets no dependency with it, not even the core."""
     inner = {"anchor.raft", "anchor.fsm", "anchor.storage", "anchor.transport", "anchor.node"}
     for client in ("anchor.client", "anchor.client.aio"):
         loaded = modules_loaded_by(f"import {client}")
         families_loaded = {module.partition(".")[0] for module in loaded}
         assert families_loaded - {"anchor"} <= sys.stdlib_module_names
         assert not families(loaded) & inner
-        assert ("asyncio" in loaded) == client.endswith("aio")  # it costs each start of a verb
+        # it would slow down every subcommand
+        assert ("asyncio" in loaded) == client.endswith("aio")
 
 
 def test_dashboard_loads_nothing_of_a_node() -> None:
-    """The dashboard speaks HTTP: no consensus, no storage, no HTTP/2 comes with it."""
     loaded = families(modules_loaded_by("import anchor.tui.app, anchor.tui.live"))
     assert not loaded & {"gevent", "google", "hpack", "rocksdict", "falcon", "gunicorn"}
     assert not loaded & {"anchor.raft", "anchor.fsm", "anchor.node", "anchor.storage"}
@@ -104,7 +103,6 @@ def test_dashboard_loads_nothing_of_a_node() -> None:
 
 @pytest.mark.parametrize("arguments", [["--version"], ["--help"]])
 def test_version_and_help_load_no_framework(arguments: list[str]) -> None:
-    """What only prints is quick, because nothing of a node is loaded for it."""
     program = (
         f"import sys, anchor.__main__; sys.argv[1:] = {arguments}\n"
         "status = anchor.__main__.main()\n"
@@ -117,7 +115,7 @@ def test_version_and_help_load_no_framework(arguments: list[str]) -> None:
 
 
 def test_asciimatics_needs_neither_pillow_nor_pyfiglet() -> None:
-    """anchor.pyz carries asciimatics without them; what the dashboard imports never asks."""
+    """``anchor.pyz`` ships asciimatics without these two dependencies."""
     loaded = modules_loaded_by("import asciimatics.screen, asciimatics.scene, asciimatics.widgets")
     assert not families(loaded) & {"PIL", "pyfiglet"}
 
@@ -128,7 +126,6 @@ def pyproject() -> dict[str, Any]:
 
 
 def test_import_contracts_name_every_package() -> None:
-    """No package of the house is left out of the layers."""
     contracts = pyproject()["tool"]["importlinter"]["contracts"]
     (layers,) = (each for each in contracts if each.get("containers") == ["anchor"])
     assert layers["exhaustive"]
@@ -142,7 +139,7 @@ def test_import_contracts_name_every_package() -> None:
 
 
 def test_docstrings_name_files_that_are_there() -> None:
-    """``file.py`` is beside the docstring or a path from the root; so is what ``:mod:`` names."""
+    """A file name is relative to the docstring's directory or to the repository root."""
     gone = []
     for path in (ROOT / "anchor").rglob("*.py"):
         source = path.read_text(encoding="utf-8")
@@ -157,7 +154,7 @@ def test_docstrings_name_files_that_are_there() -> None:
 
 
 def test_the_contributors_page_names_what_is_there() -> None:
-    """Files by their paths; functions in the file that their row names, or anywhere."""
+    """A function in a table row must be defined in the file that the row names."""
     page = (ROOT / ".github" / "CONTRIBUTING.md").read_text(encoding="utf-8")
     for path in re.findall(r"`((?:anchor|proto|tests)/[\w/.]*)`", page):
         assert (ROOT / path).exists(), path
@@ -173,12 +170,26 @@ def test_the_contributors_page_names_what_is_there() -> None:
 
 
 def test_no_group_is_repeated_possessively() -> None:
-    """Before 3.11.5, which Debian 12 has not, Python finds no match where there is one.
+    """Python before 3.11.5, as in Debian 12, misses matches of such patterns.
 
-    All would go on, by the long way: nothing but the speed would tell.
+    A fast parser would then silently fall back to the slow one.
     """
     possessive_group = re.compile(r"\)(?:[*+?]|\{[0-9,]+\})\+")
     character_class = re.compile(r"\[(?:\\.|[^\]\\])*\]")
     for path in (ROOT / "anchor").rglob("*.py"):
         source = character_class.sub(".", path.read_text(encoding="utf-8"))
         assert not possessive_group.search(source), path
+
+
+def test_only_the_raft_package_has_an_import_cycle():
+    """Deferred and TYPE_CHECKING imports count. Raft is one state machine in several files."""
+    graph = grimp.build_graph("anchor", cache_dir=None)
+    imports = {
+        module: graph.find_modules_directly_imported_by(module) - {module}
+        for module in graph.modules
+        if not module.startswith("anchor.raft.")
+    }
+    try:
+        graphlib.TopologicalSorter(imports).prepare()
+    except graphlib.CycleError as error:
+        pytest.fail("import cycle: " + " -> ".join(reversed(error.args[1])))

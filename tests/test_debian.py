@@ -1,4 +1,4 @@
-"""What the tests take from Debian."""
+"""Fetching Debian's packages for the tests."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ import pytest
 
 from tests import debian
 
+pytestmark = pytest.mark.system
+
 if TYPE_CHECKING:
     from pathlib import Path
 
@@ -15,19 +17,13 @@ if TYPE_CHECKING:
 def test_without_apt_the_packages_are_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It says what is needed for what."""
     monkeypatch.setattr(debian, "CACHE", tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path))
     with pytest.raises(debian.NotFoundError, match="needs Debian's packages some-package"):
         debian.unpacked("bookworm", "some-package")
 
 
-def test_without_debian_a_test_is_skipped_but_not_in_ci(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A machine of CI that cannot get them would test less than it says."""
+def test_a_test_is_skipped_if_apt_is_missing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
-    monkeypatch.delenv("CI", raising=False)
     with pytest.raises(pytest.skip.Exception):
-        debian.wanted("bookworm", "some-package")
-    monkeypatch.setenv("CI", "true")
-    with pytest.raises(debian.NotFoundError):
         debian.wanted("bookworm", "some-package")

@@ -1,4 +1,4 @@
-"""Long tests come first, and none is lost on the way."""
+"""Long tests run first, and reordering loses no test."""
 
 from __future__ import annotations
 
@@ -8,13 +8,12 @@ from tests.order import long_ones_first
 
 
 def test_each_worker_begins_with_its_part_of_the_long_ones() -> None:
-    """Whatever is left keeps its order: neighbours share what was set up for them."""
+    """The other tests keep their order, because neighbours share fixtures."""
     ordered = long_ones_first(list("abcXdefYgZ"), str.isupper, workers=3)
     assert "".join(ordered) == "Zab" + "Ycd" + "Xefg"
 
 
 def test_one_worker_gets_the_long_ones_of_a_module() -> None:
-    """What they share is set up once; the others get the more of those of other modules."""
     tests = ["A1", "A2", "B1", "b2", "C1", "c2", "c3", "d1"]
     ordered = long_ones_first(tests, lambda test: test[0].isupper(), 2, lambda test: test[0])
     assert ordered == ["B1", "C1", "b2", "c2", "A1", "A2", "c3", "d1"]
@@ -23,6 +22,5 @@ def test_one_worker_gets_the_long_ones_of_a_module() -> None:
 @pytest.mark.parametrize("workers", [1, 2, 3, 9])
 @pytest.mark.parametrize("long", range(8))
 def test_every_test_is_run_once(workers: int, long: int) -> None:
-    """However many there are of either kind."""
     ordered = long_ones_first(list(range(7)), lambda test: test < long, workers)
     assert sorted(ordered) == list(range(7))

@@ -1,4 +1,4 @@
-"""No port is given to two tests, whatever runs beside them."""
+"""No port is allocated to two tests."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ sys.stdin.read()
 
 
 def test_processes_side_by_side_never_share_a_port() -> None:
-    """Though nobody listens on any."""
+    """This holds although no process listens on its ports."""
     ours = [port for _ in range(60) for port in free_ports(6)]
     others = [
         subprocess.Popen(
@@ -36,7 +36,6 @@ def test_processes_side_by_side_never_share_a_port() -> None:
 
 
 def test_a_port_in_use_is_left_out() -> None:
-    """By whatever else there is on the machine."""
     ports = Ports()
     first = ports.take(2)
     with socket.create_server(("127.0.0.1", first + 3 + HTTP_ABOVE)):

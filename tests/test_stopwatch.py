@@ -1,4 +1,4 @@
-"""Who is held up by others is not charged for that."""
+"""The stopwatch excludes time in which the process could not run."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ STOPPED_SECONDS = 0.5
 
 
 def test_waiting_is_counted_and_never_more_than_that() -> None:
-    """Until the end."""
     began = time.monotonic()
     with Stopwatch() as watch:
         while not watch.seconds:
@@ -31,7 +30,6 @@ def test_waiting_is_counted_and_never_more_than_that() -> None:
 
 
 def test_a_process_that_may_not_run_is_not_charged() -> None:
-    """Stopped, as on a machine that does something else."""
     with subprocess.Popen(
         [sys.executable, "-c", STOPPED], cwd=Path(__file__).parent.parent, stdout=subprocess.PIPE
     ) as process:

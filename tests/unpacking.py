@@ -1,4 +1,4 @@
-"""Unpacks archives that tests have made, with any Python: filters came with 3.11.4."""
+"""Extracts tar archives on any supported Python; extraction filters need 3.11.4."""
 
 from __future__ import annotations
 
@@ -10,6 +10,6 @@ if TYPE_CHECKING:
 
 
 def unpack(archive: tarfile.TarFile, directory: Path) -> None:
-    """Put all that is in it into a directory."""
+    """Extract the whole archive into a directory."""
     archive.extraction_filter = getattr(tarfile, "data_filter", None)
-    archive.extractall(directory)  # noqa: S202 - it is filtered, or ours at least
+    archive.extractall(directory)  # noqa: S202 - the tests created it

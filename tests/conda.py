@@ -1,0 +1,35 @@
+"""Fetches programs for the tests from conda-forge, once, below ``.cache/conda``."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests import tiers
+from tests.debian import alone
+
+CACHE = Path(__file__).parent.parent / ".cache" / "conda"
+
+
+def require_package(specification: str) -> Path:
+    """Install a package such as ``python=3.13`` and return its ``bin`` directory.
+
+    Skips the test if ``micromamba`` is missing or the installation fails.
+    """
+    tiers.require_system_tier(f"{specification} from conda-forge")
+    if not shutil.which("micromamba"):
+        pytest.skip(f"needs {specification}, or micromamba to fetch it")
+    prefix = CACHE / specification.replace("=", "-")
+    with alone(CACHE):
+        if not (prefix / "finished").exists():
+            shutil.rmtree(prefix, ignore_errors=True)
+            command = ["micromamba", "create", "--yes", "--quiet", "--prefix", prefix]
+            command += ["--root-prefix", CACHE / "root", "--channel=conda-forge", specification]
+            result = subprocess.run(command, capture_output=True, text=True, check=False)
+            if result.returncode:
+                pytest.skip(f"cannot fetch {specification}: {result.stderr.strip()}")
+            (prefix / "finished").touch()
+    return prefix / "bin"
