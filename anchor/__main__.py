@@ -20,18 +20,18 @@ def main() -> int:
     later.put_off("calendar", "inspect", "ssl")
     from anchor.cli.process import sanitize  # noqa: PLC0415 - see above
 
-    sanitize.put_in_order()
+    sanitize.reset_streams_and_signals()
     if os.getpid() == 1:
         from anchor.cli.process import pid1  # noqa: PLC0415 - only needed in a container
 
-        pid1.leave_it_to_another()
+        pid1.fork_init()
     from anchor.cli.help import program_name  # noqa: PLC0415 - see above
-    from anchor.cli.parse import plan_for  # noqa: PLC0415 - see above
+    from anchor.cli.parse import parse_command_line  # noqa: PLC0415 - see above
 
-    plan = plan_for(sys.argv[1:], os.environ, program_name(sys.argv[0]))
+    plan = parse_command_line(sys.argv[1:], os.environ, program_name(sys.argv[0]))
     from anchor.cli import run  # noqa: PLC0415 - not needed for parsing
 
-    return run.carry_out(plan)
+    return run.execute(plan)
 
 
 if __name__ == "__main__":

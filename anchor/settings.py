@@ -31,7 +31,7 @@ OLDEST_PROTOCOL = 1
 HISTORY_PROTOCOL = 4
 NEWEST_PROTOCOL = 5
 
-OUT_OF_ROOM = 75
+DISK_FULL_EXIT_CODE = 75
 """The exit code after an unexpected disk-full error: EX_TEMPFAIL in sysexits.h.
 
 The node can be restarted once there is free space.
@@ -68,7 +68,7 @@ class CredentialFiles:
 
     certificate: Path
     key: Path
-    authority: Path
+    ca: Path
     admin_hash: Path | None = None
 
 
@@ -143,7 +143,7 @@ def join_address(host: str, port: int) -> str:
 
 def split_address(address: str) -> tuple[str, int]:
     """Parse ``host:port`` or ``[IPv6]:port``. Raises ValueError with a message for the user."""
-    _refuse_url(address)
+    _reject_url(address)
     if re.search(r":[0-9]+[ \t]+\S", address):
         raise ValueError("contains a space; separate addresses with commas")
     host, separator, port = address.rpartition(":")
@@ -156,7 +156,7 @@ def split_address(address: str) -> tuple[str, int]:
 
 def parse_host(text: str) -> str:
     """Validate a host name or IP address and strip IPv6 brackets. Raises ValueError."""
-    _refuse_url(text)
+    _reject_url(text)
     if text.startswith("[") and text.endswith("]"):
         text = text[1:-1]
         if ":" not in text:
@@ -173,7 +173,7 @@ def parse_host(text: str) -> str:
     return text
 
 
-def _refuse_url(text: str) -> None:
+def _reject_url(text: str) -> None:
     """Reject a URL explicitly, before its colon is mistaken for part of an IPv6 address."""
     if match := re.match(r"[A-Za-z]{1,10}://", text):
         raise ValueError(f"remove {match[0]}; use HOST:PORT, such as localhost:7001")

@@ -56,12 +56,12 @@ SHAPES = {
 }
 
 
-def svg_of(picture: Picture, theme_name: str = "dark") -> str:
+def svg_of(canvas: Picture, theme_name: str = "dark") -> str:
     """Render a canvas as it looks on a 256-colour terminal."""
-    width = picture.width * CELL_WIDTH + 2 * MARGIN
-    height = picture.height * CELL_HEIGHT + 2 * MARGIN
+    width = canvas.width * CELL_WIDTH + 2 * MARGIN
+    height = canvas.height * CELL_HEIGHT + 2 * MARGIN
     rows = "\n".join(
-        element for y, row in enumerate(picture.rows) for element in _row(y, row, theme_name)
+        element for y, row in enumerate(canvas.rows) for element in _row(y, row, theme_name)
     )
     return f"""\
 <svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0f} {height:.0f}" width="{width:.0f}">
@@ -77,9 +77,9 @@ def svg_of(picture: Picture, theme_name: str = "dark") -> str:
 def _row(y: int, row: list[Cell], theme_name: str) -> Iterator[str]:
     theme = theme_of(theme_name, 256)
     x = 0
-    for (ink, marked), cells in itertools.groupby(row, key=lambda cell: cell[1:]):
+    for (style, marked), cells in itertools.groupby(row, key=lambda cell: cell[1:]):
         run = [character for character, _, _ in cells]
-        colour, attribute, background = theme.look(ink, marked=marked)
+        colour, attribute, background = theme.look(style, marked=marked)
         if background != DEFAULT:
             yield _rectangle(x, y, (0, 0, len(run), 1), _hex(background))
         fill = FOREGROUND if colour == DEFAULT else _hex(colour)
@@ -168,11 +168,11 @@ class Cluster:
             process.wait(20)
 
 
-def work(endpoints: list[str], is_over: threading.Event) -> None:
+def generate_load(endpoints: list[str], stopped: threading.Event) -> None:
     """Read and write keys at a varying rate until ``stopped`` is set."""
     rng = random.Random()  # noqa: S311 - not used for secrets
     with Client(endpoints, timeout=5) as client:
-        while not is_over.wait(rng.expovariate(30 + 15 * math.sin(time.monotonic() / 25))):
+        while not stopped.wait(rng.expovariate(30 + 15 * math.sin(time.monotonic() / 25))):
             key = f"orders/{rng.randrange(5000):04}"
             with suppress(ClientError):
                 if rng.random() < 0.3:
@@ -186,37 +186,37 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--seconds", type=float, default=300.0, help="of load before the kill")
     parser.add_argument("directory", type=Path, nargs="?", default=HERE)
-    asked = parser.parse_args()
-    is_over = threading.Event()
+    arguments = parser.parse_args()
+    stopped = threading.Event()
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:
         cluster = Cluster(Path(directory))
         stack.callback(cluster.stop)
         live = stack.enter_context(LiveDashboard(cluster.endpoints, lambda *_: ""))
         dashboard = live.dashboard
 
-        def follow(is_enough: Callable[[], bool]) -> None:
-            while not is_enough():
+        def update_until(is_done: Callable[[], bool]) -> None:
+            while not is_done():
                 time.sleep(0.1)
                 live.take_news()
 
-        def keep(name: str) -> None:
-            picture = dashboard.draw(COLUMNS, LINES)
-            (asked.directory / name).write_text(svg_of(picture))
-            print("\n".join(picture.lines()))
+        def save_image(name: str) -> None:
+            canvas = dashboard.draw(COLUMNS, LINES)
+            (arguments.directory / name).write_text(svg_of(canvas))
+            print("\n".join(canvas.lines()))
 
-        follow(lambda: dashboard.report.cluster.voters_up == 3)
-        stack.callback(is_over.set)
+        update_until(lambda: dashboard.report.cluster.voters_up == 3)
+        stack.callback(stopped.set)
         for client in range(CLIENTS):
             at = client % 3
             endpoints = cluster.endpoints[at:] + cluster.endpoints[:at]
-            threading.Thread(target=work, args=(endpoints, is_over), daemon=True).start()
-        follow(_after(asked.seconds))
-        keep("dashboard.svg")
+            threading.Thread(target=generate_load, args=(endpoints, stopped), daemon=True).start()
+        update_until(_after(arguments.seconds))
+        save_image("dashboard.svg")
         killed = dashboard.report.cluster.leader_id or ""
         cluster.processes[killed].kill()
-        follow(lambda: dashboard.report.cluster.leader_id not in {None, killed})
-        follow(_after(AFTER_SECONDS))
-        keep("dashboard_new_leader.svg")
+        update_until(lambda: dashboard.report.cluster.leader_id not in {None, killed})
+        update_until(_after(AFTER_SECONDS))
+        save_image("dashboard_new_leader.svg")
 
 
 def _after(seconds: float) -> Callable[[], bool]:

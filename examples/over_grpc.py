@@ -50,15 +50,15 @@ def main(address: str) -> None:
         owner = b"jobs/7/owner"
         is_free = Compare(key=owner, target=Compare.CREATE, create_revision=0)
         take = RequestOp(request_put=PutRequest(key=owner, value=b"worker 3", lease=lease.ID))
-        answer = keys.Txn(TxnRequest(compare=[is_free], success=[take]))
-        print("the job is", "ours" if answer.succeeded else "somebody else's")
+        response = keys.Txn(TxnRequest(compare=[is_free], success=[take]))
+        print("the job is", "ours" if response.succeeded else "somebody else's")
 
         leases.LeaseRevoke(LeaseRevokeRequest(ID=lease.ID))
 
         # A watch replays the events since a revision, then streams new ones until it is cancelled.
-        follow = WatchCreateRequest(**JOBS, start_revision=written.header.revision)
-        for news in watches.Watch(iter([WatchRequest(create_request=follow)])):
-            for event in news.events:
+        watch_request = WatchCreateRequest(**JOBS, start_revision=written.header.revision)
+        for update in watches.Watch(iter([WatchRequest(create_request=watch_request)])):
+            for event in update.events:
                 print(Event.EventType.Name(event.type), event.kv.key.decode())
                 if event.type == Event.DELETE:
                     return

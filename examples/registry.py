@@ -38,36 +38,36 @@ async def follow(client: aio.Client, service: str) -> AsyncIterator[set[str]]:
     prefix = f"services/{service}/"
     async with client.watch(prefix=prefix) as changes:
         page = await client.keys(prefix, revision=changes.revision)
-        there = {entry.key.decode().removeprefix(prefix) for entry in page.entries}
-        yield set(there)
+        addresses = {entry.key.decode().removeprefix(prefix) for entry in page.entries}
+        yield set(addresses)
         async for change in changes:
             address = change.key.decode().removeprefix(prefix)
-            if (address in there) is (change.value is None):  # otherwise only a renewal
-                there ^= {address}
-                yield set(there)
+            if (address in addresses) is (change.value is None):  # otherwise only a renewal
+                addresses ^= {address}
+                yield set(addresses)
 
 
 async def print_all(endpoints: str, services: list[str]) -> None:
     """Watch several services at once, until Ctrl-C."""
 
     async def print_one(service: str) -> None:
-        async for there in follow(client, service):
-            print(f"{service}: {', '.join(sorted(there)) or 'nobody'}", flush=True)
+        async for addresses in follow(client, service):
+            print(f"{service}: {', '.join(sorted(addresses)) or 'nobody'}", flush=True)
 
     async with aio.Client(endpoints) as client, asyncio.TaskGroup() as tasks:
         for service in services:
             tasks.create_task(print_one(service))
 
 
-def main(endpoints: str, verb: str, *words: str) -> None:
+def main(endpoints: str, command: str, *words: str) -> None:
     """Run the command."""
-    if verb == "follow":
+    if command == "follow":
         asyncio.run(print_all(endpoints, list(words)))
         return
     with Client(endpoints) as client:
-        if verb == "instances":
+        if command == "instances":
             print("\n".join(instances(client, *words)))
-        while verb == "register":
+        while command == "register":
             register(client, *words)
             time.sleep(TTL_SECONDS / 3)
 

@@ -27,16 +27,16 @@ def changes(client: Client, key: str) -> Iterator[Entry | None]:
     """
     while True:
         try:
-            with client.watch(key, on_lost=go_on) as watch:
+            with client.watch(key, on_lost=report_outage) as watch:
                 yield client.entry(key, revision=watch.revision)
                 for change in watch:
                     yield change.entry
         except ClientError as error:
-            go_on(error)
+            report_outage(error)
             time.sleep(1)
 
 
-def go_on(error: ClientError) -> None:
+def report_outage(error: ClientError) -> None:
     """Report why updates are interrupted."""
     print(f"going on with what we have: {error}", file=sys.stderr, flush=True)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests import tiers
-from tests.debian import alone
+from tests.debian import locked
 
 CACHE = Path(__file__).parent.parent / ".cache" / "conda"
 
@@ -23,7 +23,7 @@ def require_package(specification: str) -> Path:
     if not shutil.which("micromamba"):
         pytest.skip(f"needs {specification}, or micromamba to fetch it")
     prefix = CACHE / specification.replace("=", "-")
-    with alone(CACHE):
+    with locked(CACHE):
         if not (prefix / "finished").exists():
             shutil.rmtree(prefix, ignore_errors=True)
             command = ["micromamba", "create", "--yes", "--quiet", "--prefix", prefix]

@@ -14,7 +14,7 @@ from hypothesis import is_hypothesis_test, settings
 
 from tests import detours
 from tests.branch_coverage import is_traced
-from tests.order import long_ones_first
+from tests.order import long_tests_first
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -68,7 +68,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Start each worker with long tests."""
     workers = getattr(config, "workerinput", {}).get("workercount", 0)
     if workers:
-        items[:] = long_ones_first(items, _is_long, workers, lambda item: item.path)
+        items[:] = long_tests_first(items, _is_long, workers, lambda item: item.path)
 
 
 def _is_long(item: pytest.Item) -> bool:

@@ -29,15 +29,15 @@ class NotFoundError(LookupError):
     """The packages cannot be fetched on this machine."""
 
 
-def wanted(suite: str, *packages: str) -> Path:
+def require_packages(suite: str, *packages: str) -> Path:
     """Return the result of ``unpack_packages``, or skip the test if the packages are missing."""
     try:
-        return unpacked(suite, *packages)
+        return unpack_packages(suite, *packages)
     except NotFoundError as error:
         pytest.skip(str(error))
 
 
-def unpacked(suite: str, *packages: str) -> Path:
+def unpack_packages(suite: str, *packages: str) -> Path:
     """Unpack packages of a suite such as ``trixie``, and return the directory that acts as ``/``.
 
     Dependencies are not resolved, so the caller lists every package that it needs.
@@ -47,13 +47,13 @@ def unpacked(suite: str, *packages: str) -> Path:
         raise NotFoundError(f"needs Debian's packages {' '.join(packages)}, but apt-get is missing")
     name = hashlib.sha256(repr(packages).encode()).hexdigest()[:8]
     root = CACHE / suite / f"{packages[0]}-{name}"
-    with alone(CACHE / suite):
+    with locked(CACHE / suite):
         if not root.exists():
-            half = root.with_suffix(".half")
-            shutil.rmtree(half, ignore_errors=True)
-            half.mkdir()
-            _unpack(_Apt(CACHE / suite), packages, half)
-            half.rename(root)
+            partial = root.with_suffix(".half")
+            shutil.rmtree(partial, ignore_errors=True)
+            partial.mkdir()
+            _unpack(_Apt(CACHE / suite), packages, partial)
+            partial.rename(root)
     return root
 
 
@@ -64,10 +64,10 @@ class _Apt:
         self._environment = os.environ | {"APT_CONFIG": str(directory / "apt.conf")}
         if (directory / "apt.conf").exists():
             return
-        for needed in ("state/lists/partial", "cache/archives/partial"):
-            (directory / needed).mkdir(parents=True, exist_ok=True)
+        for subdirectory in ("state/lists/partial", "cache/archives/partial"):
+            (directory / subdirectory).mkdir(parents=True, exist_ok=True)
         (directory / "status").touch()
-        (directory / "sources.list").write_text(f"deb {archive()} {directory.name} main\n")
+        (directory / "sources.list").write_text(f"deb {mirror_url()} {directory.name} main\n")
         settings = {
             "Dir::State": "state",
             "Dir::State::status": "status",
@@ -77,16 +77,16 @@ class _Apt:
         }
         lines = [f'{name} "{directory / path}";\n' for name, path in settings.items()]
         lines += ['APT::Install-Recommends "false";\n', 'APT::Sandbox::User "root";\n']
-        half = directory / "apt.conf.half"
-        half.write_text("".join(lines))
-        self._environment["APT_CONFIG"] = str(half)
+        partial = directory / "apt.conf.half"
+        partial.write_text("".join(lines))
+        self._environment["APT_CONFIG"] = str(partial)
         self("update", "--error-on=any")  # otherwise an empty list would be cached permanently
-        half.rename(directory / "apt.conf")
+        partial.rename(directory / "apt.conf")
         self._environment["APT_CONFIG"] = str(directory / "apt.conf")
 
     def __call__(self, *arguments: str, directory: Path | None = None) -> str:
         """Run an ``apt-get`` command and return its output."""
-        ran = subprocess.run(
+        result = subprocess.run(
             ["apt-get", "--quiet", *arguments],
             cwd=directory,
             env=self._environment,
@@ -94,16 +94,16 @@ class _Apt:
             text=True,
             check=False,
         )
-        if ran.returncode:
-            raise NotFoundError(f"apt-get {' '.join(arguments)}: {ran.stderr.strip()}")
-        return ran.stdout
+        if result.returncode:
+            raise NotFoundError(f"apt-get {' '.join(arguments)}: {result.stderr.strip()}")
+        return result.stdout
 
 
-def archive() -> str:
+def mirror_url() -> str:
     """Return the URL of the Debian mirror that this machine uses."""
-    asked = ["apt-get", "indextargets", "--format", "$(REPO_URI) $(ORIGIN)/$(LABEL)"]
-    told = subprocess.run(asked, capture_output=True, text=True, check=False).stdout
-    for line in told.splitlines():
+    command = ["apt-get", "indextargets", "--format", "$(REPO_URI) $(ORIGIN)/$(LABEL)"]
+    output = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+    for line in output.splitlines():
         address, _, origin = line.partition(" ")
         if origin == "Debian/Debian":
             return address
@@ -112,13 +112,13 @@ def archive() -> str:
 
 def _unpack(apt: _Apt, packages: tuple[str, ...], root: Path) -> None:
     apt("download", *packages, directory=root)
-    for archive in root.glob("*.deb"):
-        subprocess.run(["dpkg-deb", "--extract", archive, root], check=True)
-        archive.unlink()
+    for package in root.glob("*.deb"):
+        subprocess.run(["dpkg-deb", "--extract", package, root], check=True)
+        package.unlink()
 
 
 @contextmanager
-def alone(directory: Path) -> Iterator[None]:
+def locked(directory: Path) -> Iterator[None]:
     """Hold an exclusive lock on a directory, because tests run in parallel."""
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / "lock").open("w") as lock:

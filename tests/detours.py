@@ -16,7 +16,7 @@ VARIABLE = "TEST_DETOURS"
 
 def have_all() -> None:
     """Leave no client to the node's own process, in any process that this one starts."""
-    balancing.FEW, balancing.MANY = 0, -1
+    balancing.FEW_CLIENTS, balancing.MANY_CLIENTS = 0, -1
 
 
 if __name__ == "__main__":

@@ -7,7 +7,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from tests.debian import alone, wanted
+from tests.debian import locked, require_packages
 
 CACHE = Path(__file__).parent.parent / ".cache" / "go"
 
@@ -35,15 +35,15 @@ PACKAGES = (
 )
 
 
-def built(source: Path) -> Path:
+def build_program(source: Path) -> Path:
     """Compile a directory of Go files unless it is cached, and return the program.
 
     Skips the test if Go cannot be fetched. The first build takes a minute of CPU time.
     """
-    debian = wanted("bookworm", *PACKAGES) / "usr"
+    debian = require_packages("bookworm", *PACKAGES) / "usr"
     content = b"".join(path.read_bytes() for path in sorted(source.glob("*.go")))
     program = CACHE / f"{source.name}-{hashlib.sha256(content).hexdigest()[:12]}"
-    with alone(CACHE):
+    with locked(CACHE):
         if not program.exists():
             settings = {
                 "GOROOT": str(debian / "lib/go-1.19"),

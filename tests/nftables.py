@@ -7,7 +7,7 @@ import shutil
 import subprocess
 from functools import cache
 
-from tests.debian import unpacked
+from tests.debian import unpack_packages
 
 # nftables and its libraries, for a machine on which it is not installed.
 PACKAGES = (
@@ -16,7 +16,7 @@ PACKAGES = (
 )  # fmt: skip
 
 
-class RefusedError(RuntimeError):
+class RulesRejectedError(RuntimeError):
     """nftables rejected the rules."""
 
 
@@ -26,8 +26,8 @@ def nft(command: str) -> str:
     Raises :exc:`RulesRejectedError`, or :exc:`tests.debian.NotFoundError` if nftables is
     unavailable.
     """
-    program, environment = find()
-    ran = subprocess.run(
+    program, environment = find_nft()
+    result = subprocess.run(
         [program, "-f", "-"],
         input=command,
         env=os.environ | environment,
@@ -35,17 +35,17 @@ def nft(command: str) -> str:
         text=True,
         check=False,
     )
-    if ran.returncode:
-        raise RefusedError(f"{ran.stderr.strip()}\n{command}")
-    return ran.stdout
+    if result.returncode:
+        raise RulesRejectedError(f"{result.stderr.strip()}\n{command}")
+    return result.stdout
 
 
 @cache
-def find() -> tuple[str, dict[str, str]]:
+def find_nft() -> tuple[str, dict[str, str]]:
     """Return the path of ``nft`` and the environment variables that it needs."""
     if installed := shutil.which("nft"):
         return installed, {}
-    root = unpacked("bookworm", *PACKAGES)
+    root = unpack_packages("bookworm", *PACKAGES)
     libraries = {library.parent for library in root.rglob("lib*.so.*")}
     return str(root / "usr/sbin/nft"), {
         "LD_LIBRARY_PATH": ":".join(map(str, sorted(libraries))),

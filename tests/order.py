@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-def long_ones_first(
+def long_tests_first(
     tests: list[T],
     is_long: Callable[[T], bool],
     workers: int,
@@ -27,16 +27,16 @@ def long_ones_first(
     pytest-xdist gives the first worker the first share of the list, and so on. With ``worksteal``,
     an idle worker takes tests from the end of another worker's share.
     """
-    modules = [list(each) for _, each in groupby(filter(is_long, tests), module_of)]
-    hands: list[list[T]] = [[] for _ in range(workers)]
+    modules = [list(group) for _, group in groupby(filter(is_long, tests), module_of)]
+    assigned: list[list[T]] = [[] for _ in range(workers)]
     for module in sorted(modules, key=len, reverse=True):
-        min(hands, key=len).extend(module)
+        min(assigned, key=len).extend(module)
     others = [test for test in tests if not is_long(test)]
     ordered: list[T] = []
-    for left in range(workers, 0, -1):
-        share = (len(tests) - len(ordered)) // left
-        own = hands[left - 1]
-        more = max(0, share - len(own))
-        ordered += own + others[:more]
-        del others[:more]
+    for remaining_workers in range(workers, 0, -1):
+        share = (len(tests) - len(ordered)) // remaining_workers
+        long_tests = assigned[remaining_workers - 1]
+        fill_count = max(0, share - len(long_tests))
+        ordered += long_tests + others[:fill_count]
+        del others[:fill_count]
     return ordered

@@ -12,11 +12,13 @@ import socket
 from collections import deque
 from contextlib import suppress
 
-HTTP_ABOVE = 1000  # ``--cluster`` puts each client port this far above the peer port
-_BLOCK = 50
+HTTP_PORT_OFFSET = 1000  # ``--cluster`` puts each client port this far above the peer port
+_BLOCK_SIZE = 50
 # Blocks start in every second thousand; the next thousand holds their client ports.
-_FIRSTS = [first for low in range(10_000, 32_000, 2000) for first in range(low, low + 1000, _BLOCK)]
-_CLAIMS = 10  # blocks per process, of 220; by then the ports of its oldest block are free again
+_BLOCK_STARTS = [
+    first for low in range(10_000, 32_000, 2000) for first in range(low, low + 1000, _BLOCK_SIZE)
+]
+_MAX_CLAIMS = 10  # blocks per process, of 220; by then the ports of its oldest block are free again
 
 
 class Ports:
@@ -24,17 +26,17 @@ class Ports:
 
     def __init__(self) -> None:
         self._claims: deque[socket.socket] = deque()
-        self._left = range(0)
+        self._unused = range(0)
 
-    def take(self, count: int) -> int:
+    def receive(self, count: int) -> int:
         """Allocate ``count`` consecutive ports and their client ports, and return the first."""
-        if count > _BLOCK:
-            raise ValueError(f"{count} ports are more than a block of {_BLOCK}")
+        if count > _BLOCK_SIZE:
+            raise ValueError(f"{count} ports are more than a block of {_BLOCK_SIZE}")
         while True:
-            if len(self._left) < count:
+            if len(self._unused) < count:
                 self._claim()
-            taken, self._left = self._left[:count], self._left[count:]
-            if all(_is_free(port + above) for port in taken for above in (0, HTTP_ABOVE)):
+            taken, self._unused = self._unused[:count], self._unused[count:]
+            if all(_is_free(port + offset) for port in taken for offset in (0, HTTP_PORT_OFFSET)):
                 return taken[0]
 
     def close(self) -> None:
@@ -44,14 +46,14 @@ class Ports:
 
     def _claim(self) -> None:
         """Claim another block."""
-        if len(self._claims) == _CLAIMS:
+        if len(self._claims) == _MAX_CLAIMS:
             self._claims.popleft().close()
-        for first in random.SystemRandom().sample(_FIRSTS, len(_FIRSTS)):
+        for first in random.SystemRandom().sample(_BLOCK_STARTS, len(_BLOCK_STARTS)):
             claim = socket.socket(type=socket.SOCK_DGRAM)
             with suppress(OSError):
                 claim.bind(("127.0.0.1", first))
                 self._claims.append(claim)
-                self._left = range(first, first + _BLOCK)
+                self._unused = range(first, first + _BLOCK_SIZE)
                 return
             claim.close()
         raise OSError("other tests have claimed all ports")
@@ -70,13 +72,15 @@ def _is_free(port: int) -> bool:
 _ports = Ports()
 
 
-def ports_in_a_row(count: int) -> int:
+def consecutive_ports(count: int) -> int:
     """Return the first of ``count`` consecutive free ports, whose client ports are free too."""
-    return _ports.take(count)
+    return _ports.receive(count)
 
 
 def free_ports(count: int) -> list[int]:
     """Return ``count`` free ports, in no particular order."""
     half = (count + 1) // 2
-    first = _ports.take(half) if count else 0
-    return [first + above + number for above in (0, HTTP_ABOVE) for number in range(half)][:count]
+    first = _ports.receive(half) if count else 0
+    return [first + offset + number for offset in (0, HTTP_PORT_OFFSET) for number in range(half)][
+        :count
+    ]

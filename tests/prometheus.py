@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.debian import wanted
+from tests.debian import require_packages
 
 
 def promtool() -> str:
     """Return the path of the program."""
-    return str(wanted("trixie", "promtool") / "usr/bin/promtool")
+    return str(require_packages("trixie", "promtool") / "usr/bin/promtool")

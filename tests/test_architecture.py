@@ -17,7 +17,7 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 
 # Modules that would give the pure packages access to a clock, disk, network, thread or log.
-MACHINERY = frozenset(
+IO_MODULES = frozenset(
     {
         "asyncio",
         "concurrent.futures",
@@ -63,7 +63,7 @@ def modules_loaded_by(statement: str) -> frozenset[str]:
     return frozenset(json.loads(result.stdout))
 
 
-def families(modules: frozenset[str]) -> frozenset[str]:
+def with_parents(modules: frozenset[str]) -> frozenset[str]:
     """Return the modules together with their parent packages."""
     return frozenset(
         ".".join(parts[:length])
@@ -72,31 +72,31 @@ def families(modules: frozenset[str]) -> frozenset[str]:
     )
 
 
-def test_core_loads_nothing_that_knows_time_or_the_machine() -> None:
-    loaded = families(modules_loaded_by("import anchor.raft"))
-    assert not loaded & (MACHINERY | FRAMEWORKS | {"google"})
+def test_raft_imports_no_io_threads_logging_or_protobuf() -> None:
+    loaded = with_parents(modules_loaded_by("import anchor.raft"))
+    assert not loaded & (IO_MODULES | FRAMEWORKS | {"google"})
 
 
-def test_state_machine_loads_nothing_but_protobuf() -> None:
+def test_the_state_machine_imports_only_protobuf() -> None:
     protobuf = modules_loaded_by("import google.protobuf.message, google.protobuf.descriptor_pool")
     generated = modules_loaded_by("import anchor.fsm.fsm_pb2")
-    loaded = families(modules_loaded_by("import anchor.fsm") - protobuf - generated)
-    assert not loaded & (MACHINERY | FRAMEWORKS)
+    loaded = with_parents(modules_loaded_by("import anchor.fsm") - protobuf - generated)
+    assert not loaded & (IO_MODULES | FRAMEWORKS)
 
 
-def test_client_loads_the_standard_library_alone() -> None:
+def test_the_client_imports_only_the_standard_library() -> None:
     inner = {"anchor.raft", "anchor.fsm", "anchor.storage", "anchor.transport", "anchor.node"}
     for client in ("anchor.client", "anchor.client.aio"):
         loaded = modules_loaded_by(f"import {client}")
-        families_loaded = {module.partition(".")[0] for module in loaded}
-        assert families_loaded - {"anchor"} <= sys.stdlib_module_names
-        assert not families(loaded) & inner
+        top_level = {module.partition(".")[0] for module in loaded}
+        assert top_level - {"anchor"} <= sys.stdlib_module_names
+        assert not with_parents(loaded) & inner
         # it would slow down every subcommand
         assert ("asyncio" in loaded) == client.endswith("aio")
 
 
-def test_dashboard_loads_nothing_of_a_node() -> None:
-    loaded = families(modules_loaded_by("import anchor.tui.app, anchor.tui.live"))
+def test_the_dashboard_imports_no_server_code() -> None:
+    loaded = with_parents(modules_loaded_by("import anchor.tui.app, anchor.tui.live"))
     assert not loaded & {"gevent", "google", "hpack", "rocksdict", "falcon", "gunicorn"}
     assert not loaded & {"anchor.raft", "anchor.fsm", "anchor.node", "anchor.storage"}
 
@@ -110,14 +110,14 @@ def test_version_and_help_load_no_framework(arguments: list[str]) -> None:
     )
     command = [sys.executable, "-c", program]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-    loaded = families(frozenset(result.stderr.split()))
+    loaded = with_parents(frozenset(result.stderr.split()))
     assert not loaded & (FRAMEWORKS | {"google", "anchor.node", "anchor.api"})
 
 
 def test_asciimatics_needs_neither_pillow_nor_pyfiglet() -> None:
     """``anchor.pyz`` ships asciimatics without these two dependencies."""
     loaded = modules_loaded_by("import asciimatics.screen, asciimatics.scene, asciimatics.widgets")
-    assert not families(loaded) & {"PIL", "pyfiglet"}
+    assert not with_parents(loaded) & {"PIL", "pyfiglet"}
 
 
 def pyproject() -> dict[str, Any]:
@@ -138,22 +138,24 @@ def test_import_contracts_name_every_package() -> None:
     assert packages <= named
 
 
-def test_docstrings_name_files_that_are_there() -> None:
+def test_files_and_modules_named_in_docstrings_exist() -> None:
     """A file name is relative to the docstring's directory or to the repository root."""
-    gone = []
+    missing = []
     for path in (ROOT / "anchor").rglob("*.py"):
         source = path.read_text(encoding="utf-8")
         named = re.findall(r"``([\w/]+\.py)``", source)
         for module in re.findall(r":mod:`~?([\w.]+)`", source):
             named += [module.strip(".").replace(".", "/") + ".py"]
         for name in named:
-            places = [start / name for start in (path.parent, ROOT)]
-            if not any(place.exists() or place.with_suffix("").is_dir() for place in places):
-                gone.append(f"{path.relative_to(ROOT)}: {name}")
-    assert not gone
+            candidates = [start / name for start in (path.parent, ROOT)]
+            if not any(
+                candidate.exists() or candidate.with_suffix("").is_dir() for candidate in candidates
+            ):
+                missing.append(f"{path.relative_to(ROOT)}: {name}")
+    assert not missing
 
 
-def test_the_contributors_page_names_what_is_there() -> None:
+def test_paths_and_names_in_the_contributor_guide_exist() -> None:
     """A function in a table row must be defined in the file that the row names."""
     page = (ROOT / ".github" / "CONTRIBUTING.md").read_text(encoding="utf-8")
     for path in re.findall(r"`((?:anchor|proto|tests)/[\w/.]*)`", page):
@@ -169,7 +171,7 @@ def test_the_contributors_page_names_what_is_there() -> None:
     } == set()
 
 
-def test_no_group_is_repeated_possessively() -> None:
+def test_no_regular_expression_repeats_a_group_possessively() -> None:
     """Python before 3.11.5, as in Debian 12, misses matches of such patterns.
 
     A fast parser would then silently fall back to the slow one.

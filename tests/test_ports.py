@@ -7,9 +7,9 @@ import socket
 import subprocess
 import sys
 
-from tests.ports import HTTP_ABOVE, Ports, free_ports
+from tests.ports import HTTP_PORT_OFFSET, Ports, free_ports
 
-DRAWS = """
+ALLOCATE_PORTS = """
 import json, sys
 from tests.ports import free_ports
 print(json.dumps([port for _ in range(60) for port in free_ports(6)]), flush=True)
@@ -17,27 +17,29 @@ sys.stdin.read()
 """
 
 
-def test_processes_side_by_side_never_share_a_port() -> None:
+def test_parallel_processes_never_share_a_port() -> None:
     """This holds although no process listens on its ports."""
     ours = [port for _ in range(60) for port in free_ports(6)]
     others = [
         subprocess.Popen(
-            [sys.executable, "-c", DRAWS], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            [sys.executable, "-c", ALLOCATE_PORTS], stdin=subprocess.PIPE, stdout=subprocess.PIPE
         )
         for _ in range(4)
     ]
     try:
-        given = ours + [port for other in others for port in json.loads(other.stdout.readline())]  # type: ignore[union-attr]
+        allocated = ours + [
+            port for other in others for port in json.loads(other.stdout.readline())
+        ]  # type: ignore[union-attr]
     finally:
         for other in others:
             other.communicate()
     assert free_ports(0) == []
-    assert len(set(given)) == len(given) == 5 * 60 * 6
+    assert len(set(allocated)) == len(allocated) == 5 * 60 * 6
 
 
-def test_a_port_in_use_is_left_out() -> None:
+def test_a_port_in_use_is_skipped() -> None:
     ports = Ports()
-    first = ports.take(2)
-    with socket.create_server(("127.0.0.1", first + 3 + HTTP_ABOVE)):
-        assert ports.take(2) >= first + 4
+    first = ports.receive(2)
+    with socket.create_server(("127.0.0.1", first + 3 + HTTP_PORT_OFFSET)):
+        assert ports.receive(2) >= first + 4
     ports.close()

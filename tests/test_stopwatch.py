@@ -21,7 +21,7 @@ print(watch.seconds)
 STOPPED_SECONDS = 0.5
 
 
-def test_waiting_is_counted_and_never_more_than_that() -> None:
+def test_the_stopwatch_counts_at_most_the_elapsed_time() -> None:
     began = time.monotonic()
     with Stopwatch() as watch:
         while not watch.seconds:
@@ -29,7 +29,7 @@ def test_waiting_is_counted_and_never_more_than_that() -> None:
     assert 0 < watch.seconds <= time.monotonic() - began
 
 
-def test_a_process_that_may_not_run_is_not_charged() -> None:
+def test_time_in_a_stopped_process_is_not_counted() -> None:
     with subprocess.Popen(
         [sys.executable, "-c", STOPPED], cwd=Path(__file__).parent.parent, stdout=subprocess.PIPE
     ) as process:

@@ -39,7 +39,7 @@ state machine when the write is applied; only the conditions of a read are judge
 With a policy (``--secure``) all of this gets a store that judges its callers (``auth/authorized_store.py``): each
 key, range, line and operation, for whoever :data:`anchor.security.access_policy.current` says. Both paths
 set that, the short one from what it remembers of a client's fields. What a route needs besides
-stands in ``anchor.security.access_policy.NEEDS``, and a route that is not there is refused.
+stands in ``anchor.security.access_policy.ROUTE_REQUIREMENTS``, and a route that is not there is refused.
 
 Where there are cores (``--workers``) the same conversations happen in other processes, which ask
 this one: :mod:`anchor.api.frontend` is their manual.

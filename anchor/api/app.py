@@ -12,58 +12,75 @@ from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 import falcon
 
-from anchor.api.admin.backup import BackupOfAll
-from anchor.api.admin.events import Happenings
-from anchor.api.admin.health import EtcdHealth, Health, Version, process_works
-from anchor.api.admin.index import Welcome
-from anchor.api.admin.membership import (
-    Join,
-    MembershipChange,
-    Promotion,
-    Remove,
-    Replacement,
-    Transfer,
-    leader_of,
+from anchor.api.admin.backup import BackupResource
+from anchor.api.admin.events import EventsResource
+from anchor.api.admin.health import (
+    EtcdHealthResource,
+    HealthResource,
+    VersionResource,
+    liveness_checks,
 )
-from anchor.api.admin.metrics import Metrics
-from anchor.api.admin.users import NewToken, OneToken, OneUser, Users
-from anchor.api.auth.audit import Audit
-from anchor.api.auth.authorized_store import JudgedStore
-from anchor.api.etcd_gateway import Calls, Gateway, refused_before
-from anchor.api.http.fast_parser import CALL_ROUTE
+from anchor.api.admin.index import IndexResource
+from anchor.api.admin.membership import (
+    AddMember,
+    MembershipChange,
+    PromoteMember,
+    RemoveMember,
+    ReplaceMembers,
+    TransferLeadership,
+    describe_leader,
+)
+from anchor.api.admin.metrics import MetricsResource
+from anchor.api.admin.users import TokenResource, UserResource, UsersResource, UserTokensResource
+from anchor.api.auth.audit import AuditLog
+from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.etcd_gateway import GatewayResource, UnaryGateway, auth_error_for
+from anchor.api.http.fast_parser import GATEWAY_ROUTE
 from anchor.api.http.key_path import HOST, KEY_PREFIX, KEY_ROUTE, origin_form
-from anchor.api.http.origin_policy import FOREIGN_PAGE, Browsers
+from anchor.api.http.origin_policy import FOREIGN_PAGE, OriginPolicy
 from anchor.api.http.responses import (
     Problem,
     bad_request,
-    json_answer,
+    json_response,
     method_not_allowed,
     not_found,
     send,
 )
-from anchor.api.http.wsgi import CERTIFIED, TOLD, asked_of, body_of, json_body_of
-from anchor.api.kv.collection import ManyKeys
-from anchor.api.kv.locks import Locks
+from anchor.api.http.wsgi import (
+    CERT_USER,
+    JSON_BODY,
+    read_json_body,
+    read_request_body,
+    request_headers,
+)
+from anchor.api.kv.collection import KeysResource
+from anchor.api.kv.locks import LocksResource
 from anchor.api.kv.queries import KeyQueries
 from anchor.api.kv.single_key import METHODS, KeyValues, value_too_large
-from anchor.api.kv.transactions import Compactions, Transactions
-from anchor.api.kv.watch import Watch
+from anchor.api.kv.transactions import CompactResource, TransactionResource
+from anchor.api.kv.watch import WatchResource
 from anchor.api.limits import Limits
-from anchor.api.net.request_counters import Traffic
+from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.response_budget import within_budget
-from anchor.api.net.watch_limit import Places
+from anchor.api.net.watch_limit import WatchLimit
 from anchor.api.sessions import Sessions
 from anchor.etcd.gateway import PATHS
 from anchor.etcd.service import EtcdService
 from anchor.replica.errors import NodeError
-from anchor.security.access_policy import CALL_NEEDS, Need, current, meets, need_of
-from anchor.security.tokens import token_in
+from anchor.security.access_policy import (
+    CALL_REQUIREMENTS,
+    Requirement,
+    current_caller,
+    meets_requirement,
+    route_requirement,
+)
+from anchor.security.tokens import parse_authorization
 
 if TYPE_CHECKING:
     from falcon.routing import CompiledRouter
 
-    from anchor.api.auth.authorizer import Judge
-    from anchor.api.auth.user_admin import Registrar
+    from anchor.api.auth.authorizer import Authorizer
+    from anchor.api.auth.user_admin import UserAdmin
     from anchor.api.store import Store
     from anchor.etcd.methods import Service
 
@@ -75,75 +92,78 @@ def create_app(  # noqa: PLR0913, PLR0917 - components that the worker shares wi
     store: Store,
     limits: Limits | None = None,
     key_values: KeyValues | None = None,
-    traffic: Traffic | None = None,
+    counters: RequestCounters | None = None,
     etcd: Service | None = None,
-    browsers: Browsers | None = None,
+    origin_policy: OriginPolicy | None = None,
 ) -> App:
     """Create the application. It authorizes requests if the store does."""
     limits = limits or Limits()
-    traffic = traffic or Traffic()
+    counters = counters or RequestCounters()
     key_values = key_values or KeyValues(store, limits)
     # Falcon accepts any object with these two methods, but its annotations say CompiledRouter.
-    places = traffic.places = Places(limits.max_watches)
-    queries = KeyQueries(store, limits, key_values, places)
-    router = cast("CompiledRouter", RawRouter(Keys(key_values, queries, limits)))
-    judge = store.judge if isinstance(store, JudgedStore) else None
-    audit = Audit(store.events) if judge is None else judge.audit
-    gates = [] if judge is None else [Admission(judge)]
+    watch_limit = counters.watch_limit = WatchLimit(limits.max_watches)
+    queries = KeyQueries(store, limits, key_values, watch_limit)
+    router = cast("CompiledRouter", RawRouter(KeyResource(key_values, queries, limits)))
+    authorizer = store.authorizer if isinstance(store, AuthorizedStore) else None
+    audit = AuditLog(store.events) if authorizer is None else authorizer.audit
+    auth_middleware = [] if authorizer is None else [AuthMiddleware(authorizer)]
     app: App = falcon.App(
-        router=router, middleware=[*gates, HostRequired(), browsers or Browsers(), traffic]
+        router=router,
+        middleware=[*auth_middleware, HostRequired(), origin_policy or OriginPolicy(), counters],
     )
-    app.add_route("/", Welcome(store))
-    app.add_route("/kv", ManyKeys(store, limits))
-    app.add_route("/locks", Locks(store, limits))
-    app.add_route("/watch", Watch(store, limits, places))
-    app.add_route("/txn", Transactions(store, limits))
-    app.add_route("/compact", Compactions(store, limits))
-    app.add_route("/status", Status(store))
-    happenings = Happenings(store)
-    app.add_route("/events", happenings)
-    app.add_route("/metrics", Metrics(store, traffic, happenings.listeners, audit.refusals))
+    app.add_route("/", IndexResource(store))
+    app.add_route("/kv", KeysResource(store, limits))
+    app.add_route("/locks", LocksResource(store, limits))
+    app.add_route("/watch", WatchResource(store, limits, watch_limit))
+    app.add_route("/txn", TransactionResource(store, limits))
+    app.add_route("/compact", CompactResource(store, limits))
+    app.add_route("/status", StatusResource(store))
+    events = EventsResource(store)
+    app.add_route("/events", events)
+    app.add_route("/metrics", MetricsResource(store, counters, events.subscribers, audit.denials))
     membership = store.membership
-    app.add_route("/join", Change(Join(membership, limits), limits))
-    app.add_route("/remove", Change(Remove(membership, limits), limits))
-    replacement = Replacement(membership, limits)
-    app.add_route("/members", SeenAndChanged(membership.members, replacement, limits))
-    app.add_route("/members/{member_id}/promote", Promote(Promotion(membership, limits), limits))
-    transfer = Transfer(membership, limits)
-    app.add_route("/leader", SeenAndChanged(partial(leader_of, store), transfer, limits))
-    app.add_route("/snapshot", BackupOfAll(store, limits))
+    app.add_route("/join", MembershipChangeResource(AddMember(membership, limits), limits))
+    app.add_route("/remove", MembershipChangeResource(RemoveMember(membership, limits), limits))
+    replacement = ReplaceMembers(membership, limits)
+    app.add_route("/members", MembershipResource(membership.members, replacement, limits))
+    app.add_route(
+        "/members/{member_id}/promote", PromoteResource(PromoteMember(membership, limits), limits)
+    )
+    transfer = TransferLeadership(membership, limits)
+    app.add_route("/leader", MembershipResource(partial(describe_leader, store), transfer, limits))
+    app.add_route("/snapshot", BackupResource(store, limits))
     sessions = Sessions(store, limits)
-    app.add_route("/sessions", Opening(sessions, limits))
-    app.add_route("/sessions/{session}", Closing(sessions))
-    app.add_route("/sessions/{session}/keepalive", Keeping(sessions, limits))
-    app.add_route("/livez", Health(process_works))
-    app.add_route("/readyz", Health(store.health))
-    app.add_route("/health", EtcdHealth(store.health))
-    app.add_route("/version", Version())
+    app.add_route("/sessions", SessionsResource(sessions, limits))
+    app.add_route("/sessions/{session}", SessionResource(sessions))
+    app.add_route("/sessions/{session}/keepalive", KeepAliveResource(sessions, limits))
+    app.add_route("/livez", HealthResource(liveness_checks))
+    app.add_route("/readyz", HealthResource(store.health))
+    app.add_route("/health", EtcdHealthResource(store.health))
+    app.add_route("/version", VersionResource())
     etcd = etcd or etcd_service(store, limits)
-    gateway = Gateway(etcd, Calls(etcd, key_values.refuse), places)
-    app.add_route(CALL_ROUTE, gateway)
+    gateway = GatewayResource(etcd, UnaryGateway(etcd, key_values.refuse), watch_limit)
+    app.add_route(GATEWAY_ROUTE, gateway)
     app.add_route("/v3beta/{call:path}", gateway)
-    if isinstance(store, JudgedStore):
-        _add_accounts(app, store.registrar, limits)
-    app.add_error_handler(Exception, Failures(key_values, audit))
+    if isinstance(store, AuthorizedStore):
+        _add_user_routes(app, store.user_admin, limits)
+    app.add_error_handler(Exception, ErrorHandler(key_values, audit))
     return app
 
 
 def etcd_service(store: Store, limits: Limits) -> EtcdService:
     """Create the etcd service, with users and roles if the store authorizes requests."""
-    registrar = store.registrar if isinstance(store, JudgedStore) else None
+    user_admin = store.user_admin if isinstance(store, AuthorizedStore) else None
     return EtcdService(
-        store, limits.request_timeout, limits.max_sessions, limits.max_value_bytes, registrar
+        store, limits.request_timeout, limits.max_sessions, limits.max_value_bytes, user_admin
     )
 
 
-def _add_accounts(app: App, registrar: Registrar, limits: Limits) -> None:
+def _add_user_routes(app: App, user_admin: UserAdmin, limits: Limits) -> None:
     """Add the routes for users and tokens, which exist only with authorization."""
-    app.add_route("/users", Users(registrar))
-    app.add_route("/users/{name}", OneUser(registrar, limits))
-    app.add_route("/users/{name}/tokens", NewToken(registrar, limits))
-    app.add_route("/tokens/{token_id}", OneToken(registrar))
+    app.add_route("/users", UsersResource(user_admin))
+    app.add_route("/users/{name}", UserResource(user_admin, limits))
+    app.add_route("/users/{name}/tokens", UserTokensResource(user_admin, limits))
+    app.add_route("/tokens/{token_id}", TokenResource(user_admin))
 
 
 class RawRouter:
@@ -153,7 +173,7 @@ class RawRouter:
     resource lacks, even an unknown one, gets 405 with an Allow header.
     """
 
-    def __init__(self, keys: Keys) -> None:
+    def __init__(self, keys: KeyResource) -> None:
         self._keys = keys
         self._key_methods = AnyMethod(within_budget(keys.on_any))
         self._routes: dict[bytes, tuple[object, Methods, str]] = {}
@@ -165,8 +185,8 @@ class RawRouter:
         ``{name}`` matches a segment, ``{name:path}`` the rest.
         """
         pattern, names = re.subn(r"\\\{(\w+)\\\}", r"(?P<\1>[^/]+)", re.escape(uri_template))
-        pattern, rests = re.subn(r"\\\{(\w+):path\\\}", r"(?P<\1>.+)", pattern)
-        if names or rests:
+        pattern, wildcards = re.subn(r"\\\{(\w+):path\\\}", r"(?P<\1>.+)", pattern)
+        if names or wildcards:
             exact = re.compile(pattern.encode())
             self._patterns.append((exact, resource, Methods(resource), uri_template))
         else:
@@ -231,17 +251,19 @@ class HostRequired:
             raise bad_request("the Host header is not a host")
 
 
-class Admission:
+class AuthMiddleware:
     """Middleware that authenticates the caller and checks the permission that the route needs."""
 
-    def __init__(self, judge: Judge) -> None:
-        self._judge = judge
+    def __init__(self, authorizer: Authorizer) -> None:
+        self._authorizer = authorizer
 
     def process_request(self, req: falcon.Request, _resp: falcon.Response) -> None:
         """Identify the caller first, because error responses depend on who it is."""
         authorization = req.env.get("HTTP_AUTHORIZATION")
-        token = token_in(None if authorization is None else authorization.encode("latin-1"))
-        self._judge.take_note(token, req.env.get(CERTIFIED, ""))
+        token = parse_authorization(
+            None if authorization is None else authorization.encode("latin-1")
+        )
+        self._authorizer.identify(token, req.env.get(CERT_USER, ""))
 
     def process_resource(
         self,
@@ -254,18 +276,18 @@ class Admission:
         if req.uri_template == KEY_ROUTE and req.method not in METHODS.split(", "):
             # other routes also report this before authorization
             raise method_not_allowed(req.method, METHODS)
-        caller = current.get()
-        need = need_of(req.uri_template or "", req.method)
+        caller = current_caller.get()
+        need = route_requirement(req.uri_template or "", req.method)
         # A session's id is a secret, so it must not appear in the log.
-        what = f"{req.method} {req.uri_template if 'session' in params else req.path}"
-        if need is not Need.CALL:
-            self._judge.admit(caller.token, caller.certified, need, what)
+        description = f"{req.method} {req.uri_template if 'session' in params else req.path}"
+        if need is not Requirement.CALL:
+            self._authorizer.authorize(caller.token, caller.cert_user, need, description)
         elif params["call"] in PATHS:  # an unknown path is reported to any caller
-            need = CALL_NEEDS.get(PATHS[params["call"]].name)
+            need = CALL_REQUIREMENTS.get(PATHS[params["call"]].name)
             try:
-                self._judge.admit(caller.token, caller.certified, need, what)
+                self._authorizer.authorize(caller.token, caller.cert_user, need, description)
             except NodeError as error:
-                raise refused_before(params["call"], error, caller.token) from None
+                raise auth_error_for(params["call"], error, caller.token) from None
         req.context.need = need
 
     def process_response(
@@ -273,41 +295,45 @@ class Admission:
     ) -> None:
         """Audit administrative requests, and end a status stream when its permission is revoked."""
         need = getattr(req.context, "need", None)
-        # ``Registrar`` audits the changes of users that come through the etcd API.
+        # ``UserAdmin`` audits the changes of users that come through the etcd API.
         is_change = req.method not in {"GET", "HEAD"} and not req.path.startswith("/v3")
-        if need is Need.ADMINISTRATION or (need is Need.ACCOUNTS and is_change):
-            told = req.env.get(TOLD, b"").decode(errors="replace")
-            self._judge.audit.did(f"{req.method} {req.path} {told}".rstrip(), resp.status_code)
-        elif resp.stream is not None and need is Need.STATE:
-            pieces = cast("Iterable[bytes]", resp.stream)
-            resp.stream = WhileAllowed(pieces, self._judge, Need.STATE)
+        if need is Requirement.ADMINISTRATION or (need is Requirement.ACCOUNTS and is_change):
+            audit_detail = req.env.get(JSON_BODY, b"").decode(errors="replace")
+            self._authorizer.audit.record_action(
+                f"{req.method} {req.path} {audit_detail}".rstrip(), resp.status_code
+            )
+        elif resp.stream is not None and need is Requirement.STATE:
+            chunks = cast("Iterable[bytes]", resp.stream)
+            resp.stream = AuthorizedStream(chunks, self._authorizer, Requirement.STATE)
 
 
-class WhileAllowed:
+class AuthorizedStream:
     """A response stream that ends when the caller loses the required permission."""
 
-    def __init__(self, pieces: Iterable[bytes], judge: Judge, need: Need) -> None:
-        self._pieces = pieces
-        self._judge = judge
+    def __init__(self, chunks: Iterable[bytes], authorizer: Authorizer, need: Requirement) -> None:
+        self._chunks = chunks
+        self._authorizer = authorizer
         self._need = need
 
     def __iter__(self) -> Iterator[bytes]:
-        for piece in self._pieces:
-            if not meets(self._judge.rights(), self._need, current.get().name):
+        for chunk in self._chunks:
+            if not meets_requirement(
+                self._authorizer.permissions(), self._need, current_caller.get().name
+            ):
                 return
-            yield piece
+            yield chunk
 
     def close(self) -> None:
         """Close the underlying stream."""
-        close = getattr(self._pieces, "close", None)
+        close = getattr(self._chunks, "close", None)
         if close is not None:
             close()
 
 
-class Failures:
+class ErrorHandler:
     """Converts every exception to an error response."""
 
-    def __init__(self, key_values: KeyValues, audit: Audit) -> None:
+    def __init__(self, key_values: KeyValues, audit: AuditLog) -> None:
         self._key_values = key_values
         self._audit = audit
 
@@ -315,11 +341,11 @@ class Failures:
         self, _req: falcon.Request, resp: falcon.Response, error: Exception, _params: object
     ) -> None:
         if isinstance(error, Problem) and error.code == FOREIGN_PAGE:
-            self._audit.refused(FOREIGN_PAGE, str(error), "a browser")
+            self._audit.record_denial(FOREIGN_PAGE, str(error), "a browser")
         send(self._key_values.refuse(error), resp)
 
 
-class Keys:
+class KeyResource:
     """``/kv/{key}``: delegates to :class:`KeyValues`, as the fast path does."""
 
     def __init__(self, key_values: KeyValues, queries: KeyQueries, limits: Limits) -> None:
@@ -329,20 +355,20 @@ class Keys:
 
     def on_any(self, req: falcon.Request, resp: falcon.Response, target: bytes) -> None:
         if req.method not in {"GET", "HEAD"}:
-            refuse_parts(req)
+            reject_partial_write(req)
         elif b"?" in target:
-            send(self._queries(target, asked_of(req.env), req.env), resp)
+            send(self._queries(target, request_headers(req.env), req.env), resp)
             return
-        answer = self._key_values.handle(
+        response = self._key_values.handle(
             req.method.encode(),
             target,
-            asked_of(req.env),
-            lambda: body_of(req, value_too_large(self._limit), self._limit),
+            request_headers(req.env),
+            lambda: read_request_body(req, value_too_large(self._limit), self._limit),
         )
-        send(answer, resp)
+        send(response, resp)
 
 
-class Change:
+class MembershipChangeResource:
     """``/join`` and ``/remove``: responds once the change has taken effect."""
 
     def __init__(self, change: MembershipChange, limits: Limits) -> None:
@@ -350,34 +376,34 @@ class Change:
         self._limit = limits.max_json_bytes
 
     def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        send(self._change(json_body_of(req, self._limit)), resp)
+        send(self._change(read_json_body(req, self._limit)), resp)
 
 
-class SeenAndChanged(Change):
+class MembershipResource(MembershipChangeResource):
     """``/members`` and ``/leader``: ``GET`` shows them, ``POST`` changes them."""
 
     def __init__(
-        self, look: Callable[[], Mapping[str, object]], change: MembershipChange, limits: Limits
+        self, view: Callable[[], Mapping[str, object]], change: MembershipChange, limits: Limits
     ) -> None:
         super().__init__(change, limits)
-        self._look = look
+        self._view = view
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        send(json_answer(self._look()), resp)
+        send(json_response(self._view()), resp)
 
 
-class Promote:
+class PromoteResource:
     """``/members/{member_id}/promote``."""
 
-    def __init__(self, promotion: Promotion, limits: Limits) -> None:
+    def __init__(self, promotion: PromoteMember, limits: Limits) -> None:
         self._promotion = promotion
         self._limit = limits.max_json_bytes
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, member_id: str) -> None:
-        send(self._promotion(member_id, json_body_of(req, self._limit)), resp)
+        send(self._promotion(member_id, read_json_body(req, self._limit)), resp)
 
 
-class Opening:
+class SessionsResource:
     """``/sessions``: opens a session."""
 
     def __init__(self, sessions: Sessions, limits: Limits) -> None:
@@ -385,10 +411,10 @@ class Opening:
         self._limit = limits.max_json_bytes
 
     def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
-        send(self._sessions.open(json_body_of(req, self._limit)), resp)
+        send(self._sessions.open(read_json_body(req, self._limit)), resp)
 
 
-class Closing:
+class SessionResource:
     """``/sessions/{session}``: closes the session."""
 
     def __init__(self, sessions: Sessions) -> None:
@@ -398,7 +424,7 @@ class Closing:
         send(self._sessions.close(session), resp)
 
 
-class Keeping:
+class KeepAliveResource:
     """``/sessions/{session}/keepalive``: renews the session's TTL."""
 
     def __init__(self, sessions: Sessions, limits: Limits) -> None:
@@ -406,20 +432,20 @@ class Keeping:
         self._limit = limits.max_json_bytes
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, session: str) -> None:
-        send(self._sessions.keep_alive(session, json_body_of(req, self._limit)), resp)
+        send(self._sessions.keep_alive(session, read_json_body(req, self._limit)), resp)
 
 
-class Status:
+class StatusResource:
     """``/status``."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        send(json_answer(self._store.status()), resp)
+        send(json_response(self._store.status()), resp)
 
 
-def refuse_parts(req: falcon.Request) -> None:
+def reject_partial_write(req: falcon.Request) -> None:
     """Reject a partial write, which would replace the whole value (RFC 9110 §14.5)."""
     if req.get_header("Content-Range") is not None:
         raise bad_request("a part of a value cannot be written: Content-Range")

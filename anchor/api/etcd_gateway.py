@@ -15,26 +15,26 @@ from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
-from anchor.api.auth.authorizer import refusal_of_call
-from anchor.api.http.responses import Answer, Problem, StreamedAnswer, send
-from anchor.api.http.wsgi import body_of
-from anchor.api.net.streaming import TakenOver
+from anchor.api.auth.authorizer import denial_to_etcd_error
+from anchor.api.http.responses import Problem, Response, StreamedResponse, send
+from anchor.api.http.wsgi import read_request_body
+from anchor.api.net.streaming import StreamHandoff
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.gateway import (
     MAX_BODY_BYTES,
     PATHS,
-    answer_of,
-    call_at,
-    end_of,
-    refusal_of,
-    request_of,
-    requests_of,
-    result_of,
-    stream_of,
+    encode_error,
+    encode_large_response,
+    encode_response,
+    encode_stream_error,
+    encode_stream_response,
+    method_at,
+    parse_request,
+    parse_requests,
     too_large,
 )
-from anchor.etcd.methods import handler_of
+from anchor.etcd.methods import get_handler
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.responses.large import LargeResponse
 from anchor.replica.errors import Forbidden, NodeError, Unauthenticated
@@ -46,7 +46,7 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.net.connections import Connection
-    from anchor.api.net.watch_limit import Places
+    from anchor.api.net.watch_limit import WatchLimit
     from anchor.etcd.gateway import AnyMessage
     from anchor.etcd.methods import Service
 
@@ -54,141 +54,149 @@ _log = logging.getLogger("anchor.api")
 
 _JSON_LINES = b"Content-Type: application/json\r\n"
 _END = b"0\r\n\r\n"
-_BEGIN_SECONDS = 1.0  # a watch that has not failed by then gets status 200
+_FIRST_RESPONSE_SECONDS = 1.0  # a watch that has not failed by then gets status 200
 
 
-class Refused(Problem):
+class GatewayError(Problem):
     """An etcd error, with the body that etcd's clients expect."""
 
-    def __init__(self, error: EtcdError, say: Callable[[EtcdError], tuple[int, bytes]]) -> None:
-        status, self._body = say(error)
+    def __init__(self, error: EtcdError, encode: Callable[[EtcdError], tuple[int, bytes]]) -> None:
+        status, self._body = encode(error)
         super().__init__(status, error.code.name.lower(), error.text)
 
-    def answer(self, leader_id: str | None) -> Answer:  # noqa: ARG002 - the format has no such field
+    def to_response(self, leader_id: str | None) -> Response:  # noqa: ARG002 - the format has no such field
         """Return the HTTP response."""
-        return Answer(self.status, _JSON_LINES, self._body)
+        return Response(self.status, _JSON_LINES, self._body)
 
 
-class Calls:
+class UnaryGateway:
     """Serves the unary calls, for both the fast path and Falcon."""
 
-    def __init__(self, service: Service, refuse: Callable[[Exception], Answer]) -> None:
+    def __init__(self, service: Service, error_response: Callable[[Exception], Response]) -> None:
         self._service = service
-        self._refuse = refuse
+        self._error_response = error_response
 
-    def handle(self, path: str, read_body: Callable[[], bytes]) -> Answer | StreamedAnswer:
+    def handle(self, path: str, read_body: Callable[[], bytes]) -> Response | StreamedResponse:
         """Serve a request for a path below ``/v3/``. Never raises."""
         try:
             kind, name, _ = PATHS[path]
-            answer = handler_of(self._service, name)(request_of(kind, read_body()))
-            if isinstance(answer, LargeResponse):
-                return StreamedAnswer(_JSON_LINES, stream_of(answer))
-            return Answer(200, _JSON_LINES, answer_of(answer))
+            response = get_handler(self._service, name)(parse_request(kind, read_body()))
+            if isinstance(response, LargeResponse):
+                return StreamedResponse(_JSON_LINES, encode_large_response(response))
+            return Response(200, _JSON_LINES, encode_response(response))
         except EtcdError as error:
-            return self._refuse(Refused(error, refusal_of))
+            return self._error_response(GatewayError(error, encode_error))
         except Exception as error:  # noqa: BLE001 - every error becomes a response
-            return self._refuse(error)
+            return self._error_response(error)
 
-    def refuse(self, error: Exception, token: bytes | None) -> Answer:
+    def auth_error_response(self, error: Exception, token: bytes | None) -> Response:
         """Convert an authentication or authorization error to a response."""
         if isinstance(error, NodeError):
-            error = Refused(refusal_of_call(error, token), refusal_of)
-        return self._refuse(error)
+            error = GatewayError(denial_to_etcd_error(error, token), encode_error)
+        return self._error_response(error)
 
     @staticmethod
-    def untold() -> Problem:
+    def unsent_response_error() -> Problem:
         """Return the error for a response that does not fit into memory.
 
         A write may have applied.
         """
-        return Refused(failed(Code.UNAVAILABLE, "request timed out"), refusal_of)
+        return GatewayError(server_error(Code.UNAVAILABLE, "request timed out"), encode_error)
 
 
-class Gateway:
+class GatewayResource:
     """The Falcon resource for ``/v3/…``."""
 
-    def __init__(self, service: Service, calls: Calls, places: Places) -> None:
+    def __init__(self, service: Service, unary: UnaryGateway, watch_limit: WatchLimit) -> None:
         self._service = service
-        self._calls = calls
-        self._places = places
+        self._unary = unary
+        self._watch_limit = watch_limit
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, call: str) -> None:
         """Serve a call."""
         try:
-            asked = call_at(call)
+            method = method_at(call)
         except EtcdError as error:
-            raise Refused(error, refusal_of) from None
-        if not asked.streams:
-            send(self._calls.handle(call, lambda: _body_of(req)), resp)
+            raise GatewayError(error, encode_error) from None
+        if not method.is_streaming:
+            send(self._unary.handle(call, lambda: _body_of(req)), resp)
             return
-        requests = requests_of(asked.request, _body_of(req))
-        do = getattr(self._service, asked.name)
+        requests = parse_requests(method.request_type, _body_of(req))
+        handler = getattr(self._service, method.name)
         try:
-            resp.stream = self._watch(do, requests, req) if call == "watch" else _each(do, requests)
+            resp.stream = (
+                self._watch(handler, requests, req)
+                if call == "watch"
+                else _respond_to_each(handler, requests)
+            )
         except EtcdError as error:
-            raise Refused(error, end_of) from None
+            raise GatewayError(error, encode_stream_error) from None
         resp.content_type = "application/json"
 
     def _watch(
-        self, do: Callable[..., None], requests: Iterator[AnyMessage], req: falcon.Request
-    ) -> TakenOver:
-        self._places.check()
+        self, handler: Callable[..., None], requests: Iterator[AnyMessage], req: falcon.Request
+    ) -> StreamHandoff:
+        self._watch_limit.check()
         chunked = req.env["SERVER_PROTOCOL"] != "HTTP/1.0"
-        watcher = Watcher(do, requests, self._places, chunked=chunked)
+        watcher = WatchStream(handler, requests, self._watch_limit, chunked=chunked)
         watcher.begin()
-        return TakenOver(watcher)
+        return StreamHandoff(watcher)
 
 
-def refused_before(path: str, error: NodeError, token: bytes | None) -> Refused:
+def auth_error_for(path: str, error: NodeError, token: bytes | None) -> GatewayError:
     """Convert an authorization error to the format that etcd uses for the call at this path."""
-    refusal = refusal_of_call(error, token)
+    etcd_error = denial_to_etcd_error(error, token)
     if PATHS[path].name == "watch" and isinstance(error, Unauthenticated | Forbidden):
-        return Refused(refusal, _never_watched)
-    return Refused(refusal, end_of if PATHS[path].streams else refusal_of)
+        return GatewayError(etcd_error, _as_cancelled_watch)
+    return GatewayError(
+        etcd_error, encode_stream_error if PATHS[path].is_streaming else encode_error
+    )
 
 
-def _never_watched(error: EtcdError) -> tuple[int, bytes]:
+def _as_cancelled_watch(error: EtcdError) -> tuple[int, bytes]:
     """Encode the error as etcd does: as a watch that was created and cancelled."""
     code = error.code.name.title().replace("_", "")
-    why = f"rpc error: code = {code} desc = {error.text}"
+    reason = f"rpc error: code = {code} desc = {error.text}"
     header = pb.ResponseHeader()
-    answer = pb.WatchResponse(
-        header=header, watch_id=-1, created=True, canceled=True, cancel_reason=why
+    response = pb.WatchResponse(
+        header=header, watch_id=-1, created=True, canceled=True, cancel_reason=reason
     )
-    return 200, result_of(answer)
+    return 200, encode_stream_response(response)
 
 
-_TOO_LARGE = Refused(too_large(), refusal_of)
+_TOO_LARGE = GatewayError(too_large(), encode_error)
 
 
 def _body_of(req: falcon.Request) -> bytes:
-    return body_of(req, _TOO_LARGE, MAX_BODY_BYTES)
+    return read_request_body(req, _TOO_LARGE, MAX_BODY_BYTES)
 
 
-def _each(do: Callable[..., None], requests: Iterator[AnyMessage]) -> Iterator[bytes]:
+def _respond_to_each(
+    handler: Callable[..., None], requests: Iterator[AnyMessage]
+) -> Iterator[bytes]:
     """Serve the first request now, and the others while the responses are being sent."""
 
-    def answers() -> Iterator[bytes]:
+    def responses() -> Iterator[bytes]:
         for request in requests:
-            told: list[AnyMessage] = []
-            do(iter((request,)), told.append)
-            yield from map(result_of, told)
+            sent: list[AnyMessage] = []
+            handler(iter((request,)), sent.append)
+            yield from map(encode_stream_response, sent)
 
-    others = answers()
-    first = next(others, b"")
-    return _from_first(first, others)
+    remaining = responses()
+    first = next(remaining, b"")
+    return _stream_responses(first, remaining)
 
 
-def _from_first(first: bytes, others: Iterator[bytes]) -> Iterator[bytes]:
+def _stream_responses(first: bytes, remaining: Iterator[bytes]) -> Iterator[bytes]:
     if first:
         yield first
     try:
-        yield from others
+        yield from remaining
     except EtcdError as error:
-        yield end_of(error)[1]
+        yield encode_stream_error(error)[1]
 
 
-class Watcher:
+class WatchStream:
     """A streaming watch call.
 
     The call runs and sends on its own greenlet. The connection's greenlet waits for the client to
@@ -197,42 +205,42 @@ class Watcher:
 
     def __init__(
         self,
-        do: Callable[..., None],
+        handler: Callable[..., None],
         requests: Iterator[AnyMessage],
-        places: Places,
+        watch_limit: WatchLimit,
         *,
         chunked: bool,
     ) -> None:
         self.chunked = chunked
-        self._places = places
-        self._begun = Event()  # the first response is ready, or the call has ended
-        self._served = Event()
+        self._watch_limit = watch_limit
+        self._has_response = Event()  # the first response is ready, or the call has ended
+        self._has_connection = Event()
         self._connection: Connection | None = None
         self._error: EtcdError | None = None
         self._is_mid_response = False
-        self._greenlet = spawn_on_behalf(self._call, do, requests)
+        self._greenlet = spawn_on_behalf(self._call, handler, requests)
 
     def begin(self) -> None:
         """Wait briefly for the first response. Raises EtcdError if the call fails instead."""
-        self._begun.wait(_BEGIN_SECONDS)
+        self._has_response.wait(_FIRST_RESPONSE_SECONDS)
         if self._error is not None:
             raise self._error
 
     def serve(self, connection: Connection) -> None:
         """Let the call send its responses until it ends or the client disconnects."""
         self._connection = connection
-        self._served.set()
-        self._places.taken += 1
+        self._has_connection.set()
+        self._watch_limit.taken += 1
         try:
             while not self._greenlet.dead:
-                if not connection.rest():
+                if not connection.sleep():
                     return
         finally:
-            self._places.taken -= 1
+            self._watch_limit.taken -= 1
         if self._is_mid_response:  # only closing the connection can report the failure
             return
-        last = b"" if self._error is None else self._piece(end_of(self._error)[1])
-        connection.send_patiently(last + (_END if self.chunked else b""))
+        last = b"" if self._error is None else self._chunk(encode_stream_error(self._error)[1])
+        connection.send_stream(last + (_END if self.chunked else b""))
         connection.linger()
 
     def close(self) -> None:
@@ -241,9 +249,9 @@ class Watcher:
 
     # ----------------------------------------------------------------- on the call's greenlet
 
-    def _call(self, do: Callable[..., None], requests: Iterator[AnyMessage]) -> None:
+    def _call(self, handler: Callable[..., None], requests: Iterator[AnyMessage]) -> None:
         try:
-            do(requests, self._send, as_json=True)
+            handler(requests, self._send, as_json=True)
         except EtcdError as error:
             self._error = error
         except OSError:
@@ -252,25 +260,25 @@ class Watcher:
             _log.error("a watch failed unexpectedly: %r", error, exc_info=error)
             self._error = EtcdError(Code.INTERNAL, "internal error; see the node's log")
         finally:
-            self._begun.set()
+            self._has_response.set()
             if self._connection is not None:
-                self._connection.rouse()
+                self._connection.wake()
 
-    def _send(self, answer: AnyMessage | bytes | ChunkedMessage) -> None:
+    def _send(self, response: AnyMessage | bytes | ChunkedMessage) -> None:
         """Send one response. Responses with events are already encoded as JSON."""
-        self._begun.set()
-        self._served.wait()
+        self._has_response.set()
+        self._has_connection.wait()
         assert self._connection is not None  # noqa: S101 - narrows the type
         self._is_mid_response = True
-        if not isinstance(answer, ChunkedMessage):
-            line = answer if isinstance(answer, bytes) else result_of(answer)
-            self._connection.send_patiently(self._piece(line))
+        if not isinstance(response, ChunkedMessage):
+            line = response if isinstance(response, bytes) else encode_stream_response(response)
+            self._connection.send_stream(self._chunk(line))
         else:
-            head, tail = (b"%x\r\n" % answer.length, b"\r\n") if self.chunked else (b"", b"")
-            with closing(answer):
-                for chunk in filter(None, chain((head,), answer.chunks, (tail,))):
-                    self._connection.send_patiently(chunk)
+            head, tail = (b"%x\r\n" % response.length, b"\r\n") if self.chunked else (b"", b"")
+            with closing(response):
+                for chunk in filter(None, chain((head,), response.chunks, (tail,))):
+                    self._connection.send_stream(chunk)
         self._is_mid_response = False
 
-    def _piece(self, line: bytes) -> bytes:
+    def _chunk(self, line: bytes) -> bytes:
         return b"%x\r\n%b\r\n" % (len(line), line) if self.chunked else line

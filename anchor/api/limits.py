@@ -26,7 +26,7 @@ class Limits:
     max_sessions: int = 10_000
     # Totals for all large request bodies in progress, and for all large unread responses.
     max_bodies_bytes: int = 32 << 20
-    max_answers_bytes: int = 64 << 20
+    max_responses_bytes: int = 64 << 20
 
     request_timeout: float = 5.0
     membership_timeout: float = 30.0
@@ -54,15 +54,15 @@ class Limits:
         """
         import dataclasses  # noqa: PLC0415 - only needed with frontends
 
-        least = 2 * self.max_value_bytes
+        min_bytes = 2 * self.max_value_bytes
         return dataclasses.replace(
             self,
-            max_bodies_bytes=max(self.max_bodies_bytes // processes, least),
-            max_answers_bytes=max(self.max_answers_bytes // processes, least),
+            max_bodies_bytes=max(self.max_bodies_bytes // processes, min_bytes),
+            max_responses_bytes=max(self.max_responses_bytes // processes, min_bytes),
         )
 
     @classmethod
-    def of(cls, settings: Settings) -> Limits:
+    def from_settings(cls, settings: Settings) -> Limits:
         """Return the limits from a node's settings, with defaults for the rest."""
         return cls(
             max_key_bytes=settings.max_key_bytes,

@@ -14,10 +14,10 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.body import parse_object
-from anchor.api.http.responses import Answer, Problem, bad_request, json_answer, ok
+from anchor.api.http.responses import Problem, Response, bad_request, json_response, ok
 from anchor.fsm import (
-    PLACE_BITS,
-    TTL_MS_MAX,
+    BATCH_POSITION_BITS,
+    MAX_LEGACY_SESSION_TTL_MS,
     CloseSession,
     KeepAlive,
     OpenSession,
@@ -32,12 +32,12 @@ if TYPE_CHECKING:
     from anchor.api.limits import Limits
     from anchor.api.store import Store
 
-TTL_SECONDS = 60
-TTL_SECONDS_MAX = TTL_MS_MAX // 1000
+DEFAULT_TTL_SECONDS = 60
+MAX_TTL_SECONDS = MAX_LEGACY_SESSION_TTL_MS // 1000
 
 _ID = re.compile(rb"[0-9A-Fa-f]{32}")
-_CHANCE_BYTES = 4
-_CHANCE_BITS = 8 * _CHANCE_BYTES
+_RANDOM_BYTES = 4
+_RANDOM_BITS = 8 * _RANDOM_BYTES
 
 
 class SessionId(NamedTuple):
@@ -51,7 +51,7 @@ class SessionId(NamedTuple):
 
 
 @lru_cache(maxsize=1024)
-def parse_id(text: bytes) -> SessionId:
+def parse_session_id(text: bytes) -> SessionId:
     """Parse a session id; raises Problem."""
     if not _ID.fullmatch(text):
         raise Problem(400, "bad_session", "the session is not 32 hexadecimal digits")
@@ -65,44 +65,44 @@ class Sessions:
         self._store = store
         self._limits = limits
 
-    def open(self, body: bytes) -> Answer:
+    def open(self, body: bytes) -> Response:
         """Open a session; raises Problem or NodeError."""
         ttl_ms = _ttl_ms(parse_object(body, {"ttl_seconds": float}) if body else {})
         if not self._store.cluster_id:
             raise NoLeader("this node is in no cluster yet; nothing was done")
-        chance = int.from_bytes(os.urandom(_CHANCE_BYTES), "big") or 1  # a token is never 0
-        token = cluster_mark(self._store.cluster_id) << _CHANCE_BITS | chance
-        result = self._command(OpenSession(ttl_ms, token, self._limits.max_sessions))
-        if result.status is Status.IMPOSSIBLE:
+        random_part = int.from_bytes(os.urandom(_RANDOM_BYTES), "big") or 1  # a token is never 0
+        token = cluster_digest(self._store.cluster_id) << _RANDOM_BITS | random_part
+        result = self._apply(OpenSession(ttl_ms, token, self._limits.max_sessions))
+        if result.status is Status.ABORTED:
             detail = f"all of {self._limits.max_sessions} sessions hold keys (--max-sessions)"
             raise Problem(503, "overloaded", f"{detail}; nothing was done", retryable=True)
-        content = _described(SessionId(result.number, token), result.ttl_ms)
-        return json_answer(content)._replace(status=201)
+        content = _describe_session(SessionId(result.number, token), result.ttl_ms)
+        return json_response(content)._replace(status=201)
 
-    def keep_alive(self, text: str, body: bytes) -> Answer:
+    def keep_alive(self, text: str, body: bytes) -> Response:
         """Restart a session's TTL; raises Problem or NodeError.
 
         The body must be empty or ``{}``.
         """
-        session = parse_id(text.encode("latin-1"))
+        session = parse_session_id(text.encode("latin-1"))
         if body:
             parse_object(body, {})
-        result = self._command(KeepAlive(*session))
+        result = self._apply(KeepAlive(*session))
         if result.status is not Status.DONE:
-            raise no_session(session, self._store)
-        return json_answer(_described(session, result.ttl_ms))
+            raise missing_session_error(session, self._store)
+        return json_response(_describe_session(session, result.ttl_ms))
 
-    def close(self, text: str) -> Answer:
+    def close(self, text: str) -> Response:
         """Close a session, succeeding if it has already ended; raises Problem or NodeError."""
-        session = parse_id(text.encode("latin-1"))
-        if self._command(CloseSession(*session)).status is not Status.DONE:
-            why = no_session(session, self._store)
-            if why.code != "session_expired":
-                raise why
+        session = parse_session_id(text.encode("latin-1"))
+        if self._apply(CloseSession(*session)).status is not Status.DONE:
+            problem = missing_session_error(session, self._store)
+            if problem.code != "session_expired":
+                raise problem
         return ok()
 
-    def _command(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
-        check_spoken(self._store, self._limits.request_timeout)
+    def _apply(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
+        require_sessions(self._store, self._limits.request_timeout)
         encoded = encode_command(command)
         result = self._store.write(encoded, None, self._limits.request_timeout)
         if not isinstance(result, SessionResult):
@@ -111,17 +111,19 @@ class Sessions:
 
 
 @lru_cache(maxsize=8)
-def cluster_mark(cluster_id: str) -> int:
+def cluster_digest(cluster_id: str) -> int:
     """Return a 32-bit digest of a cluster id."""
     return int.from_bytes(blake2b(cluster_id.encode(), digest_size=4).digest(), "big")
 
 
-def is_of_http(session: bytes, cluster_id: str) -> bool:
+def is_http_session(session: bytes, cluster_id: str) -> bool:
     """Return whether a session was opened over HTTP, in which case its token is a secret."""
-    return parse_id(session.hex().encode()).token >> _CHANCE_BITS == cluster_mark(cluster_id)
+    return parse_session_id(session.hex().encode()).token >> _RANDOM_BITS == cluster_digest(
+        cluster_id
+    )
 
 
-def check_spoken(store: Store, timeout_seconds: float) -> None:
+def require_sessions(store: Store, timeout_seconds: float) -> None:
     """Raise NodeError unless all members are known to support sessions."""
     if not store.speaks_sessions:
         # A node that has just started does not know what is committed until it has read.
@@ -130,23 +132,23 @@ def check_spoken(store: Store, timeout_seconds: float) -> None:
         raise UpgradeInProgress
 
 
-def no_session(session: SessionId, store: Store) -> Problem:
+def missing_session_error(session: SessionId, store: Store) -> Problem:
     """Return the error for a missing session: from another cluster, unknown or expired."""
-    if session.token >> _CHANCE_BITS != cluster_mark(store.cluster_id):
+    if session.token >> _RANDOM_BITS != cluster_digest(store.cluster_id):
         return Problem(404, "session_foreign", "the session belongs to another cluster")
-    if session.number >> PLACE_BITS > store.applied_index:
+    if session.number >> BATCH_POSITION_BITS > store.applied_index:
         return Problem(404, "session_unknown", "there never was such a session")
     return Problem(410, "session_expired", "the session has ended; this request did nothing")
 
 
-def _ttl_ms(asked: dict[str, object]) -> int:
-    ttl_seconds = asked.get("ttl_seconds", TTL_SECONDS)
-    if not isinstance(ttl_seconds, int | float) or not 1 <= ttl_seconds <= TTL_SECONDS_MAX:
-        raise bad_request(f'the field "ttl_seconds" is not 1 to {TTL_SECONDS_MAX}')
+def _ttl_ms(fields: dict[str, object]) -> int:
+    ttl_seconds = fields.get("ttl_seconds", DEFAULT_TTL_SECONDS)
+    if not isinstance(ttl_seconds, int | float) or not 1 <= ttl_seconds <= MAX_TTL_SECONDS:
+        raise bad_request(f'the field "ttl_seconds" is not 1 to {MAX_TTL_SECONDS}')
     return round(ttl_seconds * 1000)
 
 
-def _described(session: SessionId, ttl_ms: int) -> dict[str, object]:
+def _describe_session(session: SessionId, ttl_ms: int) -> dict[str, object]:
     ttl_seconds = ttl_ms / 1000
-    whole = ttl_ms % 1000 == 0
-    return {"session": str(session), "ttl_seconds": int(ttl_seconds) if whole else ttl_seconds}
+    is_whole = ttl_ms % 1000 == 0
+    return {"session": str(session), "ttl_seconds": int(ttl_seconds) if is_whole else ttl_seconds}

@@ -9,12 +9,12 @@ from anchor.etcd.store import Store as EtcdStore
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
-    from anchor.fsm import KeyRange, KeyValue
+    from anchor.fsm import KeyValue, ListQuery
     from anchor.node.consistency import Consistency
     from anchor.node.events import Events
     from anchor.node.monitoring.health import Check
     from anchor.node.monitoring.metrics import Family
-    from anchor.node.reads.listing import KeyPage, LockPage, Moment
+    from anchor.node.reads.listing import KeyPage, LockPage, ReadPosition
     from anchor.security.access_policy import AccessRecords
     from anchor.storage.backup_format import BackupHeader
     from anchor.transport import TargetMember
@@ -39,7 +39,7 @@ class Entries(Protocol):
     """Keys and values from one consistent snapshot. The caller must ``close`` it."""
 
     @property
-    def moment(self) -> Moment:
+    def position(self) -> ReadPosition:
         """The log index and the revision of the snapshot."""
 
     def __iter__(self) -> Iterator[list[tuple[bytes, bytes]]]: ...
@@ -59,7 +59,7 @@ class Membership(Protocol):
     def leader(self) -> Mapping[str, object]:
         """Return the leader, ready for JSON. Raises NoLeader."""
 
-    def admit(
+    def add_member(
         self,
         member_id: str,
         address: str,
@@ -70,7 +70,7 @@ class Membership(Protocol):
     ) -> None:
         """Add the node at an address, and wait until it is a member."""
 
-    def expel(self, member_id: str, timeout_seconds: float) -> None:
+    def remove_member(self, member_id: str, timeout_seconds: float) -> None:
         """Remove a member, and wait until that has taken effect."""
 
     def promote(self, member_id: str, timeout_seconds: float) -> None:
@@ -120,7 +120,7 @@ class Store(EtcdStore, Protocol):
 
     def keys(
         self,
-        asked: KeyRange,
+        key_range: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
@@ -129,7 +129,7 @@ class Store(EtcdStore, Protocol):
         """List keys from one snapshot, or at a revision. The page may be shorter than the limit."""
 
     def locks(
-        self, asked: KeyRange, limit: int, consistency: Consistency, timeout_seconds: float
+        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         """List the locks in a range of names, from one snapshot."""
 

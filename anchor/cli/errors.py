@@ -10,35 +10,35 @@ from anchor.cli import journal
 from anchor.cli.config.value_types import printable
 from anchor.cli.parse import DEFAULT_ENDPOINTS
 
-_OTHER_ENDPOINTS = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
+_ENDPOINTS_HINT = "; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDPOINTS"
 
-_SUBJECT_CHARACTERS_MAX = 200
-_WHY_CHARACTERS_MAX = 10_000
+_MAX_SUBJECT_LENGTH = 200
+_MAX_REASON_LENGTH = 10_000
 """Generous, because the hint comes last. Only an unexpected server sends more."""
 
 
-def complain(line: str) -> None:
+def print_error(line: str) -> None:
     """Print an error or warning as one line on standard error."""
-    said = f"anchor: {line}"
-    if journal.reads(sys.stderr, os.environ):
+    message = f"anchor: {line}"
+    if journal.is_journal_stream(sys.stderr, os.environ):
         level = journal.WARNING if line.startswith("warning: ") else journal.ERROR
-        said = journal.marked(said, level)
+        message = journal.with_priority(message, level)
     with contextlib.suppress(OSError, ValueError):
-        print(said, file=sys.stderr, flush=True)
+        print(message, file=sys.stderr, flush=True)
 
 
-def fail(subject: str, why: str, code: int) -> int:
+def fail(subject: str, reason: str, code: int) -> int:
     """Print ``subject: reason`` and return the exit code."""
-    subject = printable(subject, _SUBJECT_CHARACTERS_MAX)
-    complain(f"{subject}: {printable(why, _WHY_CHARACTERS_MAX)}")
+    subject = printable(subject, _MAX_SUBJECT_LENGTH)
+    print_error(f"{subject}: {printable(reason, _MAX_REASON_LENGTH)}")
     return code
 
 
-def where_else(endpoints: tuple[str, ...], why: object) -> str:
+def endpoints_hint(endpoints: tuple[str, ...], reason: object) -> str:
     """Return a hint about ``--endpoints`` to append to an "unreachable" error.
 
     Returns "" if the user specified endpoints, or if a node was reached and a certificate was
     rejected.
     """
-    is_there = "certificate" in str(why)
-    return _OTHER_ENDPOINTS if endpoints == DEFAULT_ENDPOINTS and not is_there else ""
+    was_reached = "certificate" in str(reason)
+    return _ENDPOINTS_HINT if endpoints == DEFAULT_ENDPOINTS and not was_reached else ""

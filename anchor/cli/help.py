@@ -15,15 +15,15 @@ from anchor.cli.config.options import (
     GRANT_OPTIONS,
     LOCK_TTL_OPTION,
     LOCK_WAIT_OPTION,
-    NODE_FILE_OPTION,
+    NODE_CONFIG_OPTION,
     NODE_OPTIONS,
-    OFFLINE_OPTIONS,
+    RECOVER_OPTIONS,
     REVISION_OPTION,
     SECURE_OPTIONS,
     SINCE_OPTION,
+    SUBCOMMAND_OPTIONS,
     TTL_OPTION,
     VALUE_OPTION,
-    VERB_OPTIONS,
     WAIT_OPTION,
     Option,
 )
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 
 @frozen
-class Verb:
+class Subcommand:
     """A subcommand's syntax and help text; ``operands`` is the minimum and maximum count."""
 
     synopsis: str
@@ -45,29 +45,29 @@ class Verb:
     options: tuple[Option, ...] = ()
 
 
-VERBS = {
-    "get": Verb(
+SUBCOMMANDS = {
+    "get": Subcommand(
         "get KEY", (1, 1), "print a key's value",
         "Writes the value to standard output unchanged; on a terminal a newline is added.",
         options=(REVISION_OPTION,),
     ),
-    "put": Verb(
+    "put": Subcommand(
         "put KEY [VALUE]", (1, 2), "set a key's value",
         "Without VALUE, or with '-', the value is read from standard input.",
         options=(TTL_OPTION,),
     ),
-    "del": Verb(
+    "del": Subcommand(
         "del KEY", (1, 1), "delete a key, or all keys with a prefix",
         "Deleting a missing key is not an error. --prefix deletes without confirmation and prints "
         "the number of deleted keys.",
         ("--prefix",),
     ),
-    "ls": Verb(
+    "ls": Subcommand(
         "ls [PREFIX]", (0, 1), "list all keys, or the keys with a prefix",
         "Prints one key per line, in byte order. Keys written during the listing may be missing.",
         options=(REVISION_OPTION,),
     ),
-    "watch": Verb(
+    "watch": Subcommand(
         "watch KEY [-- COMMAND...]", (1, 1), "print changes, or run a command on changes",
         "Prints one line per change: text on a terminal, otherwise JSON. While nothing changes, "
         'JSON output has a progress line {"revision": N} every few seconds, which means that all '
@@ -78,7 +78,7 @@ VERBS = {
         "those changes. watch reconnects after failures and runs until it is stopped.",
         ("--prefix",), (SINCE_OPTION,),
     ),
-    "lock": Verb(
+    "lock": Subcommand(
         "lock NAME -- COMMAND...", (1, 1), "run a command while holding a lock",
         "Waiters acquire the lock in arrival order. ANCHOR_LOCK_TOKEN gives the command a fencing "
         "token, which increases with each new holder; systems that the command writes to should "
@@ -87,102 +87,102 @@ VERBS = {
         "--wait expires.",
         options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
     ),
-    "elect": Verb(
+    "elect": Subcommand(
         "elect NAME -- COMMAND...", (1, 1), "run a command while leading an election",
         "One of the candidates that campaign for NAME is elected and runs its command. If it loses "
         "leadership, the command is terminated as with lock, and restarted when it is elected "
         "again. Exits when the command exits on its own.",
         options=(LOCK_WAIT_OPTION, LOCK_TTL_OPTION, VALUE_OPTION),
     ),
-    "txn": Verb(
+    "txn": Subcommand(
         "txn [FILE]", (0, 1), "run an atomic, conditional transaction",
         'Reads {"if": [...], "then": [...], "else": [...]} from FILE or standard input, for '
         'example {"if": [{"key": "a", "version": 0}], "then": [{"put": "a", "value": "1"}]}. '
         "Prints the result as JSON. Exits with 4 if the conditions were not met.",
     ),
-    "import": Verb(
+    "import": Subcommand(
         "import FILE", (1, 1), "write many keys from a file",
         'FILE has one JSON object per line, {"key": ..., "value": ...} or {"delete": ...}; \'-\' '
         "reads standard input. Lines are applied in order; if the import fails, it reports how "
         "many were applied. Also accepts Consul exports, etcd snapshots and exports, .env files, "
         "and CSV files with the header key,value.",
     ),
-    "export": Verb(
+    "export": Subcommand(
         "export [FILE]", (0, 1), "write all keys and values as JSON lines",
         "Exports a consistent snapshot while the cluster keeps serving, in the format that import "
         "reads. Without FILE, or with '-', writes to standard output. FILE appears only when it "
         "is complete.",
         options=(REVISION_OPTION,),
     ),
-    "status": Verb(
+    "status": Subcommand(
         "status", (0, 0), "show the status of each endpoint",
         "Prints one row per endpoint. Exits with 7 if an endpoint is unreachable, or with 5 if no "
         "endpoint knows a leader.",
     ),
-    "ready": Verb(
+    "ready": Subcommand(
         "ready [--wait TIME]", (0, 0), "check that nodes are ready to serve",
         "Succeeds only if all endpoints are ready. With --wait, retries for up to TIME, which "
         "suits scripts that start nodes.",
         options=(WAIT_OPTION,),
     ),
-    "members": Verb(
+    "members": Subcommand(
         "members", (0, 0), "list the members as the leader sees them",
         "If there is no leader, prints one node's last known list and exits with 5.",
     ),
-    "member add": Verb(
+    "member add": Subcommand(
         "member add ID ADDR", (2, 2), "add a node to the cluster",
         "The node must already run with --id ID at the peer address ADDR (HOST:PORT). Returns once "
         "it has caught up and is a voter. With --learner it replicates all data but does not vote. "
         "Safe to retry.",
         ("--learner",),
     ),
-    "member remove": Verb(
+    "member remove": Subcommand(
         "member remove ID", (1, 1), "remove a member from the cluster",
         "Fails if too few of the remaining voters are reachable. Removing a node that is no "
         "longer a member is not an error.",
     ),
-    "member promote": Verb(
+    "member promote": Subcommand(
         "member promote ID", (1, 1), "promote a learner to voter",
         "Returns once the learner has caught up and is a voter. Exits with 3 if there is no such "
         "member.",
     ),
-    "leader": Verb("leader", (0, 0), "print the current leader"),
-    "leader transfer": Verb(
+    "leader": Subcommand("leader", (0, 0), "print the current leader"),
+    "leader transfer": Subcommand(
         "leader transfer [ID]", (0, 1), "transfer leadership to another node",
         "Without ID, picks the voter with the most up-to-date log. Returns once that node is the "
         "leader.",
     ),
-    "token new": Verb(
+    "token new": Subcommand(
         "token new NAME", (1, 1), "create an authentication token for a user",
         "Prints only the token, which cannot be retrieved later. A new user is created with the "
         "given permissions. An existing user gets an additional token with its current "
         "permissions.",
         ("--state", "--admin"), GRANT_OPTIONS,
     ),
-    "token list": Verb("token list", (0, 0), "list tokens with their user and creation time"),
-    "token revoke": Verb(
+    "token list": Subcommand("token list", (0, 0), "list tokens with their user and creation time"),
+    "token revoke": Subcommand(
         "token revoke ID", (1, 1), "revoke a token immediately on all nodes",
         "ID is shown by 'token list'. The last administrator token cannot be revoked.",
     ),
-    "user list": Verb("user list", (0, 0), "list users and their permissions"),
-    "user show": Verb("user show NAME", (1, 1), "print a user's permissions, one per line"),
-    "user grant": Verb(
+    "user list": Subcommand("user list", (0, 0), "list users and their permissions"),
+    "user show": Subcommand("user show NAME", (1, 1), "print a user's permissions, one per line"),
+    "user grant": Subcommand(
         "user grant NAME", (1, 1), "grant permissions to a user",
         "Creates the user if necessary, for example one that authenticates with a certificate.",
         ("--state", "--admin"), GRANT_OPTIONS,
     ),
-    "user revoke": Verb(
+    "user revoke": Subcommand(
         "user revoke NAME", (1, 1), "revoke permissions from a user",
         "Specify each permission exactly as it was granted (see 'user show'). Watches that depend "
         "on it are canceled immediately.",
         ("--state", "--admin"), GRANT_OPTIONS,
     ),
-    "user remove": Verb(
+    "user remove": Subcommand(
         "user remove NAME", (1, 1), "delete a user and its tokens",
     ),
 }  # fmt: skip
 
-DASHBOARD = Verb(
+DASHBOARD = Subcommand(
     "dashboard", (0, 0), "monitor a cluster in this terminal",
     "Discovers the other members through the first endpoint that responds. F5 lists the keyboard "
     "shortcuts and q quits. To start nodes together with the dashboard, add --tui to a node's "
@@ -190,27 +190,27 @@ DASHBOARD = Verb(
 )  # fmt: skip
 
 # Subcommands that work on local files, with or without a running cluster.
-OFFLINE_VERBS = {
-    "snapshot": Verb(
+OFFLINE_SUBCOMMANDS = {
+    "snapshot": Subcommand(
         "snapshot save|info|restore FILE", (2, 2), "back up and restore all data",
     ),
-    "recover": Verb(
+    "recover": Subcommand(
         "recover --dir PATH --members ID=HOST:PORT", (0, 0),
         "recover from one node's data after permanent loss of quorum",
     ),
-    "secure": Verb(
+    "secure": Subcommand(
         "secure new DIR --node ID=HOST", (2, 2), "create a cluster's TLS certificates",
     ),
-    "install": Verb(
+    "install": Subcommand(
         "install --id NAME [node options]", (0, 0), "install a node as a systemd service",
     ),
-    "uninstall": Verb("uninstall", (0, 0), "remove the service and keep its data"),
+    "uninstall": Subcommand("uninstall", (0, 0), "remove the service and keep its data"),
 }  # fmt: skip
 
 WITH_JSON = {"status", "members", "leader"}
 WITH_CONSISTENCY = {"get", "ls", "export"}
 
-_SWITCHES = {
+_SWITCH_HELP = {
     "--learner": "add it as a permanent non-voting member",
     "--prefix": "treat KEY as a prefix",
     "--state": "permission to read status, events and metrics",
@@ -218,7 +218,7 @@ _SWITCHES = {
 }
 
 WIDTH = 80
-_LEFT = 28
+_LEFT_COLUMN_WIDTH = 28
 
 _EXIT_CODES = """\
 Exit codes: 0 success, 1 error, 2 usage error, 3 not found, 4 txn conditions not
@@ -276,41 +276,43 @@ def program_name(argv0: str) -> str:
 
 def overview(program: str) -> str:
     """Return the top-level ``--help`` text."""
-    verbs = _columns(
-        (verb.synopsis, verb.summary)
-        for verb in (*VERBS.values(), DASHBOARD, *OFFLINE_VERBS.values())
+    verbs = _format_columns(
+        (subcommand.synopsis, subcommand.summary)
+        for subcommand in (*SUBCOMMANDS.values(), DASHBOARD, *OFFLINE_SUBCOMMANDS.values())
     )
-    pages = _columns(manual.pages().items())
+    pages = _format_columns(manual.pages().items())
     parts = [_OVERVIEW.format(program=program, verbs=verbs, exit_codes=_EXIT_CODES, pages=pages)]
-    everything = (*NODE_OPTIONS, *DASHBOARD_OPTIONS, *VERB_OPTIONS)
-    for group in dict.fromkeys(option.group for option in everything):
-        options = [option for option in everything if option.group == group]
-        parts.append(f"{group}\n{_options(options)}\n")
+    all_options = (*NODE_OPTIONS, *DASHBOARD_OPTIONS, *SUBCOMMAND_OPTIONS)
+    for group in dict.fromkeys(option.group for option in all_options):
+        options = [option for option in all_options if option.group == group]
+        parts.append(f"{group}\n{_format_options(options)}\n")
     parts.append("  --version, --help\n")
     parts.append(_EPILOGUE)
     return "\n".join(parts).rstrip()
 
 
-def of_verb(name: str, program: str) -> str:
+def subcommand_help(name: str, program: str) -> str:
     """Return the ``--help`` text of a client subcommand."""
-    verb = VERBS[name]
-    options = [o for o in VERB_OPTIONS if o.name != "consistency" or name in WITH_CONSISTENCY]
-    options += [*verb.options, NODE_FILE_OPTION]
-    written, *command = re.split(r"(?= \[?-- )", verb.synopsis)  # options precede "-- COMMAND"
-    lines = [f"{program} {written} [options]{''.join(command)}: {verb.summary}"]
-    if verb.details:
-        lines += ["", textwrap.fill(verb.details, WIDTH)]
-    lines += ["", "Options", _options(options)]
-    if verb.switches:
-        lines.append(_columns((switch, _SWITCHES[switch]) for switch in verb.switches))
+    subcommand = SUBCOMMANDS[name]
+    options = [o for o in SUBCOMMAND_OPTIONS if o.name != "consistency" or name in WITH_CONSISTENCY]
+    options += [*subcommand.options, NODE_CONFIG_OPTION]
+    usage, *command = re.split(r"(?= \[?-- )", subcommand.synopsis)  # options precede "-- COMMAND"
+    lines = [f"{program} {usage} [options]{''.join(command)}: {subcommand.summary}"]
+    if subcommand.details:
+        lines += ["", textwrap.fill(subcommand.details, WIDTH)]
+    lines += ["", "Options", _format_options(options)]
+    if subcommand.switches:
+        lines.append(
+            _format_columns((switch, _SWITCH_HELP[switch]) for switch in subcommand.switches)
+        )
     if name in WITH_JSON:
-        lines.append(_columns([("--json", "print JSON instead of a table")]))
+        lines.append(_format_columns([("--json", "print JSON instead of a table")]))
     lines += ["", "Connection options can also be set as ANCHOR_ENDPOINTS, ANCHOR_CA and so on."]
     lines.append(_EXIT_CODES)
     return "\n".join(lines)
 
 
-def of_dashboard(program: str) -> str:
+def dashboard_help(program: str) -> str:
     """Return the ``--help`` text of ``dashboard``."""
     return "\n".join(
         [
@@ -319,12 +321,12 @@ def of_dashboard(program: str) -> str:
             textwrap.fill(DASHBOARD.details, WIDTH),
             "",
             "Options",
-            _options([*CLIENT_OPTIONS, *DASHBOARD_OPTIONS]),
+            _format_options([*CLIENT_OPTIONS, *DASHBOARD_OPTIONS]),
         ]
     )
 
 
-_OF_SNAPSHOT = """\
+_SNAPSHOT_HELP = """\
 {program} snapshot save FILE [--endpoints HOST:PORT,...]
   save a backup of all data to FILE
 {program} snapshot info FILE [--json]
@@ -347,7 +349,7 @@ Options for save
 
 {exit_codes}"""
 
-_OF_RECOVER = """\
+_RECOVER_HELP = """\
 {program} recover --dir PATH --show [--json]
   show the state of a stopped node
 {program} recover --dir PATH --members ID=HOST:PORT,... [--yes]
@@ -371,7 +373,7 @@ Options
 {exit_codes}"""
 
 
-_OF_SECURE = """\
+_SECURE_HELP = """\
 {program} secure new DIR --node ID=HOST,... --node ...
   create a CA and certificates, for a new cluster or to enable TLS on one
 {program} secure add DIR [--node ID=HOST,...] [--user NAME]
@@ -391,7 +393,7 @@ Options
 {options}"""
 
 
-_OF_INSTALL = """\
+_INSTALL_HELP = """\
 sudo {program} install --id NAME [node options]
   install a node as a systemd service, and start it now and at boot
 
@@ -407,51 +409,53 @@ or to replace the certificates. Options that you omit keep their values.
 
 Details: {program} help systemd"""
 
-_OF_UNINSTALL = """\
+_UNINSTALL_HELP = """\
 sudo {program} uninstall
   stop the service and remove what install created, except for the data"""
 
 
-def of_offline_verb(name: str, program: str) -> str:
+def offline_help(name: str, program: str) -> str:
     """Return the ``--help`` text of one of the ``OFFLINE_SUBCOMMANDS``."""
     if name == "install":
-        return _OF_INSTALL.format(program=program)
+        return _INSTALL_HELP.format(program=program)
     if name == "uninstall":
-        return _OF_UNINSTALL.format(program=program)
+        return _UNINSTALL_HELP.format(program=program)
     if name == "secure":
-        options = _options(SECURE_OPTIONS)
-        return _OF_SECURE.format(program=program, options=options)
+        options = _format_options(SECURE_OPTIONS)
+        return _SECURE_HELP.format(program=program, options=options)
     if name == "snapshot":
-        options = _options(VERB_OPTIONS)
-        return _OF_SNAPSHOT.format(program=program, options=options, exit_codes=_EXIT_CODES)
+        options = _format_options(SUBCOMMAND_OPTIONS)
+        return _SNAPSHOT_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)
     directory = [option for option in NODE_OPTIONS if option.name == "dir"]
     switches = [
         ("--show", "show the node's state without changing anything"),
         ("--json", "with --show: print JSON"),
         ("--yes", "do not ask for confirmation"),
     ]
-    options = f"{_options([*directory, *OFFLINE_OPTIONS])}\n{_columns(switches)}"
-    return _OF_RECOVER.format(program=program, options=options, exit_codes=_EXIT_CODES)
+    options = f"{_format_options([*directory, *RECOVER_OPTIONS])}\n{_format_columns(switches)}"
+    return _RECOVER_HELP.format(program=program, options=options, exit_codes=_EXIT_CODES)
 
 
-def hint(program: str, *, first_time: bool) -> str:
+def usage_hint(program: str, *, first_time: bool) -> str:
     """Return the hint that follows a usage error; ``first_time``: no options were given."""
     if first_time:
         return f"To try a local cluster: {program} --cluster 3\nAll options: {program} --help"
     return f"Try: {program} --help"
 
 
-def _options(options: Iterable[Option]) -> str:
-    return _columns((f"{option.flag} {option.metavar}".rstrip(), option.help) for option in options)
+def _format_options(options: Iterable[Option]) -> str:
+    return _format_columns(
+        (f"{option.flag} {option.metavar}".rstrip(), option.help) for option in options
+    )
 
 
-def _columns(rows: Iterable[tuple[str, str]]) -> str:
+def _format_columns(rows: Iterable[tuple[str, str]]) -> str:
     return "\n".join(
         textwrap.fill(
             text,
             WIDTH,
-            initial_indent=f"  {left:<{_LEFT}}  ",
-            subsequent_indent=" " * (_LEFT + 4),
+            initial_indent=f"  {left:<{_LEFT_COLUMN_WIDTH}}  ",
+            subsequent_indent=" " * (_LEFT_COLUMN_WIDTH + 4),
             break_on_hyphens=False,
         )
         for left, text in rows

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 CRITICAL, ERROR, WARNING, INFO, DEBUG = 2, 3, 4, 6, 7
 
 
-def reads(stream: TextIO, environ: Mapping[str, str]) -> bool:
+def is_journal_stream(stream: TextIO, environ: Mapping[str, str]) -> bool:
     """Return whether the stream goes directly to journald. A pipe would show the prefixes."""
     if "JOURNAL_STREAM" not in environ:
         return False
@@ -28,6 +28,6 @@ def reads(stream: TextIO, environ: Mapping[str, str]) -> bool:
     return environ["JOURNAL_STREAM"] == f"{status.st_dev}:{status.st_ino}"
 
 
-def marked(text: str, level: int) -> str:
+def with_priority(text: str, level: int) -> str:
     """Prefix each line of the text with the priority."""
     return re.sub("^", f"<{level}>", text, flags=re.MULTILINE)

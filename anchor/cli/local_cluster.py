@@ -20,15 +20,15 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from anchor.cli import preflight
-from anchor.cli.config.default_workers import workers_of
+from anchor.cli.config.default_workers import worker_count
 from anchor.cli.config.options import SUPERVISED_VARIABLE
 from anchor.cli.help import program_name
-from anchor.cli.logs import wants_colour
+from anchor.cli.logs import color_enabled
 from anchor.cli.preflight import StartError
-from anchor.cli.process.children import Child, Mailbox, Printer, describe_exit
+from anchor.cli.process.children import Child, EventQueue, Printer, describe_exit
 from anchor.client import Client, ClientError
 from anchor.frozen import frozen
-from anchor.security.names import ADMIN_TOKEN_FILE, AUTHORITY_FILE
+from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -43,17 +43,17 @@ SECOND_CTRL_C_SECONDS = 0.3
 POLL_SECONDS = 0.1
 SLOW_START_SECONDS = 15.0
 
-_STOPPERS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
-_COLOURS = ("36", "33", "32", "35", "34", "96", "93", "92", "95")
+_STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+_COLORS = ("36", "33", "32", "35", "34", "96", "93", "92", "95")
 
 
 def run(plan: RunCluster) -> int:
     """Run the nodes until a signal stops them, and return the exit code."""
     preflight.check_cluster(plan)
-    return Supervisor(plan, node_command()).run()
+    return Supervisor(plan, self_command()).run()
 
 
-def node_command() -> list[str]:
+def self_command() -> list[str]:
     """Return the command that starts another instance of this program."""
     program = sys.argv[0]
     if os.path.basename(program) == "__main__.py":  # noqa: PTH119 - argv[0] need not be a path
@@ -61,7 +61,7 @@ def node_command() -> list[str]:
     return [sys.executable, program]
 
 
-def arguments_for(node: Settings, peers: Sequence[str]) -> list[str]:
+def node_arguments(node: Settings, peers: Sequence[str]) -> list[str]:
     """Return all of a node's settings as flags, so that no other source can override them.
 
     Values include their units, so that the child does not repeat the missing-unit warning.
@@ -80,7 +80,7 @@ def arguments_for(node: Settings, peers: Sequence[str]) -> list[str]:
         "request-timeout": f"{node.request_timeout_ms}ms",
         "max-value-bytes": f"{node.max_value_bytes}B",
         "max-sessions": node.max_sessions,
-        "workers": workers_of(node, len(peers) + 1),
+        "workers": worker_count(node, len(peers) + 1),
         "snapshot-entries": node.snapshot_entries,
         "snapshot-bytes": node.snapshot_bytes,
         "snapshot-rate": node.snapshot_rate,
@@ -108,14 +108,14 @@ def arguments_for(node: Settings, peers: Sequence[str]) -> list[str]:
 
 
 @frozen
-class _Told:
+class _SignalReceived:
     """The supervisor received a signal."""
 
     number: int
 
 
 @frozen
-class _Ended:
+class _ChildExited:
     """A child process exited."""
 
     child: Child
@@ -129,10 +129,10 @@ class _Ready:
 
 
 @frozen
-class _Slow:
+class _SlowStart:
     """The nodes are still not ready after ``SLOW_START_SECONDS``."""
 
-    why: str
+    reason: str
 
 
 @frozen
@@ -146,26 +146,26 @@ class Supervisor:
 
     plan: RunCluster
     command: Sequence[str]
-    _events: Mailbox = field(default_factory=Mailbox)
+    _events: EventQueue = field(default_factory=EventQueue)
     _children: list[Child] = field(default_factory=list)
     _running: set[str] = field(default_factory=set)  # children whose exit has not been handled
     _printer: Printer = field(init=False)
-    _colour: bool = False
+    _color: bool = False
     _started: float = field(default_factory=time.monotonic)
     _ready: bool = False
     _stopped_at: float = 0.0
-    _stop_by: float | None = None
+    _stop_deadline: float | None = None
     _failed: bool = False
 
     def run(self) -> int:
         """Start, supervise and stop the nodes; return the exit code."""
-        self._colour = sys.stdout.isatty() and wants_colour(os.environ)
+        self._color = sys.stdout.isatty() and color_enabled(os.environ)
         self._printer = Printer(sys.stdout.buffer, lambda: self._events.put(_OutputBroken()))
-        for number in _STOPPERS:
+        for number in _STOP_SIGNALS:
             if number == signal.SIGHUP and signal.getsignal(number) == signal.SIG_IGN:
                 continue  # started with nohup
-            signal.signal(number, lambda number, _: self._events.put(_Told(number)))
-        self._events.listen_to_signals()
+            signal.signal(number, lambda number, _: self._events.put(_SignalReceived(number)))
+        self._events.wake_on_signals()
         try:
             self._start()
             while self._running:
@@ -173,7 +173,7 @@ class Supervisor:
         finally:
             for child in self._children:
                 child.kill()
-            for number in _STOPPERS:
+            for number in _STOP_SIGNALS:
                 signal.signal(number, signal.SIG_IGN)  # only cleanup remains
             self._events.close()
             for child in self._children:
@@ -182,10 +182,10 @@ class Supervisor:
         return ERROR if self._failed else OK
 
     def _start(self) -> None:
-        environ = _environment_for_children(os.environ, colour=self._colour)
+        environ = _environment_for_children(os.environ, color=self._color)
         for node in self.plan.nodes:
             peers = [other.address for other in self.plan.nodes if other is not node]
-            command = [*self.command, *arguments_for(node, peers)]
+            command = [*self.command, *node_arguments(node, peers)]
             try:
                 self._children.append(Child(node.node_id, command, environ))
             except OSError as error:
@@ -194,55 +194,59 @@ class Supervisor:
         # Start threads only now: forking a multi-threaded process is unsafe.
         self._printer.start()
         for child in self._children:
-            child.watch(self._pass_on, lambda child: self._events.put(_Ended(child)))
+            child.watch(self._forward_line, lambda child: self._events.put(_ChildExited(child)))
         threading.Thread(target=self._await_readiness, daemon=True, name="readiness").start()
 
     def _next_event(self) -> object:
-        timeout = None if self._stop_by is None else max(0.0, self._stop_by - time.monotonic())
+        timeout = (
+            None
+            if self._stop_deadline is None
+            else max(0.0, self._stop_deadline - time.monotonic())
+        )
         return self._events.get(timeout)
 
     def _handle(self, event: object) -> None:
         match event:
-            case _Told() | _OutputBroken() if self._stop_by is None:
+            case _SignalReceived() | _OutputBroken() if self._stop_deadline is None:
                 self._stop("stopping the nodes; press Ctrl-C again to kill them")
-            case _Told(signal.SIGINT) if self._is_second_thought():
+            case _SignalReceived(signal.SIGINT) if self._is_second_ctrl_c():
                 self._kill("killed the nodes")
             case None:
                 self._kill(f"killed the nodes that did not stop within {STOP_SECONDS:.0f} s")
-            case _Ended(child):
-                self._child_ended(child)
-            case _Ready(leader) if self._stop_by is None:
+            case _ChildExited(child):
+                self._on_child_exit(child)
+            case _Ready(leader) if self._stop_deadline is None:
                 self._ready = True
-                self._welcome(leader)
-            case _Slow(why) if self._stop_by is None:
-                self._say(f"not ready yet: {why}")
+                self._print_examples(leader)
+            case _SlowStart(reason) if self._stop_deadline is None:
+                self._print(f"not ready yet: {reason}")
 
-    def _stop(self, why: str) -> None:
-        self._say(why)
+    def _stop(self, reason: str) -> None:
+        self._print(reason)
         self._stopped_at = time.monotonic()
-        self._stop_by = self._stopped_at + STOP_SECONDS
+        self._stop_deadline = self._stopped_at + STOP_SECONDS
         for child in self._children:
             child.stop()
 
-    def _is_second_thought(self) -> bool:
+    def _is_second_ctrl_c(self) -> bool:
         """Return whether this SIGINT is a second Ctrl-C rather than a duplicate from timeout(1)."""
         return time.monotonic() > self._stopped_at + SECOND_CTRL_C_SECONDS
 
-    def _kill(self, why: str) -> None:
+    def _kill(self, reason: str) -> None:
         if self._running:
-            self._say(why)
+            self._print(reason)
             self._failed = True
-        self._stop_by = time.monotonic() + STOP_SECONDS
+        self._stop_deadline = time.monotonic() + STOP_SECONDS
         for child in self._children:
             child.kill()
 
-    def _child_ended(self, child: Child) -> None:
+    def _on_child_exit(self, child: Child) -> None:
         self._running.discard(child.name)
         code = child.exit_code or 0
-        if self._stop_by is not None:
+        if self._stop_deadline is not None:
             if code != 0 and not self._failed:
                 self._failed = True
-                self._say(f"{child.name} {describe_exit(code)} while stopping")
+                self._print(f"{child.name} {describe_exit(code)} while stopping")
             return
         running = len(self._running)
         if not self._ready:
@@ -250,50 +254,50 @@ class Supervisor:
             self._stop(f"{child.name} {describe_exit(code)} before the cluster was ready; stopping")
         elif running == 0:
             self._failed = True
-            self._say(f"{child.name} {describe_exit(code)}; no nodes are left")
+            self._print(f"{child.name} {describe_exit(code)}; no nodes are left")
         else:
             majority = len(self._children) // 2 + 1
-            rest = "the others keep running" if running >= majority else "quorum is lost"
-            self._say(f"{child.name} {describe_exit(code)}; {rest}")
+            consequence = "the others keep running" if running >= majority else "quorum is lost"
+            self._print(f"{child.name} {describe_exit(code)}; {consequence}")
 
     # ----------------------------------------------------------------- readiness
 
     def _await_readiness(self) -> None:
         """Poll all nodes until they form one cluster. Runs in its own thread."""
         nodes = self.plan.nodes
-        slow_at = self._started + SLOW_START_SECONDS
+        warn_at = self._started + SLOW_START_SECONDS
         endpoints = [f"{self._scheme}://{node.http_address}" for node in nodes]
-        ca, token_file = self._trust()
+        ca, token_file = self._credential_files()
         with Client(endpoints, sessions=False, ca=ca, token_file=token_file) as client:
             while True:
-                answers = {node.node_id: _ask(client, node) for node in nodes}
-                why = what_is_missing(answers)
-                if not why:
-                    leaders = {str(answer["leader_id"]) for answer in answers.values() if answer}
+                statuses = {node.node_id: _fetch_status(client, node) for node in nodes}
+                reason = not_ready_reason(statuses)
+                if not reason:
+                    leaders = {str(status["leader_id"]) for status in statuses.values() if status}
                     self._events.put(_Ready(leaders.pop()))
                     return
-                if time.monotonic() > slow_at:
-                    self._events.put(_Slow(why))
-                    slow_at = time.monotonic() + SLOW_START_SECONDS
+                if time.monotonic() > warn_at:
+                    self._events.put(_SlowStart(reason))
+                    warn_at = time.monotonic() + SLOW_START_SECONDS
                 time.sleep(POLL_SECONDS)
 
     @property
     def _scheme(self) -> str:
         return "http" if self.plan.nodes[0].credentials is None else "https"
 
-    def _trust(self) -> tuple[Path, Path] | tuple[None, None]:
+    def _credential_files(self) -> tuple[Path, Path] | tuple[None, None]:
         """Return the CA certificate and admin token files, which are beside the node directories."""
         credentials = self.plan.nodes[0].credentials
         if credentials is None:
             return None, None
-        folder = credentials.certificate.parent.parent
-        return folder / AUTHORITY_FILE, folder / ADMIN_TOKEN_FILE
+        directory = credentials.certificate.parent.parent
+        return directory / CA_FILE, directory / ADMIN_TOKEN_FILE
 
-    def _welcome(self, leader: str) -> None:
+    def _print_examples(self, leader: str) -> None:
         nodes = self.plan.nodes
         first, last = nodes[0].http_address, nodes[-1].http_address
         curl = "curl"
-        ca, token_file = self._trust()
+        ca, token_file = self._credential_files()
         if ca is not None:
             curl += f' --cacert {ca} -H "Authorization: Bearer $(cat {token_file})"'
         endpoints = ",".join(node.http_address for node in nodes)
@@ -308,65 +312,67 @@ class Supervisor:
             f"  {program} status --endpoints {endpoints}",
             f"anchor: Ctrl-C stops them; the same command restarts them from {self.plan.directory}/.",
         ):
-            self._printer.line(line.encode(errors="backslashreplace"))
+            self._printer.print_line(line.encode(errors="backslashreplace"))
 
     # ----------------------------------------------------------------- output
 
-    def _pass_on(self, child: Child, line: bytes) -> None:
+    def _forward_line(self, child: Child, line: bytes) -> None:
         if self.plan.nodes[0].log_format == "json":
-            self._printer.line(line)  # each line already names its node and must stay valid JSON
+            self._printer.print_line(
+                line
+            )  # each line already names its node and must stay valid JSON
             return
-        self._printer.line(self._prefix(child.name) + line)
+        self._printer.print_line(self._prefix(child.name) + line)
 
     def _prefix(self, name: str) -> bytes:
         width = len(self.plan.nodes[-1].node_id)
         text = f"{name:<{width}} |"
-        if self._colour:
+        if self._color:
             names = [node.node_id for node in self.plan.nodes]
-            colour = _COLOURS[names.index(name) % len(_COLOURS)]
-            text = f"\x1b[{colour}m{text}\x1b[0m"
+            color = _COLORS[names.index(name) % len(_COLORS)]
+            text = f"\x1b[{color}m{text}\x1b[0m"
         return f"{text} ".encode()
 
-    def _say(self, line: str) -> None:
-        self._printer.line(f"anchor: {line}".encode(errors="backslashreplace"))
+    def _print(self, line: str) -> None:
+        self._printer.print_line(f"anchor: {line}".encode(errors="backslashreplace"))
 
 
-def _environment_for_children(environ: Mapping[str, str], *, colour: bool) -> dict[str, str]:
+def _environment_for_children(environ: Mapping[str, str], *, color: bool) -> dict[str, str]:
     """Drop the ``ANCHOR_*`` variables, which could conflict with the flags (ANCHOR_CLUSTER)."""
     kept = {name: value for name, value in environ.items() if not name.startswith("ANCHOR_")}
-    return {**kept, SUPERVISED_VARIABLE: "colour" if colour else "plain"}
+    return {**kept, SUPERVISED_VARIABLE: "colour" if color else "plain"}
 
 
-def _ask(client: Client, node: Settings) -> dict[str, Any] | None:
+def _fetch_status(client: Client, node: Settings) -> dict[str, Any] | None:
     try:
         return client.status(node.http_address, timeout=1.0)
     except ClientError:
         return None
 
 
-def what_is_missing(answers: Mapping[str, Mapping[str, Any] | None]) -> str:
+def not_ready_reason(statuses: Mapping[str, Mapping[str, Any] | None]) -> str:
     """Return why the nodes do not form one ready cluster yet, or "" if they do."""
-    silent = [name for name, answer in answers.items() if answer is None]
+    silent = [name for name, status in statuses.items() if status is None]
     if silent:
         return f"no response from {', '.join(silent)}"
-    known = {name: answer for name, answer in answers.items() if answer is not None}
-    leaderless = [name for name, answer in known.items() if not answer.get("leader_id")]
+    known = {name: status for name, status in statuses.items() if status is not None}
+    leaderless = [name for name, status in known.items() if not status.get("leader_id")]
     if leaderless:
         return f"no leader known to {', '.join(leaderless)}"
-    if len({answer["leader_id"] for answer in known.values()}) > 1:
+    if len({status["leader_id"] for status in known.values()}) > 1:
         return "the nodes disagree about the leader"
-    for name, answer in known.items():
-        absent = set(answers) - _voters(name, answer)
+    for name, status in known.items():
+        absent = set(statuses) - _voters(name, status)
         if absent:
             return f"{name} does not count {', '.join(sorted(absent))} as a voting member"
     return ""
 
 
-def _voters(name: str, answer: Mapping[str, Any]) -> set[str]:
-    peers = answer.get("peers")
-    found = {
+def _voters(name: str, status: Mapping[str, Any]) -> set[str]:
+    peers = status.get("peers")
+    voters = {
         str(peer.get("id"))
         for peer in (peers if isinstance(peers, list) else [])
         if isinstance(peer, dict) and peer.get("role") != "learner"
     }
-    return found | ({name} if answer.get("role") not in {"learner", "joining"} else set())
+    return voters | ({name} if status.get("role") not in {"learner", "joining"} else set())

@@ -21,11 +21,15 @@ from anchor.cli.config.value_types import printable
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-_STANDARD = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "color_message"}
-_RESERVED = frozenset({"time", "level", "node", "logger", "traceback"})
+_STANDARD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {
+    "message",
+    "asctime",
+    "color_message",
+}
+_RESERVED_FIELDS = frozenset({"time", "level", "node", "logger", "traceback"})
 
-_COLOURS = {"DEBUG": "2", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
-_LEVELS = {"WARNING": "WARN", "CRITICAL": "FATAL"}
+_COLORS = {"DEBUG": "2", "WARNING": "33", "ERROR": "31", "CRITICAL": "1;31"}
+_LEVEL_NAMES = {"WARNING": "WARN", "CRITICAL": "FATAL"}
 _PRIORITIES = {
     "DEBUG": journal.DEBUG,
     "WARNING": journal.WARNING,
@@ -34,7 +38,7 @@ _PRIORITIES = {
 }
 
 # Minimum levels for libraries, so that they log only what matters to an operator.
-_LIBRARIES = {
+_LIBRARY_LEVELS = {
     "gunicorn": logging.WARNING,
     "gunicorn.error": logging.WARNING,
     "gunicorn.access": logging.CRITICAL,
@@ -56,11 +60,11 @@ def configure(
     terminal = _is_terminal(stream)
     supervised = environ.get(SUPERVISED_VARIABLE, "")
     if log_format == "text" or (log_format == "auto" and terminal):
-        colour = (terminal and wants_colour(environ)) or supervised == "colour"
-        formatter: logging.Formatter = TextFormatter("" if supervised else node_id, colour=colour)
+        color = (terminal and color_enabled(environ)) or supervised == "colour"
+        formatter: logging.Formatter = TextFormatter("" if supervised else node_id, color=color)
     else:
         formatter = JsonFormatter(node_id)
-    handler = _Handler(stream, for_journal=journal.reads(stream, environ))
+    handler = _Handler(stream, for_journal=journal.is_journal_stream(stream, environ))
     handler.setFormatter(formatter)
     root = logging.getLogger()
     for old in list(root.handlers):
@@ -68,11 +72,11 @@ def configure(
     root.addHandler(handler)
     root.setLevel(level.upper())
     logging.captureWarnings(capture=True)
-    for name, lowest in _LIBRARIES.items():
-        logging.getLogger(name).setLevel(max(lowest, root.level))
+    for name, min_level in _LIBRARY_LEVELS.items():
+        logging.getLogger(name).setLevel(max(min_level, root.level))
 
 
-def wants_colour(environ: Mapping[str, str]) -> bool:
+def color_enabled(environ: Mapping[str, str]) -> bool:
     """Return whether the environment allows colored output (https://no-color.org)."""
     return not environ.get("NO_COLOR") and environ.get("TERM") != "dumb"
 
@@ -97,7 +101,7 @@ class _Handler(logging.StreamHandler[TextIO]):
         except Exception as error:  # noqa: BLE001 - a bad log call must not crash the node
             line = f"unformattable log message {printable(repr(record.msg))}: {error!r}"
         if self._for_journal:
-            line = journal.marked(line, _PRIORITIES.get(record.levelname, journal.INFO))
+            line = journal.with_priority(line, _PRIORITIES.get(record.levelname, journal.INFO))
         try:
             self.stream.write(line + "\n")
             self.stream.flush()
@@ -108,21 +112,21 @@ class _Handler(logging.StreamHandler[TextIO]):
 class TextFormatter(logging.Formatter):
     """``15:04:05.123 INFO  node1 raft      became leader of term 3``."""
 
-    def __init__(self, node_id: str, *, colour: bool = False) -> None:
+    def __init__(self, node_id: str, *, color: bool = False) -> None:
         super().__init__()
         self._node = f"{node_id} " if node_id else ""
-        self._colour = colour
+        self._color = color
 
     def format(self, record: logging.LogRecord) -> str:
         """Format a record; a traceback follows on indented lines."""
-        moment = dt.datetime.fromtimestamp(record.created).astimezone()
-        level = f"{_LEVELS.get(record.levelname, record.levelname):<5}"
-        if self._colour and record.levelname in _COLOURS:
-            level = f"\x1b[{_COLOURS[record.levelname]}m{level}\x1b[0m"
+        timestamp = dt.datetime.fromtimestamp(record.created).astimezone()
+        level = f"{_LEVEL_NAMES.get(record.levelname, record.levelname):<5}"
+        if self._color and record.levelname in _COLORS:
+            level = f"\x1b[{_COLORS[record.levelname]}m{level}\x1b[0m"
         logger = _short_name(record.name)
-        extra = "".join(f" {name}={_shown(value)}" for name, value in _extra(record).items())
+        extra = "".join(f" {name}={_format_value(value)}" for name, value in _extra(record).items())
         line = (
-            f"{moment:%H:%M:%S}.{moment.microsecond // 1000:03} {level} {self._node}{logger:<10} "
+            f"{timestamp:%H:%M:%S}.{timestamp.microsecond // 1000:03} {level} {self._node}{logger:<10} "
             f"{printable(record.getMessage())}{extra}"
         )
         traceback = _traceback(self, record)
@@ -140,21 +144,21 @@ class JsonFormatter(logging.Formatter):
 
     def format(self, record: logging.LogRecord) -> str:
         """Format a record; a traceback goes in the ``traceback`` field."""
-        moment = dt.datetime.fromtimestamp(record.created, dt.UTC)
+        timestamp = dt.datetime.fromtimestamp(record.created, dt.UTC)
         fields: dict[str, object] = {
-            "time": f"{moment:%Y-%m-%dT%H:%M:%S}.{moment.microsecond // 1000:03}Z",
+            "time": f"{timestamp:%Y-%m-%dT%H:%M:%S}.{timestamp.microsecond // 1000:03}Z",
             "level": record.levelname.lower(),
             "node": self._node,
             "logger": record.name,
             "message": record.getMessage(),
         }
         for name, value in _extra(record).items():
-            fields[f"{name}_" if name in _RESERVED else name] = value
+            fields[f"{name}_" if name in _RESERVED_FIELDS else name] = value
         traceback = _traceback(self, record)
         if traceback:
             fields["traceback"] = traceback
         # ASCII output escapes control characters and lone surrogates, except for DEL.
-        return json.dumps(fields, default=_plain).replace("\x7f", "\\u007f")
+        return json.dumps(fields, default=_json_scalar).replace("\x7f", "\\u007f")
 
 
 def _short_name(name: str) -> str:
@@ -164,15 +168,15 @@ def _short_name(name: str) -> str:
 
 
 def _extra(record: logging.LogRecord) -> dict[str, object]:
-    return {name: value for name, value in vars(record).items() if name not in _STANDARD}
+    return {name: value for name, value in vars(record).items() if name not in _STANDARD_ATTRIBUTES}
 
 
-def _shown(value: object) -> str:
-    text = printable(str(_plain(value)))
+def _format_value(value: object) -> str:
+    text = printable(str(_json_scalar(value)))
     return json.dumps(text, ensure_ascii=False) if " " in text or not text else text
 
 
-def _plain(value: object) -> object:
+def _json_scalar(value: object) -> object:
     """Convert a value to a string unless it is a JSON scalar."""
     if isinstance(value, bytes):
         return value.decode("utf-8", "backslashreplace")

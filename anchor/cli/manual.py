@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 DIRECTORY = Path(__file__).parent.parent / "manual"
 WIDTH = 80
-_LEFT_MAX = 38  # maximum indent of a table's wrapped last column
+_MAX_INDENT = 38  # maximum indent of a table's wrapped last column
 
 _FENCE = re.compile(r"^ *```.*\n", re.MULTILINE)
-_UNSEEN = re.compile(r"^ *(?:!\[|<!--).*\n", re.MULTILINE)  # images and comments
+_HIDDEN = re.compile(r"^ *(?:!\[|<!--).*\n", re.MULTILINE)  # images and comments
 _LINK = re.compile(r"\[([^]]+)\]\(([^)#]*)(?:#[^)]*)?\)")
 _TABLE = re.compile(r"(?:^\|.*\n)+", re.MULTILINE)
 
@@ -39,7 +39,7 @@ def page(name: str) -> str:
     return as_text((DIRECTORY / f"{name}.md").read_text(encoding="utf-8")).rstrip()
 
 
-def page_through(text: str) -> None:
+def show_in_pager(text: str) -> None:
     """Show text in ``$PAGER``, or in the default pager if that program is not installed."""
     import pydoc  # noqa: PLC0415 - only a page on a terminal needs it
     from shutil import which  # noqa: PLC0415 - the same
@@ -63,17 +63,17 @@ def _code(text: str) -> str:
 
 
 def _prose(text: str) -> str:
-    return _TABLE.sub(_set_table, _LINK.sub(_name_target, _UNSEEN.sub("", text)))
+    return _TABLE.sub(_format_table, _LINK.sub(_format_link, _HIDDEN.sub("", text)))
 
 
-def _name_target(link: re.Match[str]) -> str:
+def _format_link(link: re.Match[str]) -> str:
     text, target = link.groups()
     if target.endswith(".md"):
         return f"{text} (help {Path(target).stem})"
     return f"{text} ({target})" if target else text
 
 
-def _set_table(table: re.Match[str]) -> str:
+def _format_table(table: re.Match[str]) -> str:
     rows = [[cell.strip() for cell in line.strip("|").split("|")] for line in table[0].splitlines()]
     return "".join(f"{line}\n" for line in _columns(rows))
 
@@ -86,7 +86,7 @@ def _columns(rows: Sequence[list[str]]) -> Iterator[str]:
     widths = [max(map(len, column)) for column in zip(*names, strict=True)]
     indent = sum(widths) + 2 * len(widths) + 2
     if indent + max(len(row[-1]) for row in shown) > WIDTH:
-        indent = min(indent, _LEFT_MAX)
+        indent = min(indent, _MAX_INDENT)
     for cells, row in zip(names, shown, strict=True):
         left = "  " + "  ".join(map(str.ljust, cells, widths)).rstrip()
         if len(left) + 2 > indent or not row[-1]:

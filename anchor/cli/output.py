@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from anchor.cli.config.value_types import printable
 from anchor.client import ClientError, Refused
 
-OK, ERROR, USAGE, NOT_FOUND, NOT_AS_EXPECTED, NO_LEADER, LOCKED = 0, 1, 2, 3, 4, 5, 6
+OK, ERROR, USAGE, NOT_FOUND, PRECONDITION_FAILED, NO_LEADER, LOCKED = 0, 1, 2, 3, 4, 5, 6
 UNREACHABLE = 7
 
 Row = Sequence[object]
@@ -21,19 +21,19 @@ def table(headings: Sequence[str], rows: Sequence[Row]) -> str:
         ["-" if cell is None or cell == "" else printable(str(cell)) for cell in row]
         for row in rows
     ]
-    whole = [list(headings), *(row for row in texts if len(row) == len(headings))]
-    short = [row[:-1] for row in texts if len(row) < len(headings)]
+    full_rows = [list(headings), *(row for row in texts if len(row) == len(headings))]
+    short_rows = [row[:-1] for row in texts if len(row) < len(headings)]
     widths = [
-        max(len(row[at]) for row in (*whole, *short) if at < len(row))
-        for at in range(len(headings))
+        max(len(row[column]) for row in (*full_rows, *short_rows) if column < len(row))
+        for column in range(len(headings))
     ]
     return "".join(
-        "  ".join(f"{cell:<{widths[at]}}" for at, cell in enumerate(row)).rstrip() + "\n"
+        "  ".join(f"{cell:<{widths[column]}}" for column, cell in enumerate(row)).rstrip() + "\n"
         for row in (headings, *texts)
     )
 
 
-def described(error: ClientError) -> str:
+def describe_error(error: ClientError) -> str:
     """Return the message for a request that a node rejected or the client could not send."""
     if not isinstance(error, Refused):
         return str(error)
@@ -52,6 +52,6 @@ def write(output: bytes) -> None:
     sys.stdout.buffer.flush()
 
 
-def write_json(found: object) -> None:
+def write_json(value: object) -> None:
     """Write a value to standard output as indented JSON."""
-    write(json.dumps(found, indent=2).encode() + b"\n")
+    write(json.dumps(value, indent=2).encode() + b"\n")

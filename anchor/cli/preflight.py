@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 
 BACKLOG = 2048
 # How long to wait for a just-killed process to release the data directory, and then its ports.
-PREDECESSOR_SECONDS = 3.0
-PORT_SECONDS = 1.0
+LOCK_WAIT_SECONDS = 3.0
+PORT_WAIT_SECONDS = 1.0
 POLL_SECONDS = 0.02
 
 
@@ -42,36 +42,36 @@ class PortInUse(StartError):  # noqa: N818 - reads as a condition
     """Another process is listening on the port."""
 
 
-def await_predecessor(directory: Path, sleep: Callable[[float], None] = time.sleep) -> float:
+def wait_for_directory_lock(directory: Path, sleep: Callable[[float], None] = time.sleep) -> float:
     """Wait for a just-killed process to release the data directory's lock.
 
     Returns how many seconds to wait for its ports: 0 if the directory was never used.
     """
     try:
-        file = os.open(directory / LOCK_FILE, os.O_RDWR | os.O_CLOEXEC)
+        descriptor = os.open(directory / LOCK_FILE, os.O_RDWR | os.O_CLOEXEC)
     except OSError:
         return 0.0
     try:
-        deadline = time.monotonic() + PREDECESSOR_SECONDS
-        while _is_locked(file) and time.monotonic() < deadline:
+        deadline = time.monotonic() + LOCK_WAIT_SECONDS
+        while _is_locked(descriptor) and time.monotonic() < deadline:
             sleep(POLL_SECONDS)
     finally:
-        os.close(file)
-    return PORT_SECONDS
+        os.close(descriptor)
+    return PORT_WAIT_SECONDS
 
 
-def _is_locked(file: int) -> bool:
+def _is_locked(descriptor: int) -> bool:
     """Return whether another process holds the lock. Missing flock support is reported later."""
     try:
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except OSError as error:
         return isinstance(error, BlockingIOError)
     return False
 
 
-def listen(host: str, port: int, flag: str, patience_seconds: float = 0.0) -> socket.socket:
+def listen(host: str, port: int, flag: str, retry_seconds: float = 0.0) -> socket.socket:
     """Listen on a TCP port, retrying for ``retry_seconds`` while it is in use."""
-    deadline = time.monotonic() + patience_seconds
+    deadline = time.monotonic() + retry_seconds
     while True:
         try:
             return _listen(host, port, flag)
@@ -85,25 +85,27 @@ def _listen(host: str, port: int, flag: str) -> socket.socket:
     try:
         return listening.listen(host, port, BACKLOG)
     except OSError as error:
-        kind_of_error = PortInUse if error.errno == errno.EADDRINUSE else StartError
-        raise kind_of_error(_cannot_listen(join_address(host, port), flag, error)) from None
+        error_class = PortInUse if error.errno == errno.EADDRINUSE else StartError
+        raise error_class(_listen_error(join_address(host, port), flag, error)) from None
 
 
-def check_port_free(host: str, port: int, flag: str, patience_seconds: float = 0.0) -> None:
+def check_port_free(host: str, port: int, flag: str, retry_seconds: float = 0.0) -> None:
     """Bind and release a port, to report an error before the real listener starts."""
-    listen(host, port, flag, patience_seconds).close()
+    listen(host, port, flag, retry_seconds).close()
 
 
-def _cannot_listen(where: str, flag: str, error: OSError) -> str:
+def _listen_error(address: str, flag: str, error: OSError) -> str:
     if error.errno == errno.EADDRINUSE:
-        return f"{where}: the port is in use. Stop the process using it, or choose another {flag}."
+        return (
+            f"{address}: the port is in use. Stop the process using it, or choose another {flag}."
+        )
     if error.errno == errno.EACCES:
-        return f"{where}: permission denied. Choose a {flag} of 1024 or above."
+        return f"{address}: permission denied. Choose a {flag} of 1024 or above."
     if error.errno in {errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT}:
-        return f"{where}: this machine has no such address. Choose another --host."
+        return f"{address}: this machine has no such address. Choose another --host."
     if isinstance(error, socket.gaierror):
-        return f"{where}: cannot resolve the host name ({error.strerror}). Choose another --host."
-    return f"{where}: cannot listen: {error.strerror or error}. Choose another {flag}."
+        return f"{address}: cannot resolve the host name ({error.strerror}). Choose another --host."
+    return f"{address}: cannot listen: {error.strerror or error}. Choose another {flag}."
 
 
 def check_directory(directory: Path) -> None:
@@ -114,19 +116,19 @@ def check_directory(directory: Path) -> None:
     shown = printable(str(directory))
     try:
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-        write_nameless_file(directory)
+        check_writable(directory)
     except FileExistsError:
         raise StartError(f"--dir {shown}: is not a directory. Choose another --dir.") from None
     except OSError as error:
         if error.errno in DISK_FULL_ERRORS and (directory / LOCK_FILE).exists():
             return
-        raise StartError(f"--dir {shown}: {_why_unwritable(error)}") from None
+        raise StartError(f"--dir {shown}: {_write_error(error)}") from None
 
 
-def write_nameless_file(directory: Path) -> None:
+def check_writable(directory: Path) -> None:
     """Test writing with an unnamed temporary file, or check permissions if that is unsupported."""
     try:
-        file = os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600)
+        descriptor = os.open(directory, os.O_TMPFILE | os.O_WRONLY, 0o600)
     except (AttributeError, OSError) as error:
         # O_TMPFILE is probably unsupported here; permission errors are detected below.
         if isinstance(error, OSError) and error.errno in {*DISK_FULL_ERRORS, errno.EROFS}:
@@ -135,22 +137,24 @@ def write_nameless_file(directory: Path) -> None:
             raise PermissionError(errno.EACCES, "", str(directory)) from None
         return
     try:
-        os.write(file, b"anchor")
+        os.write(descriptor, b"anchor")
     finally:
-        os.close(file)
+        os.close(descriptor)
 
 
-def _why_unwritable(error: OSError) -> str:
-    at = f" ({printable(str(error.filename))})" if error.filename else ""
+def _write_error(error: OSError) -> str:
+    path_note = f" ({printable(str(error.filename))})" if error.filename else ""
     if error.errno in {errno.EACCES, errno.EPERM}:
-        return f"cannot write: permission denied{at}. Change its owner, or choose another --dir."
+        return f"cannot write: permission denied{path_note}. Change its owner, or choose another --dir."
     if error.errno == errno.EROFS:
-        return f"cannot write: the file system is read-only{at}. Choose another --dir."
+        return f"cannot write: the file system is read-only{path_note}. Choose another --dir."
     if error.errno in DISK_FULL_ERRORS:
-        return f"cannot write: the disk is full{at}. Free some space, or choose another --dir."
+        return (
+            f"cannot write: the disk is full{path_note}. Free some space, or choose another --dir."
+        )
     if error.errno == errno.ENOTDIR:
-        return f"cannot create: part of the path is a file{at}. Choose another --dir."
-    return f"cannot write: {error.strerror or error}{at}. Check the disk."
+        return f"cannot create: part of the path is a file{path_note}. Choose another --dir."
+    return f"cannot write: {error.strerror or error}{path_note}. Check the disk."
 
 
 def check_workers(count: int | None, platform: str = sys.platform) -> None:
@@ -178,26 +182,26 @@ def check_clock(
 
 def check_cluster(plan: RunCluster) -> None:
     """Check the ports and directory of a local cluster, and raise all errors together."""
-    wrong: list[str] = []
+    errors: list[str] = []
     for node in plan.nodes:
-        patience_seconds = await_predecessor(node.directory)
+        retry_seconds = wait_for_directory_lock(node.directory)
         for port in (node.port, node.http_port):
             flag = "--port" if port == node.port else "--http-port"
-            _gather(wrong, check_port_free, node.host, port, flag, patience_seconds)
-    _gather(wrong, check_directory, plan.directory)
+            _collect_errors(errors, check_port_free, node.host, port, flag, retry_seconds)
+    _collect_errors(errors, check_directory, plan.directory)
     size = len(plan.nodes)
     extra = [n for n in range(size + 1, 10) if (plan.directory / f"node{n}").is_dir()]
     if extra:
-        wrong.append(
+        errors.append(
             f"--cluster {size}: {plan.directory} also holds the data of node{extra[-1]}. "
             f"Use --cluster {extra[-1]}, or another --dir."
         )
-    if wrong:
-        raise StartError(*wrong)
+    if errors:
+        raise StartError(*errors)
 
 
-def _gather(wrong: list[str], check: Callable[..., None], *arguments: object) -> None:
+def _collect_errors(errors: list[str], check: Callable[..., None], *arguments: object) -> None:
     try:
         check(*arguments)
     except StartError as error:
-        wrong += error.lines
+        errors += error.lines

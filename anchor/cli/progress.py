@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from types import TracebackType
     from typing import TextIO
 
-SECONDS_BETWEEN = 0.1
+REDRAW_SECONDS = 0.1
 BAR_CELLS = 24
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB")
 
@@ -32,11 +32,11 @@ class Progress:
         self._total_bytes = total_bytes
         self._stream = sys.stderr if stream is None else stream
         self._clock = clock
-        self._began = clock()
-        self._next = self._began + SECONDS_BETWEEN  # short transfers show nothing
+        self._started_at = clock()
+        self._next_redraw_at = self._started_at + REDRAW_SECONDS  # short transfers show nothing
         self._bytes = 0
         self._width = 0
-        self._shown = self._stream.isatty()
+        self._is_terminal = self._stream.isatty()
 
     def __enter__(self) -> Self:
         return self
@@ -54,20 +54,20 @@ class Progress:
     def add(self, size_bytes: int) -> None:
         """Record that ``size_bytes`` more were transferred."""
         self._bytes += size_bytes
-        if self._shown and self._clock() >= self._next:
-            self._next = self._clock() + SECONDS_BETWEEN
+        if self._is_terminal and self._clock() >= self._next_redraw_at:
+            self._next_redraw_at = self._clock() + REDRAW_SECONDS
             line = self._line()
             self._write("\r" + line.ljust(self._width))
             self._width = max(self._width, len(line))
 
     def _line(self) -> str:
-        rate = f"{size_text(int(self._bytes / max(self._clock() - self._began, 0.001)))}/s"
+        rate = f"{format_size(int(self._bytes / max(self._clock() - self._started_at, 0.001)))}/s"
         if not self._total_bytes:
-            return f"{self._label}  {size_text(self._bytes)}  {rate}"
-        share = min(1.0, self._bytes / self._total_bytes)
-        bar = ("#" * int(share * BAR_CELLS)).ljust(BAR_CELLS, ".")
-        size = f"{size_text(self._bytes)} of {size_text(self._total_bytes)}"
-        return f"{self._label}  [{bar}] {share:4.0%}  {size}  {rate}"
+            return f"{self._label}  {format_size(self._bytes)}  {rate}"
+        fraction = min(1.0, self._bytes / self._total_bytes)
+        bar = ("#" * int(fraction * BAR_CELLS)).ljust(BAR_CELLS, ".")
+        size = f"{format_size(self._bytes)} of {format_size(self._total_bytes)}"
+        return f"{self._label}  [{bar}] {fraction:4.0%}  {size}  {rate}"
 
     def _write(self, text: str) -> None:
         with contextlib.suppress(OSError, ValueError):
@@ -75,7 +75,7 @@ class Progress:
             self._stream.flush()
 
 
-def size_text(size_bytes: int) -> str:
+def format_size(size_bytes: int) -> str:
     """Format a size, such as ``512 B`` or ``1.5 MiB``."""
     size, unit = float(size_bytes), 0
     while size >= 1024 and unit < len(_UNITS) - 1:

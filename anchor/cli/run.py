@@ -14,10 +14,9 @@ from typing import TYPE_CHECKING, NoReturn
 
 from anchor.cli import manual, preflight
 from anchor.cli.config import address_checks
-from anchor.cli.config.default_workers import workers_of
-from anchor.cli.errors import complain
+from anchor.cli.config.default_workers import worker_count
+from anchor.cli.errors import print_error
 from anchor.cli.parse import (
-    Mistakes,
     OfflinePlan,
     Plan,
     RunCluster,
@@ -27,20 +26,21 @@ from anchor.cli.parse import (
     RunRecover,
     RunSecure,
     RunSnapshot,
+    RunSubcommand,
     RunUninstall,
-    RunVerb,
     Show,
+    UsageErrors,
 )
 from anchor.cli.preflight import StartError
 from anchor.cli.process import sanitize
-from anchor.settings import OUT_OF_ROOM, VERSION, split_address
+from anchor.settings import DISK_FULL_EXIT_CODE, VERSION, split_address
 from anchor.system.sd_notify import ServiceManager
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.http.origin_policy import Browsers
-    from anchor.api.net.tls_accept import Entrance
+    from anchor.api.http.origin_policy import OriginPolicy
+    from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import Store
     from anchor.node import Node
     from anchor.node.node import Fatal
@@ -49,28 +49,28 @@ if TYPE_CHECKING:
 
 OK, ERROR, USAGE, INTERRUPTED = 0, 1, 2, 130
 
-_START_OVER_SECONDS = 2.0  # interval between checks for free disk space
+_DISK_POLL_SECONDS = 2.0  # interval between checks for free disk space
 
 
-def carry_out(plan: Plan) -> int:
+def execute(plan: Plan) -> int:
     """Execute the plan and return the exit code. A ``StartError`` prints without a traceback."""
     try:
         if signal.getsignal(signal.SIGINT) == signal.SIG_DFL:  # set by ``sanitize`` during start-up
             signal.signal(signal.SIGINT, signal.default_int_handler)
-        return _carry_out(plan)
+        return _execute(plan)
     except StartError as error:
         for line in error.lines:
-            complain(line)
+            print_error(line)
         return ERROR
     except BrokenPipeError:
         return ERROR
     except KeyboardInterrupt:
         return INTERRUPTED
     finally:
-        _end_output()
+        _flush_output()
 
 
-def _end_output() -> None:
+def _flush_output() -> None:
     """Flush the standard streams, and redirect a broken one so that Python does not warn on exit.
 
     The flush fails if a pipe was closed or the terminal hung up.
@@ -83,23 +83,23 @@ def _end_output() -> None:
                 os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
 
 
-def _carry_out(plan: Plan) -> int:
+def _execute(plan: Plan) -> int:
     if isinstance(plan, Show):
         _show(plan)
         return OK
     for warning in plan.warnings:
-        complain(f"warning: {warning}")
-    if isinstance(plan, Mistakes):
+        print_error(f"warning: {warning}")
+    if isinstance(plan, UsageErrors):
         for line in plan.lines:
-            complain(line)
+            print_error(line)
         if plan.hint:
             print(plan.hint, file=sys.stderr)
         return USAGE
-    asked = plan.source if isinstance(plan, RunSnapshot) else plan
-    if isinstance(asked, RunVerb | RunDashboard):
-        os.environ.update(asked.variables)
-    if isinstance(plan, RunVerb | OfflinePlan):
-        return _run_verb(plan)
+    client_plan = plan.source if isinstance(plan, RunSnapshot) else plan
+    if isinstance(client_plan, RunSubcommand | RunDashboard):
+        os.environ.update(client_plan.variables)
+    if isinstance(plan, RunSubcommand | OfflinePlan):
+        return _run_subcommand(plan)
     if isinstance(plan, RunCluster):
         from anchor.cli import local_cluster  # noqa: PLC0415 - only for --cluster
 
@@ -112,14 +112,14 @@ def _carry_out(plan: Plan) -> int:
 
 
 def _show(plan: Show) -> None:
-    text = printable_text(plan.text)
+    text = _encodable(plan.text)
     if plan.is_page and sys.stdout.isatty():
-        manual.page_through(text)
+        manual.show_in_pager(text)
     else:
         print(text, flush=True)
 
 
-def _run_verb(plan: RunVerb | OfflinePlan) -> int:
+def _run_subcommand(plan: RunSubcommand | OfflinePlan) -> int:
     if isinstance(plan, RunRecover):
         from anchor.cli.commands import recover  # noqa: PLC0415 - imports RocksDB
 
@@ -159,18 +159,18 @@ def run_node(plan: RunNode) -> int:
     settings = plan.settings
     manager = ServiceManager(os.environ)
     logs.configure(settings.node_id, settings.log_level, settings.log_format)
-    credentials = _credentials(settings)
+    credentials = _load_credentials(settings)
     preflight.check_clock()
     preflight.check_workers(settings.workers)
     preflight.check_directory(settings.directory)
-    patience = preflight.await_predecessor(settings.directory)
-    preflight.check_port_free(settings.host, settings.port, "--port", patience)
-    listener = preflight.listen(settings.host, settings.http_port, "--http-port", patience)
+    retry_seconds = preflight.wait_for_directory_lock(settings.directory)
+    preflight.check_port_free(settings.host, settings.port, "--port", retry_seconds)
+    listener = preflight.listen(settings.host, settings.http_port, "--http-port", retry_seconds)
     log = logging.getLogger("anchor.cli")
-    if doubt := address_checks.doubt_of_listening(listener.getsockname()[0], settings):
-        log.warning("%s", doubt)
-    if danger := address_checks.danger_of_listening(listener.getsockname()[0], settings):
-        log.warning("%s", danger)
+    if listen_warning := address_checks.listen_warning(listener.getsockname()[0], settings):
+        log.warning("%s", listen_warning)
+    if access_warning := address_checks.open_access_warning(listener.getsockname()[0], settings):
+        log.warning("%s", access_warning)
     log.info(
         "starting anchor %s: client URL %s://%s, peer address %s, data directory %s",
         VERSION,
@@ -179,7 +179,7 @@ def run_node(plan: RunNode) -> int:
         settings.address,
         settings.directory,
     )
-    sanitize.shield_libraries()
+    sanitize.clean_environment()
     later.put_off(*later.OF_A_NODE)
     from anchor.api.limits import Limits  # noqa: PLC0415 - the same
     from anchor.api.server import application  # noqa: PLC0415 - heavy, and only for a node
@@ -187,17 +187,17 @@ def run_node(plan: RunNode) -> int:
     with contextlib.closing(listener):
         starter = _node_starter(settings, application.fatal, credentials, manager)
         directory = str(settings.directory)
-        guards = application.Guards(
-            _entrance(settings, credentials), _browsers(settings, credentials)
+        guards = application.ClientSecurity(
+            _tls_acceptor(settings, credentials), _origin_policy(settings, credentials)
         )
-        limits, fronts = Limits.of(settings), workers_of(settings)
-        status = application.serve(limits, starter, listener, directory, guards, fronts)
-    if status == OUT_OF_ROOM:
-        _start_over(settings, manager)
+        limits, frontend_count = Limits.from_settings(settings), worker_count(settings)
+        status = application.serve(limits, starter, listener, directory, guards, frontend_count)
+    if status == DISK_FULL_EXIT_CODE:
+        _restart_when_space_is_free(settings, manager)
     return status
 
 
-def _credentials(settings: Settings) -> Credentials | None:
+def _load_credentials(settings: Settings) -> Credentials | None:
     """Load the node's TLS credentials, if TLS is enabled. Raises StartError."""
     if settings.credentials is None:
         return None
@@ -209,25 +209,25 @@ def _credentials(settings: Settings) -> Credentials | None:
         raise StartError(str(error)) from None
 
 
-def _entrance(settings: Settings, credentials: Credentials | None) -> Entrance | None:
+def _tls_acceptor(settings: Settings, credentials: Credentials | None) -> TlsAcceptor | None:
     if credentials is None:
         return None
-    from anchor.api.net.tls_accept import Entrance  # noqa: PLC0415 - only for whoever encrypts
+    from anchor.api.net.tls_accept import TlsAcceptor  # noqa: PLC0415 - only for whoever encrypts
 
-    return Entrance(credentials, settings.http_address, is_permissive=settings.is_permissive)
+    return TlsAcceptor(credentials, settings.http_address, is_permissive=settings.is_permissive)
 
 
-def _browsers(settings: Settings, credentials: Credentials | None) -> Browsers:
-    from anchor.api.http.origin_policy import Browsers  # noqa: PLC0415 - only for a node
+def _origin_policy(settings: Settings, credentials: Credentials | None) -> OriginPolicy:
+    from anchor.api.http.origin_policy import OriginPolicy  # noqa: PLC0415 - only for a node
 
     addresses = (settings.address, settings.http_address)
     names = {settings.host, *(split_address(address)[0] for address in addresses)}
     if credentials is None:
-        return Browsers(names, settings.allow_origins)
-    return Browsers(names, settings.allow_origins, lambda: credentials.current.hosts)
+        return OriginPolicy(names, settings.allow_origins)
+    return OriginPolicy(names, settings.allow_origins, lambda: credentials.current.hosts)
 
 
-def _start_over(settings: Settings, manager: ServiceManager) -> NoReturn:
+def _restart_when_space_is_free(settings: Settings, manager: ServiceManager) -> NoReturn:
     """Wait for free disk space, then re-execute the program so that RocksDB is reopened.
 
     It waits only for the space needed to start; with little space a node still serves reads and
@@ -242,18 +242,18 @@ def _start_over(settings: Settings, manager: ServiceManager) -> NoReturn:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP):
         if signal.getsignal(number) != signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)  # Gunicorn's handlers no longer apply
-    room = Room(settings.directory)
-    room.give_up()
-    needed = max(START_BYTES, room.least_bytes)
+    disk = Room(settings.directory)
+    disk.give_up()
+    needed = max(START_BYTES, disk.least_bytes)
     log = logging.getLogger("anchor.cli")
-    waits = f"disk full: waiting for {needed >> 20} MiB of free space before restarting"
-    log.warning("%s", waits)
+    message = f"disk full: waiting for {needed >> 20} MiB of free space before restarting"
+    log.warning("%s", message)
     # Always wait once. With an exceeded user quota the disk appears to have space, and the node
     # would restart in a tight loop.
-    time.sleep(_START_OVER_SECONDS)
-    while room.free_bytes() < needed:
-        manager.tell("READY=1", "WATCHDOG=1", f"STATUS={waits}")  # unblock dependent units
-        time.sleep(_START_OVER_SECONDS)
+    time.sleep(_DISK_POLL_SECONDS)
+    while disk.free_bytes() < needed:
+        manager.tell("READY=1", "WATCHDOG=1", f"STATUS={message}")  # unblock dependent units
+        time.sleep(_DISK_POLL_SECONDS)
     log.info("disk space is available; restarting")
     manager.give_back(os.environ)
     os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - our own command line
@@ -263,7 +263,7 @@ def _node_starter(
     settings: Settings, fatal: Fatal, credentials: Credentials | None, manager: ServiceManager
 ) -> Callable[[], Store]:
     """Return the function that starts the node in the forked and monkey-patched worker."""
-    _administrator(settings)  # report an invalid file before forking
+    _read_admin_hash(settings)  # report an invalid file before forking
 
     def start_node() -> Store:
         from anchor.node import open_node  # noqa: PLC0415 - imports RocksDB
@@ -272,55 +272,58 @@ def _node_starter(
         try:
             node = open_node(settings, fatal, VERSION, credentials)
         except DiskFullError as error:
-            fatal(str(error), OUT_OF_ROOM)
+            fatal(str(error), DISK_FULL_EXIT_CODE)
             raise
         if manager.listens:
-            _keep_told(node, manager)
-        return node if credentials is None else _judging(node, settings, credentials)
+            _report_to_systemd(node, manager)
+        return node if credentials is None else _with_authorization(node, settings, credentials)
 
     return start_node
 
 
-def _keep_told(node: Node, manager: ServiceManager) -> None:
+def _report_to_systemd(node: Node, manager: ServiceManager) -> None:
     """Report the node's status to systemd in the background."""
     import gevent  # noqa: PLC0415 - the worker's
 
     from anchor.node.monitoring import sd_notify  # noqa: PLC0415 - the same
 
-    gevent.spawn(sd_notify.keep_told, node, manager)
+    gevent.spawn(sd_notify.notify_until_stopped, node, manager)
 
 
-def _judging(node: Node, settings: Settings, credentials: Credentials) -> Store:
+def _with_authorization(node: Node, settings: Settings, credentials: Credentials) -> Store:
     """Wrap the node in an authorizing store, and start the background tasks that it needs."""
     import gevent  # noqa: PLC0415 - the worker's
 
-    from anchor.api.auth.authorized_store import judged  # noqa: PLC0415 - only where somebody is judged
-    from anchor.api.auth.certificate_monitor import Certificate  # noqa: PLC0415 - only where there is one
-    from anchor.api.auth.user_admin import Introduction  # noqa: PLC0415 - the same
+    from anchor.api.auth.authorized_store import with_authorization  # noqa: PLC0415 - only where somebody is judged
+    from anchor.api.auth.certificate_monitor import CertificateMonitor  # noqa: PLC0415 - only where there is one
+    from anchor.api.auth.user_admin import AccessReconciler  # noqa: PLC0415 - the same
     from anchor.security.access_policy import Policy  # noqa: PLC0415 - the same
 
-    policy, certificate = Policy(settings.is_permissive), Certificate(credentials, node.events)
-    store = judged(node, policy, settings.request_timeout_ms / 1000, certificate)
-    introduction = Introduction(node, store.registrar, lambda: _administrator(settings))
-    store.judge.meet = introduction.meet
-    gevent.spawn(certificate.keep_looking)
-    gevent.spawn(introduction.keep_up)
+    policy, certificate = (
+        Policy(settings.is_permissive),
+        CertificateMonitor(credentials, node.events),
+    )
+    store = with_authorization(node, policy, settings.request_timeout_ms / 1000, certificate)
+    introduction = AccessReconciler(node, store.user_admin, lambda: _read_admin_hash(settings))
+    store.authorizer.on_unknown_token = introduction.register_if_admin
+    gevent.spawn(certificate.run)
+    gevent.spawn(introduction.run)
     return store
 
 
-def _administrator(settings: Settings) -> bytes:
+def _read_admin_hash(settings: Settings) -> bytes:
     """Return the hash of the administrator token from the ``--secure`` directory, or b""."""
     if settings.credentials is None:
         return b""
-    from anchor.security.admin_hash import hash_in  # noqa: PLC0415 - only for whoever encrypts
+    from anchor.security.admin_hash import read_admin_hash  # noqa: PLC0415 - only for whoever encrypts
 
     try:
-        return hash_in(settings.credentials.admin_hash)
+        return read_admin_hash(settings.credentials.admin_hash)
     except ValueError as error:
         raise StartError(str(error)) from None
 
 
-def printable_text(text: str) -> str:
+def _encodable(text: str) -> str:
     """Escape characters that standard output cannot encode, such as those in a program name."""
     encoding = sys.stdout.encoding or "utf-8"
     return text.encode(encoding, "backslashreplace").decode(encoding)

@@ -13,13 +13,13 @@ from anchor.system.fsync import whole_file
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-STANDARD = "-"
+STDIO = "-"
 
 
 @contextmanager
-def source(name: str) -> Iterator[BinaryIO]:
+def open_input(name: str) -> Iterator[BinaryIO]:
     """Open a file, or standard input, for reading."""
-    if name == STANDARD:
+    if name == STDIO:
         yield sys.stdin.buffer
         return
     with Path(name).open("rb") as file:
@@ -27,7 +27,7 @@ def source(name: str) -> Iterator[BinaryIO]:
 
 
 @contextmanager
-def destination(name: str) -> Iterator[BinaryIO]:
+def open_output(name: str) -> Iterator[BinaryIO]:
     """Open an output. A regular file is replaced atomically once it is complete.
 
     Pipes and devices are written in place. A symbolic link is kept, and its target is replaced.
@@ -46,14 +46,14 @@ def destination(name: str) -> Iterator[BinaryIO]:
 
 def is_standard_output(name: str) -> bool:
     """Return whether the name refers to standard output, such as ``-`` or ``/dev/stdout``."""
-    if name == STANDARD:
+    if name == STDIO:
         return True
     with suppress(OSError, ValueError):
         return os.path.samestat(Path(name).stat(), os.fstat(sys.stdout.fileno()))
     return False
 
 
-def size_of(file: BinaryIO) -> int | None:
+def file_size(file: BinaryIO) -> int | None:
     """Return the size of a file, or None for a stream or an empty file."""
     with suppress(OSError):
         return os.fstat(file.fileno()).st_size or None

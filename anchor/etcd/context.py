@@ -7,9 +7,9 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import refusal_of
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.store import counts_revisions
+from anchor.etcd.store import ensure_revisions
 from anchor.replica.errors import NodeError
 
 if TYPE_CHECKING:
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 
 @lru_cache(maxsize=256)
-def number_of(name: str) -> int:
+def numeric_id(name: str) -> int:
     """Return the nonzero 64-bit ID that represents a member or cluster name in etcd's API."""
     return int.from_bytes(blake2b(name.encode(), digest_size=8).digest(), "big") or 1
 
 
-class Member:
+class ServiceContext:
     """Shared by all services. ``timeout_seconds`` is the timeout of one request."""
 
     def __init__(self, store: Store, timeout_seconds: float) -> None:
@@ -33,22 +33,22 @@ class Member:
         """Build a response header for this revision, or for the current one if it is 0."""
         store = self.store
         return pb.ResponseHeader(
-            cluster_id=number_of(store.cluster_id),
-            member_id=number_of(store.member_id),
+            cluster_id=numeric_id(store.cluster_id),
+            member_id=numeric_id(store.member_id),
             revision=revision or store.revision,
             raft_term=store.term,
         )
 
-    def count_revisions(self) -> None:
+    def require_revisions(self) -> None:
         """Enable revisions in the cluster if necessary. Raises an EtcdError if that is impossible.
 
         Call this first in every method that returns or accepts a revision.
         """
         try:
-            is_counted = counts_revisions(self.store, self.timeout_seconds)
+            is_enabled = ensure_revisions(self.store, self.timeout_seconds)
         except NodeError as error:
-            raise refusal_of(error) from None
-        if not is_counted:
+            raise to_etcd_error(error) from None
+        if not is_enabled:
             raise EtcdError(
                 Code.UNAVAILABLE, "a member runs a version that does not support etcd's API"
             )

@@ -6,7 +6,7 @@ DEADLINE_EXCEEDED and CANCELLED.
 
 from __future__ import annotations
 
-from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.replica.errors import (
     CommitUnknown,
     Compacted,
@@ -16,10 +16,10 @@ from anchor.replica.errors import (
     NodeError,
     NoLeader,
     Overloaded,
+    PermissionsChanged,
     QuotaExceeded,
     Removed,
     RequestTimeout,
-    RightsChanged,
     Stalled,
     StalledWrite,
     Stopping,
@@ -28,12 +28,12 @@ from anchor.replica.errors import (
     WrongCluster,
 )
 
-_ANSWERS: dict[type[NodeError], tuple[Code, str]] = {
+_STATUS_BY_ERROR: dict[type[NodeError], tuple[Code, str]] = {
     NoLeader: (Code.UNAVAILABLE, "no leader"),
     RequestTimeout: (Code.UNAVAILABLE, "request timed out"),
     CommitUnknown: (Code.UNAVAILABLE, "request timed out"),
     Overloaded: (Code.RESOURCE_EXHAUSTED, "too many requests"),
-    RightsChanged: (Code.RESOURCE_EXHAUSTED, "too many requests"),
+    PermissionsChanged: (Code.RESOURCE_EXHAUSTED, "too many requests"),
     DiskFull: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
     QuotaExceeded: (Code.RESOURCE_EXHAUSTED, "mvcc: database space exceeded"),
     Stalled: (Code.UNAVAILABLE, "this member cannot apply committed entries"),
@@ -48,10 +48,10 @@ _ANSWERS: dict[type[NodeError], tuple[Code, str]] = {
 }
 
 
-def refusal_of(error: NodeError) -> EtcdError:
+def to_etcd_error(error: NodeError) -> EtcdError:
     """Return the error that etcd reports in the same situation."""
     if isinstance(error, StalledWrite):
         # etcd's Go client retries a write on its next endpoint only after exactly this text.
         return EtcdError(Code.UNAVAILABLE, "there is no connection available")
-    answer = _ANSWERS.get(type(error))
-    return EtcdError(Code.UNKNOWN, str(error)) if answer is None else failed(*answer)
+    status = _STATUS_BY_ERROR.get(type(error))
+    return EtcdError(Code.UNKNOWN, str(error)) if status is None else server_error(*status)

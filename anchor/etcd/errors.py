@@ -18,6 +18,6 @@ class EtcdError(Exception):
         self.text = text
 
 
-def failed(code: Code, what: str) -> EtcdError:
+def server_error(code: Code, message: str) -> EtcdError:
     """Return an error whose message has etcd's usual ``etcdserver:`` prefix."""
-    return EtcdError(code, f"etcdserver: {what}")
+    return EtcdError(code, f"etcdserver: {message}")

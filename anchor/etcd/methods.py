@@ -26,60 +26,60 @@ if TYPE_CHECKING:
     from anchor.etcd.watch.sending import Send
 
 
-class Call(NamedTuple):
+class Method(NamedTuple):
     """An RPC method: its request type, and the name of the Service method that implements it."""
 
-    request: type[Message]
+    request_type: type[Message]
     name: str
-    streams: bool = False
+    is_streaming: bool = False
 
     @property
     def parse(self) -> Callable[[bytes], Message]:
         """The function that parses a request. It raises DecodeError or an EtcdError."""
-        return parse_txn if self.request is pb.TxnRequest else self.request.FromString
+        return parse_txn if self.request_type is pb.TxnRequest else self.request_type.FromString
 
 
-CALLS = {
-    "/etcdserverpb.KV/Range": Call(pb.RangeRequest, "range"),
-    "/etcdserverpb.KV/Put": Call(pb.PutRequest, "put"),
-    "/etcdserverpb.KV/DeleteRange": Call(pb.DeleteRangeRequest, "delete_range"),
-    "/etcdserverpb.KV/Txn": Call(pb.TxnRequest, "txn"),
-    "/etcdserverpb.KV/Compact": Call(pb.CompactionRequest, "compact"),
-    "/etcdserverpb.Watch/Watch": Call(pb.WatchRequest, "watch", streams=True),
-    "/etcdserverpb.Lease/LeaseGrant": Call(pb.LeaseGrantRequest, "lease_grant"),
-    "/etcdserverpb.Lease/LeaseRevoke": Call(pb.LeaseRevokeRequest, "lease_revoke"),
-    "/etcdserverpb.Lease/LeaseKeepAlive": Call(
-        pb.LeaseKeepAliveRequest, "lease_keep_alive", streams=True
+METHODS = {
+    "/etcdserverpb.KV/Range": Method(pb.RangeRequest, "range"),
+    "/etcdserverpb.KV/Put": Method(pb.PutRequest, "put"),
+    "/etcdserverpb.KV/DeleteRange": Method(pb.DeleteRangeRequest, "delete_range"),
+    "/etcdserverpb.KV/Txn": Method(pb.TxnRequest, "txn"),
+    "/etcdserverpb.KV/Compact": Method(pb.CompactionRequest, "compact"),
+    "/etcdserverpb.Watch/Watch": Method(pb.WatchRequest, "watch", is_streaming=True),
+    "/etcdserverpb.Lease/LeaseGrant": Method(pb.LeaseGrantRequest, "lease_grant"),
+    "/etcdserverpb.Lease/LeaseRevoke": Method(pb.LeaseRevokeRequest, "lease_revoke"),
+    "/etcdserverpb.Lease/LeaseKeepAlive": Method(
+        pb.LeaseKeepAliveRequest, "lease_keep_alive", is_streaming=True
     ),
-    "/etcdserverpb.Lease/LeaseTimeToLive": Call(pb.LeaseTimeToLiveRequest, "lease_time_to_live"),
-    "/etcdserverpb.Lease/LeaseLeases": Call(pb.LeaseLeasesRequest, "lease_leases"),
-    "/etcdserverpb.Cluster/MemberList": Call(pb.MemberListRequest, "member_list"),
-    "/etcdserverpb.Maintenance/Status": Call(pb.StatusRequest, "status"),
-    "/etcdserverpb.Maintenance/Alarm": Call(pb.AlarmRequest, "alarm"),
-    "/etcdserverpb.Auth/Authenticate": Call(pb.AuthenticateRequest, "authenticate"),
-    "/etcdserverpb.Auth/AuthStatus": Call(pb.AuthStatusRequest, "auth_status"),
+    "/etcdserverpb.Lease/LeaseTimeToLive": Method(pb.LeaseTimeToLiveRequest, "lease_time_to_live"),
+    "/etcdserverpb.Lease/LeaseLeases": Method(pb.LeaseLeasesRequest, "lease_leases"),
+    "/etcdserverpb.Cluster/MemberList": Method(pb.MemberListRequest, "member_list"),
+    "/etcdserverpb.Maintenance/Status": Method(pb.StatusRequest, "status"),
+    "/etcdserverpb.Maintenance/Alarm": Method(pb.AlarmRequest, "alarm"),
+    "/etcdserverpb.Auth/Authenticate": Method(pb.AuthenticateRequest, "authenticate"),
+    "/etcdserverpb.Auth/AuthStatus": Method(pb.AuthStatusRequest, "auth_status"),
 }
 
-AUTH_CALLS = {
-    "/etcdserverpb.Auth/AuthEnable": Call(pb.AuthEnableRequest, "auth_enable"),
-    "/etcdserverpb.Auth/AuthDisable": Call(pb.AuthDisableRequest, "auth_disable"),
-    "/etcdserverpb.Auth/UserAdd": Call(pb.AuthUserAddRequest, "user_add"),
-    "/etcdserverpb.Auth/UserGet": Call(pb.AuthUserGetRequest, "user_get"),
-    "/etcdserverpb.Auth/UserList": Call(pb.AuthUserListRequest, "user_list"),
-    "/etcdserverpb.Auth/UserDelete": Call(pb.AuthUserDeleteRequest, "user_delete"),
-    "/etcdserverpb.Auth/UserChangePassword": Call(
+AUTH_METHODS = {
+    "/etcdserverpb.Auth/AuthEnable": Method(pb.AuthEnableRequest, "auth_enable"),
+    "/etcdserverpb.Auth/AuthDisable": Method(pb.AuthDisableRequest, "auth_disable"),
+    "/etcdserverpb.Auth/UserAdd": Method(pb.AuthUserAddRequest, "user_add"),
+    "/etcdserverpb.Auth/UserGet": Method(pb.AuthUserGetRequest, "user_get"),
+    "/etcdserverpb.Auth/UserList": Method(pb.AuthUserListRequest, "user_list"),
+    "/etcdserverpb.Auth/UserDelete": Method(pb.AuthUserDeleteRequest, "user_delete"),
+    "/etcdserverpb.Auth/UserChangePassword": Method(
         pb.AuthUserChangePasswordRequest, "user_change_password"
     ),
-    "/etcdserverpb.Auth/UserGrantRole": Call(pb.AuthUserGrantRoleRequest, "user_grant_role"),
-    "/etcdserverpb.Auth/UserRevokeRole": Call(pb.AuthUserRevokeRoleRequest, "user_revoke_role"),
-    "/etcdserverpb.Auth/RoleAdd": Call(pb.AuthRoleAddRequest, "role_add"),
-    "/etcdserverpb.Auth/RoleGet": Call(pb.AuthRoleGetRequest, "role_get"),
-    "/etcdserverpb.Auth/RoleList": Call(pb.AuthRoleListRequest, "role_list"),
-    "/etcdserverpb.Auth/RoleDelete": Call(pb.AuthRoleDeleteRequest, "role_delete"),
-    "/etcdserverpb.Auth/RoleGrantPermission": Call(
+    "/etcdserverpb.Auth/UserGrantRole": Method(pb.AuthUserGrantRoleRequest, "user_grant_role"),
+    "/etcdserverpb.Auth/UserRevokeRole": Method(pb.AuthUserRevokeRoleRequest, "user_revoke_role"),
+    "/etcdserverpb.Auth/RoleAdd": Method(pb.AuthRoleAddRequest, "role_add"),
+    "/etcdserverpb.Auth/RoleGet": Method(pb.AuthRoleGetRequest, "role_get"),
+    "/etcdserverpb.Auth/RoleList": Method(pb.AuthRoleListRequest, "role_list"),
+    "/etcdserverpb.Auth/RoleDelete": Method(pb.AuthRoleDeleteRequest, "role_delete"),
+    "/etcdserverpb.Auth/RoleGrantPermission": Method(
         pb.AuthRoleGrantPermissionRequest, "role_grant_permission"
     ),
-    "/etcdserverpb.Auth/RoleRevokePermission": Call(
+    "/etcdserverpb.Auth/RoleRevokePermission": Method(
         pb.AuthRoleRevokePermissionRequest, "role_revoke_permission"
     ),
 }
@@ -117,7 +117,7 @@ class Service(Protocol):
     def auth_status(self, request: pb.AuthStatusRequest) -> pb.AuthStatusResponse: ...
 
 
-def handler_of(service: Service, name: str) -> Callable[..., Any]:
+def get_handler(service: Service, name: str) -> Callable[..., Any]:
     """Return the method that a server calls for the call with this name.
 
     A call whose response can be large has a ``streamed_`` variant. That variant returns a message

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from gevent import get_hub, getcurrent
 
-from anchor.etcd.errors import Code, failed
+from anchor.etcd.errors import Code, server_error
 from anchor.replica.errors import NodeError, NoLeader
 
 if TYPE_CHECKING:
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
 
     from anchor.etcd.store import Store
 
-NEVER = 2**64
+UNREACHABLE_REVISION = 2**64
 """A revision that is never reached. Its callbacks run only when the node cancels all watches."""
 
 
 def check_leader(store: Store) -> None:
     """Raise etcd's ``no leader`` error if this node knows no leader."""
     if store.leader_id is None:
-        raise failed(Code.UNAVAILABLE, "no leader")
+        raise server_error(Code.UNAVAILABLE, "no leader")
 
 
 @contextmanager
-def needing_leader(store: Store) -> Iterator[None]:
+def require_leader(store: Store) -> Iterator[None]:
     """Raise ``no leader`` now, or later at whatever point this greenlet is blocked.
 
     The later error comes after three election timeouts without a leader. This is for streams; a
@@ -37,21 +37,21 @@ def needing_leader(store: Store) -> Iterator[None]:
     """
     check_leader(store)
     watches, greenlet = store.watches, getcurrent()
-    thrown = []
+    callbacks = []
 
-    def look() -> None:
+    def on_watches_cancelled() -> None:
         try:
             watches.check()
         except NoLeader:
-            error = failed(Code.UNAVAILABLE, "no leader")
-            thrown.append(get_hub().loop.run_callback(greenlet.throw, error))
+            error = server_error(Code.UNAVAILABLE, "no leader")
+            callbacks.append(get_hub().loop.run_callback(greenlet.throw, error))
         except NodeError:
             pass  # the call reports this error itself
 
-    watches.call_at(NEVER, look)
+    watches.call_at(UNREACHABLE_REVISION, on_watches_cancelled)
     try:
         yield
     finally:
-        watches.forget(look)
-        for callback in thrown:
+        watches.cancel_call(on_watches_cancelled)
+        for callback in callbacks:
             callback.stop()

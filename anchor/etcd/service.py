@@ -6,24 +6,24 @@ import os
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import Member
-from anchor.etcd.methods import AUTH_CALLS, CALLS
-from anchor.etcd.responses.large import whole
-from anchor.etcd.services.auth import Users
-from anchor.etcd.services.cluster import Cluster
-from anchor.etcd.services.kv import Keys
-from anchor.etcd.services.lease import Leases
-from anchor.etcd.watch.service import Watching
+from anchor.etcd.context import ServiceContext
+from anchor.etcd.methods import AUTH_METHODS, METHODS
+from anchor.etcd.responses.large import materialize
+from anchor.etcd.services.auth import AuthService
+from anchor.etcd.services.cluster import ClusterService
+from anchor.etcd.services.kv import KvService
+from anchor.etcd.services.lease import LeaseService
+from anchor.etcd.watch.service import WatchService
 from anchor.settings import MAX_VALUE_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.etcd.services.auth import Registrar
+    from anchor.etcd.services.auth import UserAdmin
     from anchor.etcd.store import Store
 
 
-_ANYWHERE = [CALLS[f"/etcdserverpb.Auth/{name}"] for name in ("Authenticate", "AuthStatus")]
+_LOGIN_METHODS = [METHODS[f"/etcdserverpb.Auth/{name}"] for name in ("Authenticate", "AuthStatus")]
 
 
 class EtcdService:
@@ -41,45 +41,45 @@ class EtcdService:
         timeout_seconds: float = 5.0,
         max_sessions: int = 10_000,
         max_value_bytes: int = MAX_VALUE_BYTES,
-        registrar: Registrar | None = None,
+        user_admin: UserAdmin | None = None,
         *,
         random_bytes: Callable[[int], bytes] = os.urandom,
     ) -> None:
-        member = Member(store, timeout_seconds)
-        keys = Keys(member, max_value_bytes)
-        self.streamed_range, self.streamed_put = keys.range, keys.put
-        self.streamed_delete_range, self.streamed_txn = keys.delete_range, keys.txn
-        self.compact = keys.compact
-        self.watch = Watching(member).watch
-        leases = Leases(member, max_sessions, random_bytes)
+        context = ServiceContext(store, timeout_seconds)
+        kv = KvService(context, max_value_bytes)
+        self.streamed_range, self.streamed_put = kv.range, kv.put
+        self.streamed_delete_range, self.streamed_txn = kv.delete_range, kv.txn
+        self.compact = kv.compact
+        self.watch = WatchService(context).watch
+        leases = LeaseService(context, max_sessions, random_bytes)
         self.lease_grant, self.lease_revoke = leases.grant, leases.revoke
         self.lease_keep_alive, self.lease_leases = leases.keep_alive, leases.list
         self.lease_time_to_live = leases.time_to_live
         self.renew_lease = leases.renew  # handles one request of a keepalive stream
-        encrypts = registrar is not None and registrar.encrypts
-        cluster = Cluster(member, "https" if encrypts else "http")
+        uses_tls = user_admin is not None and user_admin.encrypts
+        cluster = ClusterService(context, "https" if uses_tls else "http")
         self.member_list = cluster.member_list
         self.status, self.alarm = cluster.status, cluster.alarm
         self.authenticate, self.auth_status = cluster.authenticate, cluster.auth_status
-        if registrar is not None:
-            users = Users(member, registrar)
-            for call in (*AUTH_CALLS.values(), *_ANYWHERE):
-                setattr(self, call.name, getattr(users, call.name))
+        if user_admin is not None:
+            auth = AuthService(context, user_admin)
+            for method in (*AUTH_METHODS.values(), *_LOGIN_METHODS):
+                setattr(self, method.name, getattr(auth, method.name))
 
     # Callers in this process get whole messages. Servers use ``methods.get_handler``.
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
         """Read keys."""
-        return whole(pb.RangeResponse, self.streamed_range(request))
+        return materialize(pb.RangeResponse, self.streamed_range(request))
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse:
         """Write a key."""
-        return whole(pb.PutResponse, self.streamed_put(request))
+        return materialize(pb.PutResponse, self.streamed_put(request))
 
     def delete_range(self, request: pb.DeleteRangeRequest) -> pb.DeleteRangeResponse:
         """Delete keys."""
-        return whole(pb.DeleteRangeResponse, self.streamed_delete_range(request))
+        return materialize(pb.DeleteRangeResponse, self.streamed_delete_range(request))
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse:
         """Execute a transaction."""
-        return whole(pb.TxnResponse, self.streamed_txn(request))
+        return materialize(pb.TxnResponse, self.streamed_txn(request))

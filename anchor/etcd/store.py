@@ -10,9 +10,9 @@ from anchor.node.consistency import Consistency
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from anchor.fsm import Change, Ending, KeyValue, KnownSession, Result, SessionResult, Span
+    from anchor.fsm import Change, Expiry, KeyRange, KeyValue, Result, SessionInfo, SessionResult
     from anchor.node.reads.context import ReadContext
-    from anchor.node.watch.fan_out import Follower, Format, Scope
+    from anchor.node.watch.fan_out import Subscriber, WatchFormat, WatchScope
     from anchor.replica.errors import NodeError
 
 
@@ -27,7 +27,7 @@ class Watches(Protocol):
     """The watch fan-out. :class:`anchor.node.watch.fan_out.Watches` documents the methods."""
 
     @property
-    def judges(self) -> bool:
+    def checks_permissions(self) -> bool:
         """Whether watches are subject to authorization."""
 
     @property
@@ -35,30 +35,34 @@ class Watches(Protocol):
         """The revision up to which synced watchers have been notified."""
 
     @property
-    def is_telling(self) -> bool:
+    def is_delivering(self) -> bool:
         """Whether a fan-out is in progress, so that some synced watchers are ahead of others."""
 
-    def follow(self, follower: Follower, scope: Scope, form: Format, revision: int) -> bool: ...
+    def subscribe(
+        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int
+    ) -> bool: ...
 
-    def check_may_follow(self, scope: Scope, form: Format) -> None: ...
+    def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None: ...
 
-    def leave(self, follower: Follower, scope: Scope, form: Format) -> None: ...
+    def unsubscribe(self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat) -> None: ...
 
-    def tells_after(self, revision: int) -> bool: ...
+    def has_changes_after(self, revision: int) -> bool: ...
 
-    def changes_after(self, revision: int, scope: Scope) -> tuple[list[Change], int]: ...
+    def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]: ...
 
-    def call_at(self, revision: int, call: Callable[[], None]) -> None: ...
+    def call_at(self, revision: int, callback: Callable[[], None]) -> None: ...
 
-    def forget(self, call: Callable[[], None]) -> None: ...
+    def cancel_call(self, callback: Callable[[], None]) -> None: ...
 
-    def tell(self) -> None: ...
+    def dispatch(self) -> None: ...
 
     def check(self) -> None: ...
 
-    def end_one(self, follower: Follower, scope: Scope, form: Format, why: NodeError) -> None: ...
+    def cancel_one(
+        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, error: NodeError
+    ) -> None: ...
 
-    def end(self, why: NodeError) -> None: ...
+    def cancel_all(self, error: NodeError) -> None: ...
 
 
 class Store(Protocol):
@@ -114,7 +118,7 @@ class Store(Protocol):
         """Read a key; return None if it does not exist."""
 
     def between(
-        self, span: Span, revision: int, context: ReadContext
+        self, key_range: KeyRange, revision: int, context: ReadContext
     ) -> Iterable[tuple[bytes, bytes]]:
         """Return the keys of a range with their records, as of a revision that is applied here.
 
@@ -134,23 +138,23 @@ class Store(Protocol):
     def election_timeout_seconds(self) -> float:
         """The election timeout."""
 
-    def session(self, number: int) -> KnownSession | None:
+    def session(self, number: int) -> SessionInfo | None:
         """Return the session with this number, from the local state."""
 
-    def sessions(self) -> list[KnownSession]:
+    def sessions(self) -> list[SessionInfo]:
         """Return all sessions in the local state, in order of expiry."""
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
         """Return the keys attached to the session with this id, in order."""
 
-    def seconds_left(self, ending: Ending) -> float:
+    def seconds_left(self, ending: Expiry) -> float:
         """Estimate the seconds until a key with this expiry is deleted, unless it is renewed."""
 
     def status(self) -> Mapping[str, object]:
         """Return the node's status, ready for JSON."""
 
 
-def counts_revisions(store: Store, timeout_seconds: float) -> bool:
+def ensure_revisions(store: Store, timeout_seconds: float) -> bool:
     """Enable revisions if all members support them, and return whether they do.
 
     Raises a NodeError.

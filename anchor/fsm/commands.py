@@ -13,20 +13,20 @@ from anchor.fsm.transaction import Transaction
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-PLACE_BITS = 20
+BATCH_POSITION_BITS = 20
 """A derived session number is the entry's index, followed by this many bits of batch position."""
 
-PLACES = 1 << PLACE_BITS
+MAX_BATCH_COMMANDS = 1 << BATCH_POSITION_BITS
 
-SESSIONS_MAX = 100_000
+MAX_SESSIONS = 100_000
 """The limit on sessions, which are all kept in memory."""
 
-TTL_MS_MAX = 86_400_000
+MAX_LEGACY_SESSION_TTL_MS = 86_400_000
 """The maximum session TTL while the cluster protocol predates revisions."""
-KEY_TTL_MS_MAX = 9_000_000_000_000
+MAX_TTL_MS = 9_000_000_000_000
 """The maximum TTL of a key or session otherwise. It equals etcd's maximum lease TTL."""
 
-OWNER_BYTES_MAX = 255
+MAX_OWNER_BYTES = 255
 
 SESSION_ID_BYTES = 16
 NUMBER_BYTES = 8  # the session number, at the start of the ID
@@ -35,7 +35,7 @@ ANY_TOKEN = 0
 
 _SESSION_ID = struct.Struct(">QQ")
 
-named: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
+make_tuple: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
 """Builds a NamedTuple from a tuple like ``_make``, in half the time."""
 
 
@@ -53,7 +53,7 @@ class Condition(NamedTuple):
         return not (self.absent and mod_index) and not (self.present and not mod_index)
 
 
-class InSession(NamedTuple):
+class SessionSequence(NamedTuple):
     """Makes a write exactly-once within a session, in sequence order (thesis §6.3).
 
     ``session`` is the full session ID. ``kept`` is how many results the session caches afterwards,
@@ -67,7 +67,7 @@ class InSession(NamedTuple):
     fingerprint: int
 
 
-class ByKey(NamedTuple):
+class IdempotencyKey(NamedTuple):
     """Makes a write exactly-once per idempotency key, given as a 16-byte digest.
 
     A matching request cached under ``other_digest`` also counts as applied, because a key's digest
@@ -79,7 +79,7 @@ class ByKey(NamedTuple):
     other_digest: bytes = b""
 
 
-class Ends(NamedTuple):
+class Lifetime(NamedTuple):
     """Makes a key expire ``ttl_ms`` after its last write, or together with a session.
 
     ``session`` is a session ID, whose token may be ANY_TOKEN.
@@ -95,25 +95,23 @@ class Write(NamedTuple):
     key: bytes
     value: bytes | None
     condition: Condition | None = None
-    once: InSession | ByKey | None = None
-    ends: Ends | None = None
+    dedup: SessionSequence | IdempotencyKey | None = None
+    lifetime: Lifetime | None = None
 
 
-WriteFields: TypeAlias = (
-    "tuple[bytes, bytes | None, Condition | None, InSession | ByKey | Ends | None]"
-)
+WriteFields: TypeAlias = "tuple[bytes, bytes | None, Condition | None, SessionSequence | IdempotencyKey | Lifetime | None]"
 """A Write as a plain tuple, which is faster to create. The state machine uses it internally.
 
 It cannot represent a write that is both deduplicated and expiring.
 """
 
 
-def named_write(fields: WriteFields) -> Write:
+def write_from_fields(fields: WriteFields) -> Write:
     """Convert plain fields to a Write."""
-    key, value, condition, once = fields
-    if isinstance(once, Ends):
-        return Write(key, value, condition, None, once)
-    return Write(key, value, condition, once)
+    key, value, condition, dedup = fields
+    if isinstance(dedup, Lifetime):
+        return Write(key, value, condition, None, dedup)
+    return Write(key, value, condition, dedup)
 
 
 class OpenSession(NamedTuple):
@@ -158,7 +156,7 @@ class Compact(NamedTuple):
     kept_bytes: int = 0
 
 
-class Leap(NamedTuple):
+class BumpRevision(NamedTuple):
     """Compacts all history and jumps to an unused revision, after older state was restored.
 
     ``by_clock`` is the proposed revision: see :mod:`anchor.fsm.mvcc.revision_bump`.
@@ -179,7 +177,14 @@ class SetAccess(NamedTuple):
 
 
 Command: TypeAlias = (
-    Write | OpenSession | KeepAlive | CloseSession | Transaction | Compact | Leap | SetAccess
+    Write
+    | OpenSession
+    | KeepAlive
+    | CloseSession
+    | Transaction
+    | Compact
+    | BumpRevision
+    | SetAccess
 )
 
 
@@ -194,13 +199,13 @@ class Status(IntEnum):
     CONDITION_FAILED = 1
     NO_SESSION = 2  # it has expired, or no session had this number and token
     SEQUENCE_GAP = 3  # an earlier write of the session is missing
-    SEQUENCE_FORGOTTEN = 4  # applied earlier, but its result is no longer cached
+    SEQUENCE_TOO_OLD = 4  # applied earlier, but its result is no longer cached
     REUSED = 5  # another request used this sequence number, idempotency key or session number
     TOO_MANY_KEYS = 6  # the limit on idempotency keys is reached
-    IMPOSSIBLE = 7  # ``version`` holds an AbortReason
+    ABORTED = 7  # ``version`` holds an AbortReason
 
 
-class Impossible(IntEnum):
+class AbortReason(IntEnum):
     """Why a transaction, or a put of an expiring key, was aborted."""
 
     NO_VALUE = 1  # a put keeps the value or lifetime of a key that does not exist
@@ -251,12 +256,12 @@ _FLAGS = {
 }
 
 
-def result_of(did: ResultFields) -> Result:
+def result_from_fields(raw: ResultFields) -> Result:
     """Convert plain fields to a Result."""
-    flags, create_index, mod_index, version, revision, counts = did
+    flags, create_index, mod_index, version, revision, counts = raw
     existed, status, replayed = _FLAGS[flags]
     fields = (existed, create_index, mod_index, version, status, replayed, revision, counts)
-    result: Result = named(Result, fields)
+    result: Result = make_tuple(Result, fields)
     return result
 
 
@@ -281,6 +286,6 @@ def session_id(number: int, token: int = ANY_TOKEN) -> bytes:
     return _SESSION_ID.pack(number, token)
 
 
-def digest_of_key(idempotency_key: bytes) -> bytes:
+def idempotency_digest(idempotency_key: bytes) -> bytes:
     """Return the 16-byte digest of an idempotency key."""
     return blake2b(idempotency_key, digest_size=16).digest()

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from anchor.fsm.encoding.records import (
     KEY_PREFIX,
-    ending_of,
-    ends,
+    expires,
+    expiry_of,
     header_bytes,
     unpack_header,
     value_of,
@@ -20,10 +20,10 @@ from anchor.fsm.encoding.records import (
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.fsm.encoding.records import Ending
+    from anchor.fsm.encoding.records import Expiry
 
 
-class KeyRange(NamedTuple):
+class ListQuery(NamedTuple):
     """Selects the keys that start with ``prefix`` and sort after ``after``."""
 
     prefix: bytes = b""
@@ -40,7 +40,7 @@ class ListedKey(NamedTuple):
     size_bytes: int
     create_revision: int
     mod_revision: int
-    ending: Ending | None = None  # None if the key is permanent
+    expiry: Expiry | None = None  # None if the key is permanent
 
 
 class CommonPrefix(NamedTuple):
@@ -49,7 +49,7 @@ class CommonPrefix(NamedTuple):
     name: bytes
 
 
-class Ordered(Protocol):
+class IterableStore(Protocol):
     """The part of ``StateStore`` that listing needs."""
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
@@ -57,35 +57,35 @@ class Ordered(Protocol):
         ...
 
 
-def list_keys(store: Ordered, asked: KeyRange) -> Iterator[ListedKey | CommonPrefix]:
+def list_keys(store: IterableStore, query: ListQuery) -> Iterator[ListedKey | CommonPrefix]:
     """Yield the matching keys and common prefixes in order. Each item costs a few µs."""
-    prefix, after, delimiter = asked
+    prefix, after, delimiter = query
     stored_prefix = KEY_PREFIX + prefix
     start: bytes | None = KEY_PREFIX + after + b"\0" if after else b""
     if after and (common := _common_prefix(after, prefix, delimiter)):
-        start = _behind(KEY_PREFIX + common)
+        start = _prefix_successor(KEY_PREFIX + common)
     while start is not None:
         begin, start = start, None
         for stored_key, record in store.iterate(stored_prefix, begin):
             key = stored_key[len(KEY_PREFIX) :]
             if common := _common_prefix(key, prefix, delimiter):
                 yield CommonPrefix(common)
-                start = _behind(KEY_PREFIX + common)
+                start = _prefix_successor(KEY_PREFIX + common)
                 break
             _, mod_index, version, create_revision, mod_revision = unpack_header(record)
             size_bytes = len(record) - header_bytes(record)
             listed = ListedKey(key, mod_index, version, size_bytes, create_revision, mod_revision)
-            yield listed._replace(ending=ending_of(record)) if ends(record) else listed
+            yield listed._replace(expiry=expiry_of(record)) if expires(record) else listed
 
 
-def entries_below(store: Ordered, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
+def export_entries(store: IterableStore, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield the permanent keys with ``prefix`` and their values, in order, for an export.
 
     Expiring keys are omitted, because importing them would make them permanent.
     """
     for stored_key, record in store.iterate(KEY_PREFIX + prefix):
         unpack_header(record)  # raises if the record is malformed
-        if not ends(record):
+        if not expires(record):
             yield stored_key[len(KEY_PREFIX) :], value_of(record)
 
 
@@ -97,7 +97,7 @@ def _common_prefix(key: bytes, prefix: bytes, delimiter: bytes) -> bytes:
     return b"" if at < 0 else key[: at + len(delimiter)]
 
 
-def _behind(stored_prefix: bytes) -> bytes:
+def _prefix_successor(stored_prefix: bytes) -> bytes:
     """Return the first stored key after all that start with ``stored_prefix``."""
     kept = stored_prefix.rstrip(b"\xff")
     return kept[:-1] + bytes((kept[-1] + 1,))

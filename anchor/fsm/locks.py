@@ -12,23 +12,23 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.fsm.commands import SESSION_ID_BYTES
-from anchor.fsm.encoding.records import HELD_PREFIX, KEY_PREFIX, Ending, decode_value
+from anchor.fsm.encoding.records import ATTACHED_PREFIX, KEY_PREFIX, Expiry, decode_value
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.fsm.listing import KeyRange
+    from anchor.fsm.listing import ListQuery
     from anchor.fsm.store import StateStore
 
-VALUE_BYTES_MAX = 1024
+MAX_VALUE_BYTES = 1024
 """Longer values of queue entries are omitted from the listing; clients can read the key."""
 
-_KEY_AT = len(HELD_PREFIX) + SESSION_ID_BYTES
-_BEHIND_KEYS = bytes((KEY_PREFIX[0] + 1,))
+_KEY_OFFSET = len(ATTACHED_PREFIX) + SESSION_ID_BYTES
+_AFTER_KEYS = bytes((KEY_PREFIX[0] + 1,))
 _NUMBER_BYTES = 8
 
 
-class PlaceInLine(NamedTuple):
+class LockQueueEntry(NamedTuple):
     """One key in a lock's queue. ``token``, the fencing token, is its create revision.
 
     ``value`` is None if it is too long.
@@ -37,61 +37,61 @@ class PlaceInLine(NamedTuple):
     key: bytes
     value: bytes | None
     token: int
-    ending: Ending
+    expiry: Expiry
 
 
 class Lock(NamedTuple):
     """A lock's queue: the holder, followed by the waiters in order."""
 
     name: bytes
-    line: list[PlaceInLine]
+    queue: list[LockQueueEntry]
 
 
-def list_locks(store: StateStore, asked: KeyRange) -> Iterator[Lock | None]:
+def list_locks(store: StateStore, query: ListQuery) -> Iterator[Lock | None]:
     """Yield the locks whose names match the query, in order.
 
     None is yielded after each store access, so that the caller can yield to its event loop. The
     cost is a few µs per session with attached keys, regardless of how many it has.
     """
-    lines: dict[bytes, list[bytes]] = {}
-    for name, key in _places(store):
-        if name.startswith(asked.prefix) and name > asked.after:
-            lines.setdefault(name, []).append(key)
+    queues: dict[bytes, list[bytes]] = {}
+    for name, key in _first_keys(store):
+        if name.startswith(query.prefix) and name > query.after:
+            queues.setdefault(name, []).append(key)
         yield None
-    for name in sorted(lines):
-        line = []
-        for key in lines[name]:
-            line.append(_place(store, key))
+    for name in sorted(queues):
+        queue = []
+        for key in queues[name]:
+            queue.append(_queue_entry(store, key))
             yield None
-        yield Lock(name, sorted(line, key=attrgetter("token")))
+        yield Lock(name, sorted(queue, key=attrgetter("token")))
 
 
-def _places(store: StateStore) -> Iterator[tuple[bytes, bytes]]:
+def _first_keys(store: StateStore) -> Iterator[tuple[bytes, bytes]]:
     """Yield the lock name and first key of each session that has attached keys.
 
     The name is empty if the key is not a lock key.
     """
-    start: bytes | None = HELD_PREFIX
+    start: bytes | None = ATTACHED_PREFIX
     while start is not None:
         begin, start, last = start, None, b""
-        for held_key, _ in store.iterate(HELD_PREFIX, begin):
-            holder = held_key[:_KEY_AT]
-            if holder == last:  # skip this session's other keys; there may be thousands
-                start = holder + _BEHIND_KEYS
+        for index_key, _ in store.iterate(ATTACHED_PREFIX, begin):
+            session_prefix = index_key[:_KEY_OFFSET]
+            if session_prefix == last:  # skip this session's other keys; there may be thousands
+                start = session_prefix + _AFTER_KEYS
                 break
-            last = holder
-            key = held_key[_KEY_AT + len(KEY_PREFIX) :]
-            number = holder[len(HELD_PREFIX) :][:_NUMBER_BYTES]
+            last = session_prefix
+            key = index_key[_KEY_OFFSET + len(KEY_PREFIX) :]
+            number = session_prefix[len(ATTACHED_PREFIX) :][:_NUMBER_BYTES]
             yield _lock_of(key, number), key
 
 
 def _lock_of(key: bytes, session_number: bytes) -> bytes:
-    name, slash, place = key.rpartition(b"/")
+    name, slash, suffix = key.rpartition(b"/")
     number = session_number.hex().encode()
-    return name if slash and place in (number, number.lstrip(b"0")) else b""
+    return name if slash and suffix in (number, number.lstrip(b"0")) else b""
 
 
-def _place(store: StateStore, key: bytes) -> PlaceInLine:
+def _queue_entry(store: StateStore, key: bytes) -> LockQueueEntry:
     found = decode_value(store.get(KEY_PREFIX + key) or b"")
-    value = found.value if len(found.value) <= VALUE_BYTES_MAX else None
-    return PlaceInLine(key, value, found.create_revision, found.ending or Ending())
+    value = found.value if len(found.value) <= MAX_VALUE_BYTES else None
+    return LockQueueEntry(key, value, found.create_revision, found.expiry or Expiry())

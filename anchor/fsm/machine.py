@@ -12,36 +12,36 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm.apply.auth_records import access_records, access_version_of
-from anchor.fsm.apply.batch import EXPIRY_MS, AppliedEntry, BatchOutcome, Draft
-from anchor.fsm.apply.expiry import NEVER_MS, Line
-from anchor.fsm.apply.history import forgotten_keys, history_bytes, would_forget
-from anchor.fsm.apply.idempotency import RememberedKeys
+from anchor.fsm.apply.auth_records import access_records, read_access_version
+from anchor.fsm.apply.batch import EXPIRY_INTERVAL_MS, AppliedEntry, BatchOutcome, StagedEntries
+from anchor.fsm.apply.expiry import NEVER_MS, TtlQueueHead
+from anchor.fsm.apply.history import history_bytes, trimmed_key_range, would_compact
+from anchor.fsm.apply.idempotency import IdempotencySummary
 from anchor.fsm.apply.sessions import Sessions
 from anchor.fsm.encoding import records
-from anchor.fsm.encoding.records import Applied, KeyValue, Origin
-from anchor.fsm.mvcc.reader import Past
+from anchor.fsm.encoding.records import AppliedState, KeyValue, Origin
+from anchor.fsm.mvcc.reader import HistoryReader
 from anchor.fsm.mvcc.recent_changes import RecentChanges
-from anchor.fsm.overlay import overlaid
-from anchor.fsm.write_buffer import Unwritten
+from anchor.fsm.overlay import iterate_with_overlay
+from anchor.fsm.write_buffer import WriteBuffer
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from anchor.fsm.commands import Compact
-    from anchor.fsm.encoding.records import Ending
-    from anchor.fsm.encoding.session_records import KnownSession
+    from anchor.fsm.encoding.records import Expiry
+    from anchor.fsm.encoding.session_records import SessionInfo
     from anchor.fsm.mvcc.records import Change
     from anchor.fsm.store import StateStore
-    from anchor.fsm.transaction import Span
+    from anchor.fsm.transaction import KeyRange
 
-DIGESTS_KEPT = 4096
+MAX_DIGESTS = 4096
 
 LARGE_ENTRY_PAUSES = 3
 """``apply`` pauses this often for a large entry: after executing it, once without any work, since
 the caller may come back before it has polled its sockets, and after encoding the history."""
 
-MOST_AT_ONCE, MOST_BYTES_AT_ONCE = 500, 1 << 20
+MAX_RANGE_KEYS, MAX_RANGE_BYTES = 500, 1 << 20
 """The most keys and bytes that ``get_range`` returns."""
 
 
@@ -54,21 +54,21 @@ class Position(NamedTuple):
     configuration_index: int
 
 
-def position_of(store: StateStore) -> Position:
+def read_position(store: StateStore) -> Position:
     """Read a store's position without loading a state machine. Takes a few µs."""
-    applied = _applied_of(store)
-    index, configuration = _configuration_of(store)
+    applied = _read_applied(store)
+    index, configuration = _read_configuration(store)
     return Position(applied.last_index, applied.last_term, configuration, index)
 
 
-def _applied_of(store: StateStore) -> Applied:
+def _read_applied(store: StateStore) -> AppliedState:
     record = store.get(records.APPLIED_KEY)
     if record is None:
-        return Applied(0, 0, bytes(records.DIGEST_BYTES))
+        return AppliedState(0, 0, bytes(records.DIGEST_BYTES))
     return records.decode_applied(record)
 
 
-def _configuration_of(store: StateStore) -> tuple[int, bytes | None]:
+def _read_configuration(store: StateStore) -> tuple[int, bytes | None]:
     record = store.get(records.CONFIGURATION_KEY)
     return (0, None) if record is None else records.decode_configuration(record)
 
@@ -83,8 +83,8 @@ class StateMachine:
     much cheaper.
     """
 
-    def __init__(self, store: StateStore, entries_a_write: int = 1) -> None:
-        self._entries_a_write = entries_a_write
+    def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
+        self._entries_per_write = entries_per_write
         # The bytes of payloads and of replaced or compacted records that ``apply`` has processed.
         self.work_bytes = 0
         # ``apply`` stops after the entry with which it has replaced or compacted more than this.
@@ -95,28 +95,28 @@ class StateMachine:
 
     def load(self, store: StateStore) -> None:
         """Replace all state with that of ``store``, as after installing a snapshot."""
-        self._store = Unwritten(store)
-        applied = _applied_of(store)
-        self._follow(applied)
+        self._store = WriteBuffer(store)
+        applied = _read_applied(store)
+        self._set_applied(applied)
         self._stored_index = applied.last_index  # the last entry written to the store
-        self.configuration_index, self.configuration = _configuration_of(store)
+        self.configuration_index, self.configuration = _read_configuration(store)
         # Ordered by the index of the last batch, the oldest first: an origin moves to the end
         # when a batch of it is applied.
         self._origins = _load_origins(store)
         self._sessions = Sessions(store.iterate(records.SESSION_PREFIX), self._stored_index)
-        self._keys = RememberedKeys.load(applied.remembered_keys)
-        self._line = Line.load(store)
-        self.access_version = access_version_of(store)
+        self._idempotency_keys = IdempotencySummary.load(applied.idempotency_key_count)
+        self._ttl_queue = TtlQueueHead.load(store)
+        self.access_version = read_access_version(store)
         # Whether some keys or sessions that are due were left for the next entry.
-        second_ms = self.clock_ms - self.clock_ms % EXPIRY_MS
-        self.has_more_to_end = self.revision > 0 and self.nothing_ends_before_ms <= second_ms
-        self._prepared: Draft | None = None
+        second_ms = self.clock_ms - self.clock_ms % EXPIRY_INTERVAL_MS
+        self.has_more_to_expire = self.revision > 0 and self.earliest_expiry_ms <= second_ms
+        self._prepared: StagedEntries | None = None
         self._pauses = 0  # since entries were last applied
         # A ring buffer of (index, digest after that index).
-        self._digests: list[tuple[int, bytes]] = [(-1, b"")] * DIGESTS_KEPT
-        self._digests[applied.last_index % DIGESTS_KEPT] = (applied.last_index, applied.digest)
+        self._digests: list[tuple[int, bytes]] = [(-1, b"")] * MAX_DIGESTS
+        self._digests[applied.last_index % MAX_DIGESTS] = (applied.last_index, applied.digest)
         self.recent = RecentChanges(applied.revision)
-        self._past = Past(self._store)
+        self._history = HistoryReader(self._store)
 
     def get(self, key: bytes) -> KeyValue | None:
         """Return the current value and metadata of ``key``, or None. Takes a few µs."""
@@ -127,9 +127,9 @@ class StateMachine:
         """Return the raw records of keys, for ``decode_value``. Takes 1 µs per key."""
         return self._store.get_many([b"k" + key for key in keys])
 
-    def deleted_before(self, key: bytes, revision: int) -> int | None:
+    def last_deletion(self, key: bytes, revision: int) -> int | None:
         """Return the key's last deletion at or before ``revision``; None if none is retained."""
-        return self._past.deleted_before(b"k" + key, revision + 1)
+        return self._history.deleted_before(b"k" + key, revision + 1)
 
     def get_first(self, prefix: bytes) -> bytes | None:
         """Return the first key with ``prefix``, or None. Takes a few µs."""
@@ -152,35 +152,37 @@ class StateMachine:
                     if each == stored_key and changed_at > revision:
                         record = previous
             return record
-        return self._past.get(stored_key, revision)
+        return self._history.get(stored_key, revision)
 
-    def get_between(self, span: Span, revision: int) -> list[tuple[bytes, bytes]] | None:
+    def get_range(self, key_range: KeyRange, revision: int) -> list[tuple[bytes, bytes]] | None:
         """Return the keys and records in a range as of a revision, within a millisecond.
 
         Returns None if the range is too large or the revision is older than the recent changes.
         """
-        undone = self.undone(revision)
-        if undone is None:
+        previous_records = self.previous_records(revision)
+        if previous_records is None:
             return None
-        (start, end), found, size_bytes = span, [], 0
+        (start, end), found, size_bytes = key_range, [], 0
         start = records.KEY_PREFIX + start
-        for stored_key, record in overlaid(self._store.iterate, undone, records.KEY_PREFIX, start):
+        for stored_key, record in iterate_with_overlay(
+            self._store.iterate, previous_records, records.KEY_PREFIX, start
+        ):
             key = stored_key[len(records.KEY_PREFIX) :]
             if end is not None and key >= end:
                 break
             found.append((key, record))
             size_bytes += len(record)
-            if len(found) > MOST_AT_ONCE or size_bytes > MOST_BYTES_AT_ONCE:
+            if len(found) > MAX_RANGE_KEYS or size_bytes > MAX_RANGE_BYTES:
                 return None
         return found
 
-    def undone(self, revision: int) -> dict[bytes, bytes | None] | None:
+    def previous_records(self, revision: int) -> dict[bytes, bytes | None] | None:
         """Return the records at ``revision`` of all stored keys that have changed since.
 
         Returns None if the revision is older than the recent changes. These may include revisions
         that are compacted in the store.
         """
-        return self.recent.undone(revision) if revision >= self.recent.since else None
+        return self.recent.previous_records(revision) if revision >= self.recent.since else None
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         """Return the keys that changed at a revision, in order, with their previous records.
@@ -192,28 +194,28 @@ class StateMachine:
                 if changes[0][0] <= revision:
                     return [(key[1:], before) for at, key, _, before in changes if at == revision]
             return []
-        entry = self._past.entry_after(revision - 1)
+        entry = self._history.entry_after(revision - 1)
         changed = [] if entry is None else entry.changes
         return [
             (each.stored_key[1:], each.previous) for each in changed if each.revision == revision
         ]
 
-    def remembers(self, revision: int) -> bool:
+    def can_read(self, revision: int) -> bool:
         """Return whether this member can read the revision, perhaps only from recent changes."""
         return revision >= min(self.compacted, self.recent.since)
 
-    def tells_after(self, revision: int) -> bool:
+    def has_changes_after(self, revision: int) -> bool:
         """Return whether all changes after ``revision`` are available.
 
         The changes at the compaction revision itself may still be stored.
         """
-        if self.remembers(revision) or revision + 1 != self.compacted:
-            return self.remembers(revision)
-        entry = self._past.entry_after(revision)
+        if self.can_read(revision) or revision + 1 != self.compacted:
+            return self.can_read(revision)
+        entry = self._history.entry_after(revision)
         return entry is not None and entry.first <= self.compacted
 
     def changes_after(
-        self, revision: int, wants: Callable[[bytes], bool]
+        self, revision: int, matches: Callable[[bytes], bool]
     ) -> Iterator[tuple[int, list[Change]]]:
         """Yield the changes to matching keys after ``revision``, never splitting a revision.
 
@@ -221,26 +223,26 @@ class StateMachine:
         applied during the iteration.
         """
         if revision < self.recent.since:
-            yield from self._past.changes_after(revision, wants)
+            yield from self._history.changes_after(revision, matches)
             return
         for changes in reversed(list(self.recent.after(revision))):
             yield (
                 changes[-1][0],
-                [each for each in changes if each[0] > revision and wants(each[1])],
+                [each for each in changes if each[0] > revision and matches(each[1])],
             )
 
-    def forgets_with(self, limits: Compact) -> bool:
+    def would_compact(self, limits: Compact) -> bool:
         """Return whether the command would compact or remove anything now. Takes a few µs."""
-        return would_forget(self._store, self._applied, limits)
+        return would_compact(self._store, self._applied, limits)
 
     def history_bytes(self) -> int:
         """Return the uncompressed size of the history. Takes a few µs."""
         return history_bytes(self._store, self._applied)
 
-    def forgotten(self) -> tuple[int, tuple[bytes, bytes]]:
+    def trimmed_history(self) -> tuple[int, tuple[bytes, bytes]]:
         """Return the total bytes of history removed so far, and the key range that held them."""
         applied = self._applied
-        return applied.written_bytes - self.history_bytes(), forgotten_keys(applied)
+        return applied.written_bytes - self.history_bytes(), trimmed_key_range(applied)
 
     def last_number(self, origin: int) -> int:
         """Return the number of an origin's last applied batch, or 0 if none is known."""
@@ -252,25 +254,25 @@ class StateMachine:
         """The number of sessions."""
         return self._sessions.count
 
-    def session(self, number: int) -> KnownSession | None:
+    def session(self, number: int) -> SessionInfo | None:
         """Return the session with this number, or None."""
         if self._sessions.has_changes:
-            self._put_back()  # prepared changes may never be committed
-        called = self._sessions.id_of(number)
-        if called is None:
+            self._discard_prepared()  # prepared changes may never be committed
+        full_id = self._sessions.id_of(number)
+        if full_id is None:
             return None
-        return self._sessions.described(called, self._applied.grace)
+        return self._sessions.describe(full_id, self._applied.grace)
 
-    def sessions(self) -> list[KnownSession]:
+    def sessions(self) -> list[SessionInfo]:
         """Return all sessions, ordered by expiry time. Takes 1 µs per session."""
-        self._put_back()
+        self._discard_prepared()
         grace = self._applied.grace
-        known = [self._sessions.described(each, grace) for each in self._sessions.ids()]
-        return sorted(known, key=attrgetter("end_ms", "id"))
+        sessions = [self._sessions.describe(each, grace) for each in self._sessions.ids()]
+        return sorted(sessions, key=attrgetter("expires_at_ms", "id"))
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
         """Return the keys attached to a session ID, in order. Takes a few ms if there are many."""
-        prefix = records.HELD_PREFIX + session + records.KEY_PREFIX
+        prefix = records.ATTACHED_PREFIX + session + records.KEY_PREFIX
         return [key[len(prefix) :] for key, _ in self._store.iterate(prefix)]
 
     def access(self) -> dict[bytes, bytes]:
@@ -278,37 +280,37 @@ class StateMachine:
         return access_records(self._store)
 
     @property
-    def nothing_ends_before_ms(self) -> int:
+    def earliest_expiry_ms(self) -> int:
         """A lower bound on the next expiry of a key, session or idempotency key."""
         return min(
-            self._sessions.none_ends_before_ms,
-            self._keys.none_ends_before_ms,
-            self._line.none_ends_before_ms,
+            self._sessions.earliest_expiry_ms,
+            self._idempotency_keys.earliest_expiry_ms,
+            self._ttl_queue.earliest_expiry_ms,
         )
 
     @property
     def has_ttls(self) -> bool:
         """Whether there is a session, or there may be a key with a TTL."""
-        return self._sessions.count > 0 or self._line.none_ends_before_ms < NEVER_MS
+        return self._sessions.count > 0 or self._ttl_queue.earliest_expiry_ms < NEVER_MS
 
     @property
     def limits_grace(self) -> bool:
         """Whether elections give only a limited grace period (``apply/lease_grace.py``)."""
         return self._applied.elected_ms > 0
 
-    def ends_at_ms(self, ending: Ending) -> int | None:
+    def expires_at_ms(self, expiry: Expiry) -> int | None:
         """Return when a key expires unless it is renewed, or None if its session is gone."""
         grace = self._applied.grace
-        if ending.ttl_ms:
-            return grace.expiry_ms(ending.since_ms, ending.ttl_ms)
-        return self._sessions.end_ms(ending.session, grace)
+        if expiry.ttl_ms:
+            return grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)
+        return self._sessions.expires_at_ms(expiry.session, grace)
 
     def digest_at(self, index: int) -> bytes | None:
         """Return the digest after the entry at ``index``, or None if it is no longer retained.
 
         The last few thousand are retained, but only the newest survives a restart.
         """
-        found, digest = self._digests[index % DIGESTS_KEPT]
+        found, digest = self._digests[index % MAX_DIGESTS]
         return digest if found == index else None
 
     def prepare(self, entries: Sequence[AppliedEntry]) -> None:
@@ -320,12 +322,12 @@ class StateMachine:
         if self._prepared is not None or not entries or entries[0].index != self.applied_index + 1:
             return
         try:
-            if 2 * (self.applied_index - self._stored_index) >= self._entries_a_write:
-                self.write_out()  # now, rather than later while clients wait
-            self._prepared = self._draft()
+            if 2 * (self.applied_index - self._stored_index) >= self._entries_per_write:
+                self.flush()  # now, rather than later while clients wait
+            self._prepared = self._new_staged()
             self._extend(self._prepared, entries)
         except Exception:  # noqa: BLE001 - ``apply`` raises it again if the entries commit
-            self._put_back()
+            self._discard_prepared()
 
     def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
         """Atomically apply ``entries``, which must follow the last applied one.
@@ -337,47 +339,49 @@ class StateMachine:
         """
         if not entries:
             return []
-        if self._prepared is not None and not self._prepared.begins(entries):
-            self._put_back()
-        draft, self._prepared = self._prepared or self._draft(), None
+        if self._prepared is not None and not self._prepared.is_prefix_of(entries):
+            self._discard_prepared()
+        staged, self._prepared = self._prepared or self._new_staged(), None
         try:
-            if unseen := entries[len(draft.entries) :]:
-                self._extend(draft, unseen)
-            if self.may_pause and draft.history.is_large and self._pauses < LARGE_ENTRY_PAUSES:
-                self._pause(draft)
+            if unstaged := entries[len(staged.entries) :]:
+                self._extend(staged, unstaged)
+            if self.may_pause and staged.history.is_large and self._pauses < LARGE_ENTRY_PAUSES:
+                self._pause(staged)
                 return []
-            draft.history.complete()
-            applied = draft.applied
+            staged.history.complete()
+            applied = staged.applied
             # Replaced records are written again, as history.
-            size_bytes = applied.written_bytes - self._applied.written_bytes + draft.payload_bytes
-            self._change(draft.finish(), applied, size_bytes)
+            size_bytes = applied.written_bytes - self._applied.written_bytes + staged.payload_bytes
+            self._store_changes(staged.finish(), applied, size_bytes)
         except BaseException:
             self._sessions.undo()
             raise
-        self._accept(draft, applied)
-        self.work_bytes += draft.payload_bytes + draft.history.work_bytes
+        self._accept(staged, applied)
+        self.work_bytes += staged.payload_bytes + staged.history.work_bytes
         self._pauses = 0
-        return draft.outcomes
+        return staged.outcomes
 
-    def _pause(self, draft: Draft) -> None:
+    def _pause(self, staged: StagedEntries) -> None:
         """Keep the staged entries for the next call. They are not visible until then."""
         self._pauses += 1
         if self._pauses == LARGE_ENTRY_PAUSES:
-            draft.history.complete()
-        self._prepared = draft
+            staged.history.complete()
+        self._prepared = staged
 
-    def _extend(self, draft: Draft, entries: Sequence[AppliedEntry]) -> None:
+    def _extend(self, staged: StagedEntries, entries: Sequence[AppliedEntry]) -> None:
         for entry in entries:
-            history = draft.history
+            history = staged.history
             if history.work_bytes > self.max_apply_bytes or (self.may_pause and history.is_large):
                 return
-            draft.extend((entry,))
+            staged.extend((entry,))
 
-    def _draft(self) -> Draft:
-        ends = self._keys, self._line, self.has_more_to_end
-        return Draft(self._store, self._applied, self._origins, self._sessions, ends)
+    def _new_staged(self) -> StagedEntries:
+        expiry_state = self._idempotency_keys, self._ttl_queue, self.has_more_to_expire
+        return StagedEntries(
+            self._store, self._applied, self._origins, self._sessions, expiry_state
+        )
 
-    def _put_back(self) -> None:
+    def _discard_prepared(self) -> None:
         """Discard the prepared entries. Only the sessions need an undo."""
         if self._pauses:  # the work restarts only once, so that it always finishes
             self._pauses = LARGE_ENTRY_PAUSES
@@ -385,52 +389,54 @@ class StateMachine:
             self._prepared = None
             self._sessions.undo()
 
-    def write_out(self) -> None:
+    def flush(self) -> None:
         """Write all buffered changes to the store. Call this before other code reads the store."""
-        self._put_back()
+        self._discard_prepared()
         if self._stored_index != self.applied_index:
             self._write(self._applied)
 
-    def _change(
-        self, changes: dict[bytes, bytes | None], applied: Applied, size_bytes: int
+    def _store_changes(
+        self, changes: dict[bytes, bytes | None], applied: AppliedState, size_bytes: int
     ) -> None:
         """Buffer the changes, or write them with the earlier ones if the buffer is full."""
-        may_wait = applied.last_index - self._stored_index < self._entries_a_write
-        if may_wait and self._store.add(changes, size_bytes):
-            self._sessions.keep_changes()
+        may_buffer = applied.last_index - self._stored_index < self._entries_per_write
+        if may_buffer and self._store.add(changes, size_bytes):
+            self._sessions.commit()
         else:
             self._write(applied, changes)
 
-    def _write(self, applied: Applied, changes: Mapping[bytes, bytes | None] = NO_CHANGES) -> None:
+    def _write(
+        self, applied: AppliedState, changes: Mapping[bytes, bytes | None] = NO_CHANGES
+    ) -> None:
         """Atomically write the buffered and new changes, the sessions and the applied state."""
         applied_record = {records.APPLIED_KEY: records.encode_applied(applied)}
         self._store.write({**changes, **self._sessions.changes(), **applied_record})
-        self._sessions.stored(applied.last_index)
+        self._sessions.mark_stored(applied.last_index)
         self._stored_index = applied.last_index
 
-    def _accept(self, draft: Draft, applied: Applied) -> None:
+    def _accept(self, staged: StagedEntries, applied: AppliedState) -> None:
         """Update the in-memory state from staged entries that the store has accepted."""
-        for index, digest in draft.digests:
-            self._digests[index % DIGESTS_KEPT] = (index, digest)
+        for index, digest in staged.digests:
+            self._digests[index % MAX_DIGESTS] = (index, digest)
         if not self.revision:
-            self.recent.since = applied.revision and draft.history.began_at
-        if draft.history.has_leapt:
-            self.recent.forget(applied.revision)
+            self.recent.since = applied.revision and staged.history.first_revision
+        if staged.history.was_bumped:
+            self.recent.reset(applied.revision)
         else:
-            only_here = applied.compacted == applied.revision
-            self.recent.add(draft.history.recent, only_here=only_here)
-        self._follow(applied)
-        self._keys = draft.keys.keep()
-        self._line = draft.line
-        if draft.access_version is not None:
-            self.access_version = draft.access_version
-        self.has_more_to_end = draft.has_more_to_end
-        if draft.configuration is not None:
-            self.configuration_index, self.configuration = draft.configuration
-        if draft.origins is not None:
-            self._origins = draft.origins
+            memory_only = applied.compacted == applied.revision
+            self.recent.add(staged.history.recent, memory_only=memory_only)
+        self._set_applied(applied)
+        self._idempotency_keys = staged.idempotency_keys.summary()
+        self._ttl_queue = staged.ttl_queue
+        if staged.access_version is not None:
+            self.access_version = staged.access_version
+        self.has_more_to_expire = staged.has_more_to_expire
+        if staged.configuration is not None:
+            self.configuration_index, self.configuration = staged.configuration
+        if staged.origins is not None:
+            self._origins = staged.origins
 
-    def _follow(self, applied: Applied) -> None:
+    def _set_applied(self, applied: AppliedState) -> None:
         self._applied = applied
         self.applied_index, self.applied_term, self.digest = applied[:3]
         self.clock_ms = applied.clock_ms

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
 
-def overlaid(
+def iterate_with_overlay(
     iterate: Callable[[bytes, bytes], Iterator[tuple[bytes, bytes]]],
     changes: Mapping[bytes, bytes | None],
     prefix: bytes,
@@ -16,20 +16,20 @@ def overlaid(
 ) -> Iterator[tuple[bytes, bytes]]:
     """Iterate over ``prefix`` from ``start`` as if ``changes`` were applied; None is a deletion."""
     start = max(prefix, start)
-    ours = [key for key in changes if key.startswith(prefix) and key >= start]
-    if not ours:
+    changed_keys = [key for key in changes if key.startswith(prefix) and key >= start]
+    if not changed_keys:
         yield from iterate(prefix, start)
         return
-    ours.sort(reverse=True)
+    changed_keys.sort(reverse=True)
     for key, record in iterate(prefix, start):
-        while ours and ours[-1] < key:
-            yield from _changed(changes, ours.pop())
-        if ours and ours[-1] == key:
-            yield from _changed(changes, ours.pop())
+        while changed_keys and changed_keys[-1] < key:
+            yield from _changed(changes, changed_keys.pop())
+        if changed_keys and changed_keys[-1] == key:
+            yield from _changed(changes, changed_keys.pop())
         else:
             yield key, record
-    while ours:
-        yield from _changed(changes, ours.pop())
+    while changed_keys:
+        yield from _changed(changes, changed_keys.pop())
 
 
 def _changed(changes: Mapping[bytes, bytes | None], key: bytes) -> Iterator[tuple[bytes, bytes]]:

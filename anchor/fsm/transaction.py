@@ -11,18 +11,18 @@ from enum import IntEnum
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, Union
 
 if TYPE_CHECKING:
-    from anchor.fsm.commands import ByKey, Ends, InSession
+    from anchor.fsm.commands import IdempotencyKey, Lifetime, SessionSequence
 
-MOST_OPERATIONS = 128
+MAX_OPERATIONS = 128
 """The limit per list. A nested transaction gets what its parent's longest list leaves over."""
 
-MOST_STEPS = 8000
+MAX_TOTAL_OPERATIONS = 8000
 """The limit on all operations, including nested ones, so that their cached counts fit in 64 KiB."""
 
-MOST_KEYS = 10_000
+MAX_SCANNED_KEYS = 10_000
 """The most keys that one transaction may scan or delete through ranges."""
 
-ALL_BEHIND = b"\0"
+FROM_KEY = b"\0"
 """The ``range_end`` that selects all keys from the start key on, as in etcd."""
 
 
@@ -55,11 +55,11 @@ class Comparison(NamedTuple):
     key: bytes
     target: Target
     relation: Relation
-    wanted: int | bytes
+    operand: int | bytes
     range_end: bytes = b""
 
 
-class Store(NamedTuple):
+class Put(NamedTuple):
     """Sets a key. A ``value`` of None keeps the current value.
 
     The key is permanent unless it has a ``lifetime``. With ``keeps_lifetime``, the key must exist
@@ -68,8 +68,8 @@ class Store(NamedTuple):
 
     key: bytes
     value: bytes | None
-    ends: Ends | None = None
-    keeps_ends: bool = False
+    lifetime: Lifetime | None = None
+    keeps_lifetime: bool = False
 
 
 class DeleteRange(NamedTuple):
@@ -94,40 +94,40 @@ class Transaction(NamedTuple):
     comparisons: tuple[Comparison, ...] = ()
     success: tuple[Operation, ...] = ()
     failure: tuple[Operation, ...] = ()
-    once: InSession | ByKey | None = None
+    dedup: SessionSequence | IdempotencyKey | None = None
 
 
-Operation: TypeAlias = Union[Store, DeleteRange, Range, Transaction]  # noqa: UP007 - quoted below
+Operation: TypeAlias = Union[Put, DeleteRange, Range, Transaction]  # noqa: UP007 - quoted below
 
 
 class InvalidTransactionError(Exception):
     """A transaction is invalid. ``path`` locates the error, as field names and list indexes."""
 
-    def __init__(self, place: tuple[int | str, ...], why: str) -> None:
-        super().__init__(why)
-        self.place = place
-        self.why = why
+    def __init__(self, path: tuple[int | str, ...], reason: str) -> None:
+        super().__init__(reason)
+        self.path = path
+        self.reason = reason
 
 
 def check_transaction(transaction: Transaction) -> None:
     """Raise InvalidTransactionError if it is too large or writes a key twice."""
-    _check_sizes(transaction, MOST_OPERATIONS, ())
-    if _count_operations(transaction) > MOST_STEPS:
-        raise InvalidTransactionError((), f"more than {MOST_STEPS} operations in all")
+    _check_sizes(transaction, MAX_OPERATIONS, ())
+    if _count_operations(transaction) > MAX_TOTAL_OPERATIONS:
+        raise InvalidTransactionError((), f"more than {MAX_TOTAL_OPERATIONS} operations in all")
     for name in ("success", "failure"):
         _writes_of(getattr(transaction, name), (name,))
 
 
-def _check_sizes(transaction: Transaction, most: int, place: tuple[int | str, ...]) -> None:
+def _check_sizes(transaction: Transaction, limit: int, path: tuple[int | str, ...]) -> None:
     lists = transaction.comparisons, transaction.success, transaction.failure
     for name, each in zip(("comparisons", "success", "failure"), lists, strict=True):
-        if len(each) > most:
-            raise InvalidTransactionError((*place, name), f"more than {most} of them")
-    left = most - max(map(len, lists))
+        if len(each) > limit:
+            raise InvalidTransactionError((*path, name), f"more than {limit} of them")
+    left = limit - max(map(len, lists))
     for name in ("success", "failure"):
         for number, operation in enumerate(getattr(transaction, name)):
             if isinstance(operation, Transaction):
-                _check_sizes(operation, left, (*place, name, number))
+                _check_sizes(operation, left, (*path, name, number))
 
 
 def _count_operations(transaction: Transaction) -> int:
@@ -136,67 +136,67 @@ def _count_operations(transaction: Transaction) -> int:
     return len(operations) + sum(map(_count_operations, nested))
 
 
-Span: TypeAlias = "tuple[bytes, bytes | None]"
+KeyRange: TypeAlias = "tuple[bytes, bytes | None]"
 """A half-open key range (start, end). An end of None is unbounded."""
 
 
-def span_of(key: bytes, range_end: bytes) -> Span:
+def key_range_of(key: bytes, range_end: bytes) -> KeyRange:
     """Convert an etcd-style key and ``range_end`` to a half-open range."""
     if not range_end:
         return key, key + b"\0"
-    return key, None if range_end == ALL_BEHIND else range_end
+    return key, None if range_end == FROM_KEY else range_end
 
 
 def prefix_end(prefix: bytes) -> bytes:
     """Return the ``range_end`` that selects all keys with ``prefix``."""
     kept = prefix.rstrip(b"\xff")
-    return kept[:-1] + bytes((kept[-1] + 1,)) if kept else ALL_BEHIND
+    return kept[:-1] + bytes((kept[-1] + 1,)) if kept else FROM_KEY
 
 
 def _writes_of(
-    operations: tuple[Operation, ...], place: tuple[int | str, ...]
-) -> tuple[set[bytes], list[Span]]:
+    operations: tuple[Operation, ...], path: tuple[int | str, ...]
+) -> tuple[set[bytes], list[KeyRange]]:
     """Return the keys put and the ranges deleted. Raises if a put overlaps another write."""
     stored: set[bytes] = set()
-    deleted: list[Span] = []
+    deleted: list[KeyRange] = []
     for number, operation in enumerate(operations):
-        here = (*place, number)
-        also_stored, also_deleted = _writes_of_one(operation, here)
+        operation_path = (*path, number)
+        also_stored, also_deleted = _writes_of_one(operation, operation_path)
         if (
             stored & also_stored
             or _any_within(also_stored, deleted)
             or _any_within(stored, also_deleted)
         ):
-            raise InvalidTransactionError(here, "another operation writes the same key")
+            raise InvalidTransactionError(operation_path, "another operation writes the same key")
         stored |= also_stored
         deleted += also_deleted
     return stored, deleted
 
 
 def _writes_of_one(
-    operation: Operation, place: tuple[int | str, ...]
-) -> tuple[set[bytes], list[Span]]:
-    if isinstance(operation, Store):
+    operation: Operation, path: tuple[int | str, ...]
+) -> tuple[set[bytes], list[KeyRange]]:
+    if isinstance(operation, Put):
         return {operation.key}, []
     if isinstance(operation, DeleteRange):
-        return set(), [span_of(operation.key, operation.range_end)]
+        return set(), [key_range_of(operation.key, operation.range_end)]
     if isinstance(operation, Range):
         return set(), []
-    stored, deleted = _writes_of(operation.success, (*place, "success"))
-    more_stored, more_deleted = _writes_of(operation.failure, (*place, "failure"))
+    stored, deleted = _writes_of(operation.success, (*path, "success"))
+    more_stored, more_deleted = _writes_of(operation.failure, (*path, "failure"))
     return stored | more_stored, deleted + more_deleted  # only one branch runs
 
 
-def _any_within(keys: set[bytes], spans: list[Span]) -> bool:
-    return any(start <= key and (end is None or key < end) for start, end in spans for key in keys)
+def _any_within(keys: set[bytes], ranges: list[KeyRange]) -> bool:
+    return any(start <= key and (end is None or key < end) for start, end in ranges for key in keys)
 
 
-def keys_of(transaction: Transaction) -> frozenset[bytes] | None:
+def written_keys(transaction: Transaction) -> frozenset[bytes] | None:
     """Return the keys that a transaction may write, or None if it deletes a range."""
     keys: set[bytes] = set()
     for operation in (*transaction.success, *transaction.failure):
         if isinstance(operation, Transaction):
-            inner = keys_of(operation)
+            inner = written_keys(operation)
             if inner is None:
                 return None
             keys |= inner
@@ -207,32 +207,32 @@ def keys_of(transaction: Transaction) -> frozenset[bytes] | None:
     return frozenset(keys)
 
 
-def spans_of(transaction: Transaction) -> tuple[list[Span], list[Span]]:
+def accessed_ranges(transaction: Transaction) -> tuple[list[KeyRange], list[KeyRange]]:
     """Return the ranges that a transaction may read and may write, over both branches.
 
     A put that keeps the key's value or lifetime also counts as a read, because the key must exist.
     """
-    reads = [span_of(each.key, each.range_end) for each in transaction.comparisons]
-    writes: list[Span] = []
+    reads = [key_range_of(each.key, each.range_end) for each in transaction.comparisons]
+    writes: list[KeyRange] = []
     for operation in (*transaction.success, *transaction.failure):
         if isinstance(operation, Transaction):
-            more_reads, more_writes = spans_of(operation)
+            more_reads, more_writes = accessed_ranges(operation)
             reads += more_reads
             writes += more_writes
-        elif isinstance(operation, Store):
-            writes.append(span_of(operation.key, b""))
-            if operation.value is None or operation.keeps_ends:
+        elif isinstance(operation, Put):
+            writes.append(key_range_of(operation.key, b""))
+            if operation.value is None or operation.keeps_lifetime:
                 reads.append(writes[-1])
         else:
-            spans = reads if isinstance(operation, Range) else writes
-            spans.append(span_of(operation.key, operation.range_end))
+            ranges = reads if isinstance(operation, Range) else writes
+            ranges.append(key_range_of(operation.key, operation.range_end))
     return reads, writes
 
 
 def stores_values(transaction: Transaction) -> bool:
     """Return whether a transaction contains a put, and so may need disk space."""
     return any(
-        isinstance(each, Store) or (isinstance(each, Transaction) and stores_values(each))
+        isinstance(each, Put) or (isinstance(each, Transaction) and stores_values(each))
         for each in (*transaction.success, *transaction.failure)
     )
 

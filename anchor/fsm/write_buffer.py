@@ -9,18 +9,18 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.overlay import overlaid
+from anchor.fsm.overlay import iterate_with_overlay
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
     from anchor.fsm.store import StateStore
 
-MOST_CHANGES, MOST_BYTES = 2000, 2 << 20
+MAX_CHANGES, MAX_BYTES = 2000, 2 << 20
 """The buffer's limits. A larger write would block the event loop for milliseconds."""
 
 
-class Unwritten:
+class WriteBuffer:
     """A store with buffered changes. Reads see the buffered changes."""
 
     def __init__(self, store: StateStore) -> None:
@@ -42,7 +42,7 @@ class Unwritten:
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
-        return overlaid(self._store.iterate, self._changes, prefix, start)
+        return iterate_with_overlay(self._store.iterate, self._changes, prefix, start)
 
     def changed(self, prefix: bytes) -> dict[bytes, bytes | None]:
         """Return the buffered changes to keys with ``prefix``."""
@@ -58,7 +58,7 @@ class Unwritten:
         Return False if they do not fit; the caller must then ``write`` them.
         """
         self._size_bytes += size_bytes
-        if len(self._changes) + len(changes) > MOST_CHANGES or self._size_bytes > MOST_BYTES:
+        if len(self._changes) + len(changes) > MAX_CHANGES or self._size_bytes > MAX_BYTES:
             return False
         self._changes.update(changes)
         return True

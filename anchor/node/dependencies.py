@@ -9,7 +9,7 @@ from anchor.fsm import Compact
 from anchor.node.backups.options import BackupOptions
 from anchor.settings import NEWEST_PROTOCOL
 
-FORGET_NOTHING = Compact()
+NO_COMPACTION = Compact()
 NO_BACKUPS = BackupOptions()
 
 if TYPE_CHECKING:
@@ -19,33 +19,33 @@ if TYPE_CHECKING:
     from anchor.node.events import Events
     from anchor.node.monitoring.timing import TimedMachine
     from anchor.node.snapshots.compaction import Thresholds
-    from anchor.node.snapshots.receiving import SnapshotReceptions
+    from anchor.node.snapshots.receiving import SnapshotInbox
     from anchor.raft import Member, Raft
     from anchor.storage import DataDirectory
     from anchor.transport import Transport
 
 
 @frozen
-class Parts:
+class NodeDependencies:
     """Created by :func:`anchor.node.open_node`."""
 
     directory: DataDirectory
     raft: Raft
     machine: TimedMachine
     transport: Transport
-    itself: Member
+    local_member: Member
     origin: int
     peers: Sequence[str]
     tick_seconds: float
     election_timeout_seconds: float
     version: str
-    joining: JoinOptions
-    receptions: SnapshotReceptions
+    join_options: JoinOptions
+    receptions: SnapshotInbox
     thresholds: Thresholds
     events: Events
     snapshot_rate: int
     quota_bytes: int = 0
-    history: Compact = FORGET_NOTHING
+    history: Compact = NO_COMPACTION
     remove_dead_after_seconds: float = 0.0  # 0: never
-    stays_at_protocol: int = NEWEST_PROTOCOL
+    max_protocol: int = NEWEST_PROTOCOL
     backups: BackupOptions = NO_BACKUPS

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 Kind: TypeAlias = Literal["audit", "disk", "election", "membership", "node", "refusal", "snapshot"]
 KINDS: tuple[Kind, ...] = ("audit", "disk", "election", "membership", "node", "refusal", "snapshot")
-KEPT_OF_A_KIND = 200
+MAX_EVENTS_PER_KIND = 200
 
 
 class Event(NamedTuple):
@@ -33,17 +33,17 @@ class Event(NamedTuple):
     time: float
     kind: Kind
     message: str
-    facts: Mapping[str, object]
+    fields: Mapping[str, object]
 
-    def document(self) -> dict[str, object]:
+    def to_json(self) -> dict[str, object]:
         """Return the event ready for JSON."""
-        moment = datetime.fromtimestamp(self.time, UTC).isoformat(timespec="milliseconds")
+        timestamp = datetime.fromtimestamp(self.time, UTC).isoformat(timespec="milliseconds")
         return {
             "number": self.number,
-            "time": moment.replace("+00:00", "Z"),
+            "time": timestamp.replace("+00:00", "Z"),
             "kind": self.kind,
             "message": self.message,
-            **self.facts,
+            **self.fields,
         }
 
 
@@ -54,26 +54,31 @@ class Events:
         self._clock = clock
         self.last_number = int(clock() * 1000)
         self.counts: dict[str, int] = dict.fromkeys(KINDS, 0)
-        self._kept: dict[Kind, deque[Event]] = {
-            kind: deque(maxlen=KEPT_OF_A_KIND) for kind in KINDS
+        self._by_kind: dict[Kind, deque[Event]] = {
+            kind: deque(maxlen=MAX_EVENTS_PER_KIND) for kind in KINDS
         }
-        self._news = Flag()
+        self._changed = Flag()
         self._ended = False
 
-    def say(self, kind: Kind, message: str, level: int = logging.INFO, **facts: object) -> None:
+    def emit(self, kind: Kind, message: str, level: int = logging.INFO, **fields: object) -> None:
         """Record an event, log it and wake its subscribers. Never switches greenlets."""
         logging.getLogger(f"anchor.{kind}").log(level, "%s", message)
         self.last_number += 1
         self.counts[kind] += 1
-        self._kept[kind].append(Event(self.last_number, self._clock(), kind, message, facts))
-        news, self._news = self._news, Flag()
-        news.set()
+        self._by_kind[kind].append(Event(self.last_number, self._clock(), kind, message, fields))
+        changed, self._changed = self._changed, Flag()
+        changed.set()
 
     def after(self, number: int) -> list[Event]:
         """Return the retained events after this number, in order."""
         if number > self.last_number:
             number = 0
-        found = [event for kept in self._kept.values() for event in kept if event.number > number]
+        found = [
+            event
+            for retained in self._by_kind.values()
+            for event in retained
+            if event.number > number
+        ]
         return sorted(found)
 
     def await_after(self, number: int, seconds: float) -> list[Event]:
@@ -83,7 +88,7 @@ class Events:
             remaining = deadline - time.monotonic()
             if remaining <= 0:
                 break
-            self._news.wait(remaining)
+            self._changed.wait(remaining)
         return found
 
     @property
@@ -94,4 +99,4 @@ class Events:
     def end(self) -> None:
         """Release all subscribers, because the node is stopping."""
         self._ended = True
-        self._news.set()
+        self._changed.set()

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 _READ = 1  # libev's event mask for a readable descriptor
 
 
-class Background(Protocol):
+class AsyncSyncLog(Protocol):
     """A log that can sometimes sync asynchronously, without the thread: ``storage.RocksLog``."""
 
     @property
@@ -37,40 +37,40 @@ class Background(Protocol):
         """Finish the completed sync, and raise its error if it failed."""
 
 
-class Disk:
+class LogSyncer:
     """Runs a blocking sync in the background: ``begin`` starts it and ``wait`` waits for it.
 
     Call ``begin`` again only after ``wait`` has returned. ``wait`` raises the sync's error.
     """
 
-    def __init__(self, call: Callable[[], None], background: Background | None = None) -> None:
+    def __init__(self, sync: Callable[[], None], async_log: AsyncSyncLog | None = None) -> None:
         allocate_lock = get_original("_thread", "allocate_lock")
-        self._call = call
-        self._background = background
+        self._sync = sync
+        self._async_log = async_log
         self._finished = False
         self._error: BaseException | None = None
-        self._began = 0.0
-        self._took_seconds = 0.0
+        self._started_at = 0.0
+        self._duration_seconds = 0.0
         self._parked: greenlet | None = None
-        self._begun: SimpleQueue[bool] = SimpleQueue()  # False stops the thread
-        self._ended: Any = allocate_lock()
-        self._ended.acquire()
+        self._requests: SimpleQueue[bool] = SimpleQueue()  # False stops the thread
+        self._exited: Any = allocate_lock()
+        self._exited.acquire()
         loop = get_hub().loop
         self._watcher = loop.async_()
         self._watcher.start(self._on_finished)
         self._event: Any = None
-        self._is_in_background = False
-        if background is not None and background.synced_event is not None:
-            self._event = loop.io(background.synced_event, _READ)
-            self._event.start(self._on_synced, background)
+        self._is_async = False
+        if async_log is not None and async_log.synced_event is not None:
+            self._event = loop.io(async_log.synced_event, _READ)
+            self._event.start(self._on_synced, async_log)
         get_original("_thread", "start_new_thread")(self._run, ())
 
     def begin(self) -> None:
         """Start a sync and return immediately."""
-        self._is_in_background = self._background is not None and self._background.begin_sync()
-        self._began = time.perf_counter()
-        if not self._is_in_background:
-            self._begun.put(True)
+        self._is_async = self._async_log is not None and self._async_log.begin_sync()
+        self._started_at = time.perf_counter()
+        if not self._is_async:
+            self._requests.put(True)
 
     def wait(self) -> float:
         """Wait until the current or next sync has completed; return its duration in seconds."""
@@ -84,13 +84,13 @@ class Disk:
         error, self._error = self._error, None
         if error is not None:
             raise error
-        return self._took_seconds
+        return self._duration_seconds
 
     def stop(self, timeout_seconds: float) -> bool:
         """Stop the thread after the current sync. Return False if that does not finish in time."""
-        self._begun.put(False)
+        self._requests.put(False)
         deadline = time.monotonic() + timeout_seconds
-        while self._is_in_background or not self._ended.acquire(False):
+        while self._is_async or not self._exited.acquire(False):
             if time.monotonic() > deadline:
                 return False
             gevent.sleep(0.002)  # the exiting thread cannot wake a greenlet
@@ -102,22 +102,22 @@ class Disk:
 
     def _run(self) -> None:
         """The native thread."""
-        while self._begun.get():
+        while self._requests.get():
             try:
-                self._call()
+                self._sync()
             except BaseException as error:  # noqa: BLE001 - re-raised by ``wait``
                 self._error = error
-            self._took_seconds = time.perf_counter() - self._began
+            self._duration_seconds = time.perf_counter() - self._started_at
             self._watcher.send()
-        self._ended.release()
+        self._exited.release()
 
-    def _on_synced(self, background: Background) -> None:
+    def _on_synced(self, async_log: AsyncSyncLog) -> None:
         try:
-            background.end_sync()
+            async_log.end_sync()
         except Exception as error:  # noqa: BLE001 - as above
             self._error = error
-        self._took_seconds = time.perf_counter() - self._began
-        self._is_in_background = False
+        self._duration_seconds = time.perf_counter() - self._started_at
+        self._is_async = False
         self._on_finished()
 
     def _on_finished(self) -> None:

@@ -36,36 +36,36 @@ from typing import TYPE_CHECKING, Protocol
 
 import gevent
 
-from anchor.node.backups.scheduler import Archivist
-from anchor.node.batching.idle_flush import OnceIdle
-from anchor.node.batching.policy import QUIET_SECONDS, Gathering
-from anchor.node.batching.wan_pipelining import Distance, Spaced, share_a_machine
-from anchor.node.bootstrap.stale_directory import OldCopy
-from anchor.node.diskspace.manager import Shortage
+from anchor.node.backups.scheduler import BackupScheduler
+from anchor.node.batching.idle_flush import IdleFlushPolicy
+from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
+from anchor.node.batching.wan_pipelining import IntervalPolicy, WanPipelining, share_a_machine
+from anchor.node.bootstrap.stale_directory import StaleDirectoryMonitor
+from anchor.node.diskspace.manager import DiskSpaceManager
 from anchor.node.diskspace.storage_load import DirectoryLoad
-from anchor.node.log_sync import Disk
+from anchor.node.log_sync import LogSyncer
 from anchor.node.membership.membership import Membership
-from anchor.node.membership.protocol_version import why_too_old
+from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.monitoring.apply_stall import ApplyStall
-from anchor.node.monitoring.health import Check, checks_of
+from anchor.node.monitoring.health import Check, run_checks
 from anchor.node.monitoring.metrics import Family, figures_of
-from anchor.node.monitoring.stats import Vitals
-from anchor.node.monitoring.status import status_of
-from anchor.node.monitoring.timeout_advice import Timeouts
+from anchor.node.monitoring.stats import NodeStats
+from anchor.node.monitoring.status import build_status
+from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
 from anchor.node.requests.batched import Together
 from anchor.node.requests.blocking import Serving
 from anchor.node.requests.forwarding import Forwarding
 from anchor.node.snapshots.sending import SnapshotSender
-from anchor.node.snapshots.snapshots import Snapshots
-from anchor.node.sync import Alarm, Signal, Waiter, answered, hurry_if_alone
-from anchor.node.watch.fan_out import Watches
-from anchor.node.watch.leader_loss import OutOfTouch
+from anchor.node.snapshots.snapshots import SnapshotManager
+from anchor.node.sync import Signal, Timer, Waiter, answered, hurry_if_alone
+from anchor.node.watch.fan_out import WatchHub
+from anchor.node.watch.leader_loss import LeaderLossGuard
 from anchor.raft import InstallSnapshot, InvalidMessage
-from anchor.replica.batch_policy import AtOnce
+from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, Removed, Stopping, WrongCluster
 from anchor.replica.leader_clock import SESSIONS_PROTOCOL
 from anchor.replica.replica import Replica
-from anchor.settings import HISTORY_PROTOCOL, OUT_OF_ROOM
+from anchor.settings import DISK_FULL_EXIT_CODE, HISTORY_PROTOCOL
 from anchor.storage import DiskFullError, StorageError
 from anchor.system import aligned_timers, allocator
 from anchor.system.yielding import give_way
@@ -73,8 +73,8 @@ from anchor.system.yielding import give_way
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.fsm import Ending
-    from anchor.node.dependencies import Parts
+    from anchor.fsm import Expiry
+    from anchor.node.dependencies import NodeDependencies
     from anchor.raft import Configuration, Entry, Message, Ready
     from anchor.replica.writes import Batch
 
@@ -107,18 +107,18 @@ class Node:
 
     greenlets_answered = 0  # so far
 
-    def __init__(self, parts: Parts, fatal: Fatal) -> None:
+    def __init__(self, parts: NodeDependencies, fatal: Fatal) -> None:
         self._parts = parts
         self._fatal = fatal
         self._transport = parts.transport
         self._machine = parts.machine
         self.raft = parts.raft
         self._wake = Signal()
-        alarm = Alarm(QUIET_SECONDS, self._wake.set)
+        alarm = Timer(QUIET_SECONDS, self._wake.set)
         paces = (
-            Spaced(Gathering(alarm.set), alarm.set),
-            Spaced(Gathering(alarm.set), alarm.set),
-            Spaced(AtOnce(), alarm.set),
+            IntervalPolicy(GroupCommitPolicy(alarm.set), alarm.set),
+            IntervalPolicy(GroupCommitPolicy(alarm.set), alarm.set),
+            IntervalPolicy(ImmediatePolicy(), alarm.set),
         )
         self.replica = Replica(
             parts.raft,
@@ -128,39 +128,43 @@ class Node:
             origin=parts.origin,
             tick_ms=parts.tick_seconds * 1000,
             wall_clock=time.time,
-            paces=(
-                OnceIdle(paces[0], self._wake.set),
-                OnceIdle(paces[1], self._wake.set),
+            policies=(
+                IdleFlushPolicy(paces[0], self._wake.set),
+                IdleFlushPolicy(paces[1], self._wake.set),
                 paces[2],
             ),
             history=parts.history,
             load=DirectoryLoad(parts.directory),
         )
-        self._distance = Distance(self.replica, parts.transport, paces)
-        self.forwarding = Forwarding(self.replica, parts.transport, lambda: self.space.is_behind)
+        self._distance = WanPipelining(self.replica, parts.transport, paces)
+        self.forwarding = Forwarding(
+            self.replica, parts.transport, lambda: self.space.needs_cleanup
+        )
         self.membership = Membership(self, parts)
-        self._disk = Disk(parts.directory.log.sync, parts.directory.log)
-        self.snapshots = Snapshots(
+        self._disk = LogSyncer(parts.directory.log.sync, parts.directory.log)
+        self.snapshots = SnapshotManager(
             parts.directory, parts.raft, parts.thresholds, parts.events, die=self.die_of
         )
-        self.snapshots.before_taking = parts.machine.write_out
-        self.watches = Watches(parts.machine)
+        self.snapshots.before_taking = parts.machine.flush
+        self.watches = WatchHub(parts.machine)
         self.access_records = parts.machine
         self.when_rights_change: list[Callable[[], None]] = []  # all of these are called
         self._access_version = parts.machine.access_version
-        self._out_of_touch = OutOfTouch(self.watches, parts.raft, parts.election_timeout_seconds)
+        self._out_of_touch = LeaderLossGuard(
+            self.watches, parts.raft, parts.election_timeout_seconds
+        )
         self.apply_stall = ApplyStall(
             self.replica, parts.election_timeout_seconds, self._stall_changed
         )
-        self._shortage = Shortage(
+        self._shortage = DiskSpaceManager(
             parts,
             self.replica.writes,
             self.snapshots,
-            self.membership.leadership,
+            self.membership.leader_transfer,
             partial(gevent.spawn, self._guard),
         )
         self.space = self._shortage.space
-        parts.receptions.alone = self.snapshots.alone
+        parts.receptions.run_exclusive = self.snapshots.run_exclusive
         self._sender = SnapshotSender(
             parts.transport,
             self.snapshots,
@@ -174,7 +178,7 @@ class Node:
         self._started = clock() - aligned_timers.since(self._beat_seconds) - parts.tick_seconds / 2
         self._greenlets: list[gevent.Greenlet[..., None]] = []
         self.events = parts.events
-        self.vitals = Vitals(
+        self.vitals = NodeStats(
             self.replica, parts.transport, parts.events, parts.election_timeout_seconds
         )
         # What clients ask, as an ``api.store.Store`` has it; each request saves a call this way.
@@ -186,18 +190,18 @@ class Node:
         self.transact, self.read_as_of = serving.transact, serving.read_as_of
         self.together = Together(self, parts, serving, self.vitals.requests)
         machine = parts.machine
-        self.remembers, self.get_as_of = machine.remembers, machine.get_as_of
-        self.deleted_before, self.get_first = machine.deleted_before, machine.get_first
+        self.remembers, self.get_as_of = machine.can_read, machine.get_as_of
+        self.deleted_before, self.get_first = machine.last_deletion, machine.get_first
         self.history_bytes, self.replaced_at = machine.history_bytes, machine.replaced_at
         self.session, self.sessions = machine.session, machine.sessions
         self.election_timeout_seconds = parts.election_timeout_seconds
-        self.timeouts = Timeouts(
+        self.timeouts = TimeoutAdvisor(
             parts.raft,
             parts.transport,
             parts.events,
             round(parts.election_timeout_seconds * 1000),
         )
-        self.archivist = Archivist(self, parts)
+        self.archivist = BackupScheduler(self, parts)
         self._working = False
         self.serves_one = False  # client: nobody else was answered together with it
         self._stopping = self._dead = False
@@ -206,18 +210,18 @@ class Node:
 
     def start(self) -> None:
         """Begin to take part. The transport must have been started."""
-        self._shortage.look()
+        self._shortage.poll()
         configuration = self.raft.configuration
         self.configuration_changed(configuration)
         if configuration.voters == {self.raft.id} and not configuration.voters_outgoing:
             self.raft.campaign()  # nobody else could: no need to wait for silence
         membership = self.membership
         loops = [self._own, self._persist, self._tick, self._scrub, self.snapshots.run]
-        old_copy = OldCopy(self._parts, self.die, membership.alone.heard)
+        old_copy = StaleDirectoryMonitor(self._parts, self.die, membership.single_node.check_peers)
         loops += [
-            membership.steward,
-            membership.dead.run,
-            membership.belong,
+            membership.run_maintenance,
+            membership.dead_members.run,
+            membership.join_and_monitor,
             membership.addresses.run,
             old_copy.run,
             self.archivist.run,
@@ -225,7 +229,7 @@ class Node:
         ]
         self._greenlets = [gevent.spawn(self._guard, loop) for loop in loops]
         self.vitals.stalls.start()
-        self.events.say("node", self._how_it_starts(), version=self._parts.version)
+        self.events.emit("node", self._how_it_starts(), version=self._parts.version)
         self._wake.set()
 
     def _how_it_starts(self) -> str:
@@ -242,7 +246,7 @@ class Node:
             return
         deadline = time.monotonic() + grace_seconds
         if not self._dead:
-            self.membership.leadership.hand_over(grace_seconds / 2)
+            self.membership.leader_transfer.transfer_to_best(grace_seconds / 2)
             while len(self.replica.writes) and time.monotonic() < deadline:
                 gevent.sleep(0.01)
         self._stopping = True
@@ -253,10 +257,10 @@ class Node:
         self._transport.stop(0.3)
         self._serving.stop(timeout_seconds=0.5)
         with suppress(gevent.Timeout), gevent.Timeout(1):
-            self._parts.receptions.forget()
+            self._parts.receptions.discard()
         if self.snapshots.stop(timeout_seconds=2.0) and self._disk.stop(timeout_seconds=1.0):
             with suppress(StorageError):  # then the log replays it
-                self._machine.write_out()
+                self._machine.flush()
             self._parts.directory.close()
         else:
             _log.warning("its disk does not answer; leaves without closing its files")
@@ -266,11 +270,11 @@ class Node:
         return len(self.replica.writes) > 0
 
     def _fail_all(self, why: str) -> None:
-        self.watches.end(Stopping(why))
+        self.watches.cancel_all(Stopping(why))
         self.replica.writes.fail_all(Stopping, why)
         self.replica.reads.fail_all(Stopping, why)
         self.forwarding.renewals.abandon()
-        self.space.let_go()  # who waited there finds out why
+        self.space.release_waiters()  # who waited there finds out why
 
     def die(self, why: str, status: int = 1) -> None:
         """Stop taking part at once, because something is wrong that no retry can mend."""
@@ -286,7 +290,7 @@ class Node:
 
         RocksDB goes on after a full disk only if it is opened anew: then let the process be.
         """
-        status = OUT_OF_ROOM if isinstance(error, DiskFullError) else 1
+        status = DISK_FULL_EXIT_CODE if isinstance(error, DiskFullError) else 1
         self.die(f"{error}" or type(error).__name__, status)
 
     def _guard(self, loop: Callable[[], None]) -> None:
@@ -338,10 +342,10 @@ class Node:
             seconds = self._disk.wait()
             number = self.replica.end_sync()  # first: others wait for what it promises
             self.written(())
-            self.snapshots.synced(number)
+            self.snapshots.on_synced(number)
             if self._work():
                 self._wake.set()
-            self.vitals.syncs.ended(seconds)
+            self.vitals.syncs.record(seconds)
 
     def _tick(self) -> None:
         while not self._dead:
@@ -350,7 +354,7 @@ class Node:
             gevent.sleep(pause_seconds)
             late_seconds = max(0.0, time.monotonic() - due)
             self.vitals.timer_fired(late_seconds)
-            self._distance.was_late(late_seconds)
+            self._distance.record_timer_lag(late_seconds)
             self.catch_up_with_time()
             if time.monotonic() >= self._next_sweep:
                 self._next_sweep = time.monotonic() + SWEEP_SECONDS / 2
@@ -361,7 +365,7 @@ class Node:
 
     def _patience_seconds(self) -> float:
         """How long this member waits for a leader before it campaigns, unless one speaks."""
-        return max(1, self.raft.patience_ticks) * self._parts.tick_seconds
+        return max(1, self.raft.ticks_until_election) * self._parts.tick_seconds
 
     def catch_up_with_time(self) -> None:
         """Tell the core how late it is; after a pause, before anything that trusts the lease."""
@@ -372,29 +376,29 @@ class Node:
 
     def _sweep(self) -> None:
         if self.vitals.sweep():
-            self.timeouts.look(lacks_leader=self.vitals.elections.lacks_leader())
-            self.replica.trusts_leases = self.timeouts.others_wait
-            self._distance.look()
-        self._shortage.look()
+            self.timeouts.poll(lacks_leader=self.vitals.elections.lacks_leader())
+            self.replica.trusts_leases = self.timeouts.leases_are_safe
+            self._distance.update()
+        self._shortage.poll()
         self.replica.sweep(time.monotonic())
         self.watches.sweep()
-        self.raft.set_eager(self.watches.is_any_here)
+        self.raft.set_eager(self.watches.has_subscribers)
         self.forwarding.renewals.sweep(time.monotonic())
         self.apply_stall.update(self.vitals.leader_commit_index)
-        self._out_of_touch.look(self.apply_stall.reason)
+        self._out_of_touch.poll(self.apply_stall.reason)
 
     def _stall_changed(self, reason: str) -> None:
         if reason:
-            self.events.say("node", reason, logging.WARNING)
+            self.events.emit("node", reason, logging.WARNING)
         else:
-            self.events.say("node", "this node applies committed entries again")
+            self.events.emit("node", "this node applies committed entries again")
 
     def _scrub(self) -> None:
         """Read everything on the disk, a slice at a time, to find damage before it is needed."""
         again_at = 0.0
         while True:
             gevent.sleep(aligned_timers.until(SCRUB_SECONDS))
-            self._parts.receptions.forget_if_overtaken(self.raft.last_applied)
+            self._parts.receptions.discard_if_overtaken(self.raft.last_applied)
             if time.monotonic() >= again_at and self.snapshots.scrub():
                 again_at = time.monotonic() + SCRUB_PAUSE_SECONDS
 
@@ -417,7 +421,7 @@ class Node:
 
         They are honest in any case, and may save what was written here.
         """
-        if reason := self.membership.alone.reason:
+        if reason := self.membership.single_node.reason:
             raise WrongCluster(reason)
 
     def await_applied(self, index: int, deadline: float) -> None:
@@ -457,12 +461,12 @@ class Node:
     @property
     def speaks_sessions(self) -> bool:
         """Whether all members know of sessions, idempotency keys and conditions."""
-        return self.raft.cluster_speaks(SESSIONS_PROTOCOL)
+        return self.raft.cluster_supports(SESSIONS_PROTOCOL)
 
     @property
     def speaks_history(self) -> bool:
         """Whether all members know of revisions, transactions and the past."""
-        return self.raft.cluster_speaks(HISTORY_PROTOCOL)
+        return self.raft.cluster_supports(HISTORY_PROTOCOL)
 
     @property
     def revision(self) -> int:
@@ -474,10 +478,10 @@ class Node:
         """The oldest revision that can be read."""
         return self._machine.compacted
 
-    def seconds_left(self, ending: Ending) -> float:
+    def seconds_left(self, ending: Expiry) -> float:
         """Say in about how many seconds a key that has this ends, if nobody does anything."""
-        end_ms = self._machine.ends_at_ms(ending) or 0
-        return max(0.0, end_ms - self.replica.clock.about_ms()) / 1000
+        end_ms = self._machine.expires_at_ms(ending) or 0
+        return max(0.0, end_ms - self.replica.clock.estimated_ms()) / 1000
 
     @property
     def cluster_id(self) -> str:
@@ -510,11 +514,11 @@ class Node:
 
     def status(self) -> dict[str, object]:
         """A JSON-ready object: see :mod:`anchor.node.monitoring.status`."""
-        return status_of(self, self._transport, self._parts.version)
+        return build_status(self, self._transport, self._parts.version)
 
     def health(self) -> list[Check]:
         """Whether it is fit to serve, and why not: see :mod:`anchor.node.monitoring.health`."""
-        return checks_of(self)
+        return run_checks(self)
 
     def figures(self) -> list[Family]:
         """All that is measured here: see :mod:`anchor.node.monitoring.metrics`."""
@@ -545,14 +549,14 @@ class Node:
         self.vitals.round_trips.sent(messages)
 
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
-        self.forwarding.writes(leader_id, batches)
+        self.forwarding.forward_writes(leader_id, batches)
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
-        self.forwarding.read(leader_id, number, lease=lease)
+        self.forwarding.forward_read(leader_id, number, lease=lease)
 
     def configuration_changed(self, configuration: Configuration) -> None:
         """Let the transport speak to whoever is a member now."""
-        if (why := why_too_old(configuration)) is not None:
+        if (why := unsupported_protocol_message(configuration)) is not None:
             self.die(why)
         self.membership.configuration_changed(configuration)
         self.raft.set_sparing(share_a_machine(configuration))
@@ -567,10 +571,10 @@ class Node:
         directory = self._parts.directory
         directory.switch(self._parts.receptions.take(request.snapshot), ready.hard_state)
         self._machine.load(directory.state)
-        self.snapshots.switched(ready.number)
+        self.snapshots.on_installed(ready.number)
         self.vitals.installed_snapshots += 1
         index = request.snapshot.last_included_index
-        self.events.say(
+        self.events.emit(
             "snapshot",
             f"was behind the log of {request.sender}: has the state as of entry {index} now",
             last_included_index=index,
@@ -582,7 +586,7 @@ class Node:
         """Take in another member's message. Raises InvalidMessage for what none may say."""
         if self._dead or self.space.is_exhausted:
             return  # an answer may be a promise, and none could be kept
-        self.vitals.round_trips.heard(message)
+        self.vitals.round_trips.received(message)
         try:
             # First what passed until then: it must not count for what begins with this message.
             self.catch_up_with_time()

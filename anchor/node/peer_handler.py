@@ -14,25 +14,25 @@ if TYPE_CHECKING:
     from anchor.node.node import Node
     from anchor.raft import Message
     from anchor.transport import (
+        AdminRequest,
+        AdminResponse,
         CompareDigest,
         ForwardRequest,
         ForwardResponse,
         Identification,
         JoinRequest,
         JoinResponse,
-        OrderRequest,
-        OrderResponse,
         RemoveRequest,
         RemoveResponse,
     )
 
 
-class Listener:
+class PeerHandler:
     """The node's ``transport.TransportHandler``."""
 
     _node: Node
 
-    def serve(self, node: Node) -> None:
+    def attach(self, node: Node) -> None:
         """Dispatch to this node from now on."""
         self._node = node
 
@@ -46,15 +46,15 @@ class Listener:
         """Handle writes or a read-index request from a node that considers this one the leader."""
         if request.lease:
             self._node.catch_up_with_time()
-        self._node.forwarding.asked(request, reply)
+        self._node.forwarding.on_request(request, reply)
         self._node.wake()
 
     def on_forward_response(self, leader_id: str, response: ForwardResponse) -> None:
-        self._node.forwarding.answered(leader_id, response)
+        self._node.forwarding.on_response(leader_id, response)
         self._node.wake()
 
     def on_forward_broken(self, leader_id: str) -> None:
-        self._node.forwarding.broken(leader_id)
+        self._node.forwarding.on_stream_broken(leader_id)
         self._node.wake()
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
@@ -63,13 +63,13 @@ class Listener:
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
         return self._node.membership.on_remove(request, timeout_seconds)
 
-    def on_order(self, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
-        return self._node.membership.on_order(request, timeout_seconds)
+    def on_admin_request(self, request: AdminRequest, timeout_seconds: float) -> AdminResponse:
+        return self._node.membership.on_admin_request(request, timeout_seconds)
 
     def on_identify(self, incarnation: int) -> Identification:
         """Return this node's identity and what it has recorded about the requester's log."""
         return self._node.membership.identification(incarnation)
 
-    def on_compare_digest(self, question: CompareDigest) -> bytes | None:
+    def on_compare_digest(self, request: CompareDigest) -> bytes | None:
         """Return the state digest at an index to the leader, or stop if the majority's differs."""
-        return self._node.membership.digests.asked(question)
+        return self._node.membership.corruption_check.on_request(request)

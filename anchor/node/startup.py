@@ -16,16 +16,16 @@ from anchor.node.backups.options import BackupOptions
 from anchor.node.bootstrap import stale_directory
 from anchor.node.bootstrap.expect import cluster_id_of
 from anchor.node.bootstrap.join import JoinOptions
-from anchor.node.dependencies import Parts
+from anchor.node.dependencies import NodeDependencies
 from anchor.node.events import Events
-from anchor.node.membership.protocol_version import why_too_old
+from anchor.node.membership.protocol_version import unsupported_protocol_message
 from anchor.node.monitoring.timing import TimedMachine
 from anchor.node.node import TICKS_PER_HEARTBEAT, Fatal, Node
-from anchor.node.peer_handler import Listener
+from anchor.node.peer_handler import PeerHandler
 from anchor.node.snapshots.compaction import Thresholds
-from anchor.node.snapshots.receiving import SnapshotReceptions
+from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.raft import Member, Options, Raft
-from anchor.replica.auto_compaction import REVISIONS_KEPT
+from anchor.replica.auto_compaction import MIN_REVISIONS_KEPT
 from anchor.storage import DataDirectory, StorageError
 from anchor.storage.recovery import configuration_in_force
 from anchor.system import allocator
@@ -35,14 +35,14 @@ if TYPE_CHECKING:
     from anchor.security.credentials import Credentials
     from anchor.settings import Settings
     from anchor.transport import Identification
-    from anchor.transport.mtls import Encryption
+    from anchor.transport.mtls import PeerTls
 
 # The leader lease as a share of the election timeout. The rest allows for clock drift.
 LEASE_SHARE = 0.8
 # The node yields after applying this much, which takes a few milliseconds.
 MAX_APPLIED_BYTES = 128 << 10
 # This many applied entries share one write to the state database.
-ENTRIES_A_WRITE = 32
+ENTRIES_PER_STATE_WRITE = 32
 
 
 def open_node(
@@ -61,71 +61,69 @@ def open_node(
     hub.NOT_ERROR = (*hub.NOT_ERROR, StorageError)
     directory = DataDirectory.open(settings.directory, settings.node_id)
     try:
-        encryption = _encryption(settings, credentials)
-        answers = _ask_others(directory, settings, encryption)
-        return _build(settings, directory, answers, encryption, fatal, version)
+        tls = _peer_tls(settings, credentials)
+        identifications = _identify_peers(directory, settings, tls)
+        return _build(settings, directory, identifications, tls, fatal, version)
     except BaseException:
         directory.close()
         raise
 
 
-def _encryption(settings: Settings, credentials: Credentials | None) -> Encryption | None:
+def _peer_tls(settings: Settings, credentials: Credentials | None) -> PeerTls | None:
     if credentials is None:
         return None
-    from anchor.transport.mtls import Encryption  # noqa: PLC0415 - importing ssl is slow
+    from anchor.transport.mtls import PeerTls  # noqa: PLC0415 - importing ssl is slow
 
-    return Encryption(credentials, is_permissive=settings.is_permissive)
+    return PeerTls(credentials, is_permissive=settings.is_permissive)
 
 
-def _ask_others(
-    directory: DataDirectory, settings: Settings, encryption: Encryption | None
+def _identify_peers(
+    directory: DataDirectory, settings: Settings, tls: PeerTls | None
 ) -> list[Identification]:
     """Identify the peers. Raises StorageError if they show that this directory was rolled back."""
     identity = directory.identity
-    local = LocalMember(identity.node_id, identity.incarnation, identity.cluster_id, encryption)
-    asker = Transport(local, settings.bind_address, Listener())  # outbound only
+    local = LocalMember(identity.node_id, identity.incarnation, identity.cluster_id, tls)
+    transport = Transport(local, settings.bind_address, PeerHandler())  # outbound only
     try:
-        return stale_directory.check(directory, settings, asker.identify)
+        return stale_directory.check_directory(directory, settings, transport.identify)
     finally:
-        asker.stop(0)
+        transport.stop(0)
 
 
 def _build(  # noqa: PLR0913, PLR0917 - has a single caller
     settings: Settings,
     directory: DataDirectory,
-    answers: list[Identification],
-    encryption: Encryption | None,
+    identifications: list[Identification],
+    tls: PeerTls | None,
     fatal: Fatal,
     version: str,
 ) -> Node:
     events = Events()
-    if encryption is not None:
-        encryption.say = partial(events.say, "refusal", level=logging.WARNING)
-    itself = Member(
+    if tls is not None:
+        tls.warn = partial(events.emit, "refusal", level=logging.WARNING)
+    local_member = Member(
         settings.node_id,
         settings.address,
         settings.http_address,
         directory.identity.incarnation,
     )
     if directory.is_new and directory.log.last_index():
-        _finish_founding(directory, events)
-    machine = TimedMachine(directory.state, ENTRIES_A_WRITE)
+        _resume_bootstrap(directory, events)
+    machine = TimedMachine(directory.state, ENTRIES_PER_STATE_WRITE)
     raft = Raft(
         settings.node_id,
         directory.log,
-        _options(settings),
+        _raft_options(settings),
         random.Random(secrets.randbits(64)),  # noqa: S311 - election jitter is not security-relevant
         applied_index=machine.applied_index,
-        incarnation=itself.incarnation,
+        incarnation=local_member.incarnation,
     )
-    if (why := why_too_old(raft.configuration)) is not None:
-        raise StorageError(why)
-    handler = Listener()
-    receptions = SnapshotReceptions(directory)
+    if (reason := unsupported_protocol_message(raft.configuration)) is not None:
+        raise StorageError(reason)
+    handler = PeerHandler()
+    receptions = SnapshotInbox(directory)
     transport = Transport(
-        LocalMember(
-            settings.node_id, itself.incarnation, directory.identity.cluster_id, encryption
-        ),
+        LocalMember(settings.node_id, local_member.incarnation, directory.identity.cluster_id, tls),
         settings.bind_address,
         handler,
         TransportOptions(
@@ -134,50 +132,50 @@ def _build(  # noqa: PLR0913, PLR0917 - has a single caller
         ),
         snapshot_receiver=receptions,
     )
-    parts = Parts(
+    dependencies = NodeDependencies(
         directory=directory,
         raft=raft,
         machine=machine,
         transport=transport,
-        itself=itself,
+        local_member=local_member,
         origin=1 + secrets.randbelow(2**64 - 1),  # 0 means no origin
         peers=settings.peers,
         tick_seconds=settings.heartbeat_ms / TICKS_PER_HEARTBEAT / 1000,
         election_timeout_seconds=settings.election_timeout_ms / 1000,
         version=version,
-        joining=_joining(settings),
+        join_options=_join_options(settings),
         receptions=receptions,
         events=events,
         thresholds=Thresholds(settings.snapshot_entries, settings.snapshot_bytes),
         snapshot_rate=settings.snapshot_rate,
         quota_bytes=settings.quota_bytes,
-        history=Compact(0, settings.history_ms, REVISIONS_KEPT, settings.history_bytes),
+        history=Compact(0, settings.history_ms, MIN_REVISIONS_KEPT, settings.history_bytes),
         remove_dead_after_seconds=settings.remove_dead_after_ms / 1000,
-        stays_at_protocol=settings.stay_at_protocol,
-        backups=BackupOptions.of(settings),
+        max_protocol=settings.stay_at_protocol,
+        backups=BackupOptions.from_settings(settings),
     )
-    node = Node(parts, fatal)
-    node.membership.alone.heard(answers)
-    handler.serve(node)
+    node = Node(dependencies, fatal)
+    node.membership.single_node.check_peers(identifications)
+    handler.attach(node)
     transport.start()
     node.start()
     return node
 
 
-def _joining(settings: Settings) -> JoinOptions:
+def _join_options(settings: Settings) -> JoinOptions:
     return JoinOptions(
         settings.learner, settings.replace, settings.bootstrap_expect, settings.replace_lost
     )
 
 
-def _finish_founding(directory: DataDirectory, events: Events) -> None:
+def _resume_bootstrap(directory: DataDirectory, events: Events) -> None:
     """Complete a bootstrap that was interrupted: see :mod:`anchor.node.bootstrap.expect`."""
     cluster_id = cluster_id_of(configuration_in_force(directory.log)[0])
     directory.set_cluster_id(cluster_id)
-    events.say("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")
+    events.emit("membership", f"resumed the interrupted bootstrap of cluster {cluster_id}")
 
 
-def _options(settings: Settings) -> Options:
+def _raft_options(settings: Settings) -> Options:
     election_timeout_ticks = max(
         2, settings.election_timeout_ms * TICKS_PER_HEARTBEAT // settings.heartbeat_ms
     )

@@ -22,56 +22,56 @@ if TYPE_CHECKING:
 class Signal:
     """An auto-resetting event for a single waiting greenlet."""
 
-    __slots__ = ("_parked", "_raised")
+    __slots__ = ("_is_set", "_parked")
 
     def __init__(self) -> None:
-        self._raised = False
+        self._is_set = False
         self._parked: greenlet | None = None
 
     def set(self) -> None:
         """Wake the waiting greenlet soon. The caller continues without switching."""
-        if self._raised:
+        if self._is_set:
             return
-        self._raised = True
+        self._is_set = True
         if self._parked is not None:
             get_hub().loop.run_callback(self._resume)
 
     def wait(self) -> None:
         """Block until the signal is set, then clear it."""
-        while not self._raised:
+        while not self._is_set:
             self._parked = getcurrent()
             try:
                 get_hub().switch()
             finally:
                 self._parked = None
-        self._raised = False
+        self._is_set = False
 
     def _resume(self) -> None:
         if self._parked is not None:
             self._parked.switch()
 
 
-class Alarm:
+class Timer:
     """Calls ``callback`` once, ``seconds`` after ``set``.
 
     Setting it while it runs has no effect.
     """
 
-    __slots__ = ("_ring", "_timer")
+    __slots__ = ("_callback", "_timer")
 
-    def __init__(self, seconds: float, ring: Callable[[], None]) -> None:
-        self._ring = ring
+    def __init__(self, seconds: float, callback: Callable[[], None]) -> None:
+        self._callback = callback
         self._timer: Any = get_hub().loop.timer(seconds, seconds)
 
     def set(self) -> None:
         """Start the timer unless it is running."""
         if not self._timer.active:
             # Not ``start``: a timer that has fired before would fire immediately.
-            self._timer.again(self._rang)
+            self._timer.again(self._fire)
 
-    def _rang(self) -> None:
+    def _fire(self) -> None:
         self._timer.stop()
-        self._ring()
+        self._callback()
 
 
 class Waiter:

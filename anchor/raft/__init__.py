@@ -93,19 +93,19 @@ Ongaro, *Consensus: Bridging Theory and Practice* ("thesis").
 from __future__ import annotations
 
 from anchor.raft.configuration import Configuration, Member
-from anchor.raft.entry import Entry, EntryKind, first_that_fit
+from anchor.raft.entry import Entry, EntryKind, limit_size
 from anchor.raft.errors import (
     ChangeInProgress,
     Compacted,
     InvalidConfiguration,
     InvalidMessage,
     LogError,
-    NoRoom,
+    NoSpace,
     NotLeader,
     NotReady,
     Overloaded,
     RaftError,
-    Refused,
+    RejectedError,
     TransferInProgress,
     Unavailable,
     UnknownMember,
@@ -122,20 +122,21 @@ from anchor.raft.interface import (
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    FreeSpace,
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
     RequestVote,
     RequestVoteResponse,
-    Room,
     SnapshotMetadata,
     TimeoutNow,
 )
-from anchor.raft.peer_acks import Remembered
+from anchor.raft.peer_acks import AckedState
 from anchor.raft.progress import Progress, ProgressState
 from anchor.raft.raft import Raft
 
 __all__ = [
+    "AckedState",
     "AppendEntries",
     "AppendEntriesResponse",
     "ChangeInProgress",
@@ -143,6 +144,7 @@ __all__ = [
     "Configuration",
     "Entry",
     "EntryKind",
+    "FreeSpace",
     "HardState",
     "InstallSnapshot",
     "InstallSnapshotResponse",
@@ -152,7 +154,7 @@ __all__ = [
     "LogStorage",
     "Member",
     "Message",
-    "NoRoom",
+    "NoSpace",
     "NotLeader",
     "NotReady",
     "Options",
@@ -164,16 +166,14 @@ __all__ = [
     "RaftError",
     "ReadState",
     "Ready",
-    "Refused",
-    "Remembered",
+    "RejectedError",
     "RequestVote",
     "RequestVoteResponse",
     "Role",
-    "Room",
     "SnapshotMetadata",
     "TimeoutNow",
     "TransferInProgress",
     "Unavailable",
     "UnknownMember",
-    "first_that_fit",
+    "limit_size",
 ]

@@ -8,17 +8,17 @@ if TYPE_CHECKING:
     from anchor.raft.configuration import Configuration
 
 
-class Candidacy:
+class VoteTally:
     """Records which voters have granted or rejected a vote request."""
 
     def __init__(self) -> None:
         self._granted: set[str] = set()
-        self._refused: set[str] = set()
+        self._rejected: set[str] = set()
 
-    def count(self, voter: str, *, granted: bool) -> None:
+    def record(self, voter: str, *, granted: bool) -> None:
         """Record a voter's response. Only its first response counts."""
-        if voter not in self._granted and voter not in self._refused:
-            (self._granted if granted else self._refused).add(voter)
+        if voter not in self._granted and voter not in self._rejected:
+            (self._granted if granted else self._rejected).add(voter)
 
     def is_won(self, configuration: Configuration) -> bool:
         """Return whether a quorum has granted its vote."""
@@ -27,5 +27,5 @@ class Candidacy:
     def is_lost(self, configuration: Configuration) -> bool:
         """Return whether so many voters have rejected the request that no quorum is possible."""
         return not configuration.is_quorum(
-            (configuration.voters | configuration.voters_outgoing) - self._refused
+            (configuration.voters | configuration.voters_outgoing) - self._rejected
         )

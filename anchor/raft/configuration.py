@@ -62,7 +62,7 @@ class Configuration:
         """Return whether the member is an incoming or outgoing voter."""
         return member_id in self.voters or member_id in self.voters_outgoing
 
-    def has_disk(self, member_id: str, incarnation: int) -> bool:
+    def has_incarnation(self, member_id: str, incarnation: int) -> bool:
         """Return whether the member is listed with this incarnation; 0 matches any incarnation."""
         known = self.members.get(member_id)
         return known is not None and (not incarnation or known.incarnation in {0, incarnation})
@@ -71,23 +71,23 @@ class Configuration:
         """Return whether these members are a majority (of both voter sets, if joint)."""
         return all(
             sum(voter in member_ids for voter in voters) > len(voters) // 2
-            for voters in self._majorities()
+            for voters in self._voter_sets()
         )
 
     def quorum_value(self, value_of: Callable[[str], int]) -> int:
         """Return the highest value that a quorum has reached, such as a match index."""
-        first, *others = self._majorities()
-        value = _value_of_majority(first, value_of)
+        first, *others = self._voter_sets()
+        value = _majority_value(first, value_of)
         for voters in others:
-            value = min(value, _value_of_majority(voters, value_of))
+            value = min(value, _majority_value(voters, value_of))
         return value
 
-    def _majorities(self) -> tuple[frozenset[str], ...]:
+    def _voter_sets(self) -> tuple[frozenset[str], ...]:
         if self.voters_outgoing:
             return (self.voters, self.voters_outgoing)
         return (self.voters,)
 
-    def towards(self, target: Configuration) -> Configuration:
+    def next_towards(self, target: Configuration) -> Configuration:
         """Return the next configuration on the way to ``target``.
 
         If at most one voter changes, that is the target itself, because any two majorities then
@@ -100,21 +100,21 @@ class Configuration:
             raise InvalidConfiguration("the target must not be a joint configuration")
         if len(self.voters ^ target.voters) <= 1:
             return target
-        staying = target.members.keys() | self.voters
+        remaining = target.members.keys() | self.voters
         members = {**self.members, **target.members}
         return replace(
             target,
             # Outgoing voters stay until C_new; removed learners leave immediately.
-            members={i: member for i, member in members.items() if i in staying},
+            members={i: member for i, member in members.items() if i in remaining},
             voters_outgoing=self.voters,
         )
 
-    def after_joint(self) -> Configuration:
+    def leave_joint(self) -> Configuration:
         """Return C_new for this joint configuration, without members that were only outgoing."""
-        staying = self.voters | self.learners
+        remaining = self.voters | self.learners
         return replace(
             self,
-            members={i: member for i, member in self.members.items() if i in staying},
+            members={i: member for i, member in self.members.items() if i in remaining},
             voters_outgoing=frozenset(),
         )
 
@@ -160,13 +160,13 @@ class Configuration:
             version = content["format_version"]
             if version != FORMAT_VERSION:
                 raise ValueError(f"unsupported configuration format {version}")
-            members = [_member(fields) for fields in content["members"]]
+            members = [_parse_member(fields) for fields in content["members"]]
             configuration = cls(
                 members={member.id: member for member in members},
-                voters=_ids(content["voters"]),
-                voters_outgoing=_ids(content["voters_outgoing"]),
-                learners=_ids(content["learners"]),
-                protocol_version=_version(content.get("protocol_version", 1)),
+                voters=_parse_ids(content["voters"]),
+                voters_outgoing=_parse_ids(content["voters_outgoing"]),
+                learners=_parse_ids(content["learners"]),
+                protocol_version=_parse_version(content.get("protocol_version", 1)),
             )
             configuration.validate()
         except (KeyError, TypeError, RecursionError, InvalidConfiguration) as error:
@@ -174,12 +174,12 @@ class Configuration:
         return configuration
 
 
-def _value_of_majority(voters: frozenset[str], value_of: Callable[[str], int]) -> int:
+def _majority_value(voters: frozenset[str], value_of: Callable[[str], int]) -> int:
     # In ascending order, the lower median and all values after it form a majority.
     return sorted(map(value_of, voters))[(len(voters) - 1) // 2]
 
 
-def _member(fields: dict[str, object]) -> Member:
+def _parse_member(fields: dict[str, object]) -> Member:
     member = Member(**fields)  # type: ignore[arg-type]  # checked on the next lines
     for name, kind in (("id", str), ("address", str), ("http_address", str), ("promote", bool)):
         if type(getattr(member, name)) is not kind:
@@ -191,19 +191,19 @@ def _member(fields: dict[str, object]) -> Member:
     return member
 
 
-def _ids(ids: object) -> frozenset[str]:
+def _parse_ids(ids: object) -> frozenset[str]:
     if not isinstance(ids, list) or not all(type(each) is str for each in ids):
         raise TypeError("IDs must be a list of strings")
     return frozenset(str(each) for each in ids)
 
 
-def _version(version: object) -> int:
+def _parse_version(version: object) -> int:
     if type(version) is not int or version < 1:
         raise TypeError("protocol_version must be a positive integer")
     return version
 
 
-class Configurations:
+class ConfigurationHistory:
     """The configurations in the log, from the newest committed one onwards.
 
     If the latest one is truncated, its predecessor takes effect again.
@@ -213,12 +213,12 @@ class Configurations:
         self._by_index: list[tuple[int, Configuration]] = [(base_index, base)]
 
     @property
-    def in_force(self) -> Configuration:
+    def latest(self) -> Configuration:
         """The newest configuration in the log, committed or not."""
         return self._by_index[-1][1]
 
     @property
-    def in_force_index(self) -> int:
+    def latest_index(self) -> int:
         """The log index of the latest configuration."""
         return self._by_index[-1][0]
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.raft.candidacy import Candidacy
+from anchor.raft.candidacy import VoteTally
 from anchor.raft.interface import Role
-from anchor.raft.messages import RequestVote, RequestVoteResponse, Room, TimeoutNow
+from anchor.raft.messages import FreeSpace, RequestVote, RequestVoteResponse, TimeoutNow
 
 if TYPE_CHECKING:
     import random
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from anchor.raft.raft import Raft
 
 
-_FOR_EVER = 1 << 40  # ticks
+_NEVER = 1 << 40  # ticks
 
 
 class Elections:
@@ -28,7 +28,7 @@ class Elections:
         self._core = core
         self._options = core.options
         self._rng = rng
-        self._candidacy = Candidacy()
+        self._tally = VoteTally()
         self._elapsed_ticks = 0
         self._timeout_ticks = 0
         self.start_timer()
@@ -45,23 +45,23 @@ class Elections:
 
         A member without disk space for commands waits twice as long, so that others campaign first.
         """
-        least = self._options.election_timeout_ticks
-        if self._core.room <= Room.VOTES:
-            least *= 2
+        min_ticks = self._options.election_timeout_ticks
+        if self._core.free_space <= FreeSpace.VOTES_ONLY:
+            min_ticks *= 2
         self._elapsed_ticks = 0
         # This runs for every message from the leader, and ``randrange`` would dominate its cost.
-        self._timeout_ticks = least + int(least * self._rng.random())
+        self._timeout_ticks = min_ticks + int(min_ticks * self._rng.random())
 
-    def heard_leader(self) -> None:
+    def on_leader_contact(self) -> None:
         """Restart the election timer and withhold votes for one election timeout."""
         self.start_timer()
         self._withholding_ticks = self._options.election_timeout_ticks
 
     @property
-    def patience_ticks(self) -> int:
+    def ticks_until_election(self) -> int:
         """The ticks until this member campaigns, unless a message arrives first."""
-        is_leading = self._core.role is Role.LEADER
-        return _FOR_EVER if is_leading else self._timeout_ticks - self._elapsed_ticks
+        is_leader = self._core.role is Role.LEADER
+        return _NEVER if is_leader else self._timeout_ticks - self._elapsed_ticks
 
     def tick(self) -> None:
         """Advance the timers by one tick, and campaign on an election timeout."""
@@ -77,14 +77,14 @@ class Elections:
                 core.become_follower(core.term, None)
             self.campaign()
 
-    def _hasten_next(self) -> None:
+    def _shorten_timeout(self) -> None:
         """Shorten the election timeout after a rejected vote, which suggests a split vote.
 
         Waiting a full timeout would double the time without a leader. If another candidate does
         win, its heartbeat arrives first, or the pre-vote fails without disrupting it.
         """
-        soon = self._elapsed_ticks + self._rng.randrange(self._options.election_timeout_ticks)
-        self._timeout_ticks = min(self._timeout_ticks, soon)
+        shortened = self._elapsed_ticks + self._rng.randrange(self._options.election_timeout_ticks)
+        self._timeout_ticks = min(self._timeout_ticks, shortened)
 
     # ----------------------------------------------------------------- campaigning
 
@@ -95,7 +95,7 @@ class Elections:
         if core.role is Role.LEADER or not self._may_campaign():
             return
         if not self._withholding_ticks or core.configuration.is_quorum({core.id}):
-            self._ask_for_pre_votes()
+            self._start_pre_vote()
 
     def _may_campaign(self) -> bool:
         """Return whether this member is eligible to become leader.
@@ -106,28 +106,28 @@ class Elections:
         requests to it.
         """
         core = self._core
-        if core.is_told_removed or core.room is Room.NOTHING or not core.is_reachable:
+        if core.is_marked_removed or core.free_space is FreeSpace.NONE or not core.is_reachable:
             return False
         if core.has_vote_in(core.configuration):
             return True
         is_pending = core.configuration_index > core.log.commit_index
         return is_pending and core.has_vote_in(core.committed_configuration)
 
-    def _ask_for_pre_votes(self) -> None:
+    def _start_pre_vote(self) -> None:
         core = self._core
         core.become_pre_candidate()
-        self._candidacy = Candidacy()
+        self._tally = VoteTally()
         self._count_vote(core.id, granted=True)
         if core.role is Role.PRE_CANDIDATE:
             self._request_votes(core.term + 1, pre_vote=True)
 
-    def _ask_for_votes(self, *, leadership_transfer: bool = False) -> None:
+    def _start_election(self, *, leadership_transfer: bool = False) -> None:
         core = self._core
         core.become_candidate()
-        self._candidacy = Candidacy()
+        self._tally = VoteTally()
         self.start_timer()
         # The candidate's own vote counts only once it is durable, like any other.
-        core.promise(RequestVoteResponse(core.term, core.id, core.id, vote_granted=True))
+        core.send_after_persist(RequestVoteResponse(core.term, core.id, core.id, vote_granted=True))
         self._request_votes(core.term, pre_vote=False, leadership_transfer=leadership_transfer)
 
     def _request_votes(
@@ -138,9 +138,9 @@ class Elections:
         # A candidate requests votes only after its term and vote are durable. Otherwise it could
         # win, crash, win the same term again and write two different entries at one index. A
         # pre-vote changes no state, so it is sent immediately.
-        hand_out = core.send if pre_vote else core.promise
+        send = core.send if pre_vote else core.send_after_persist
         for voter in sorted((configuration.voters | configuration.voters_outgoing) - {core.id}):
-            hand_out(
+            send(
                 RequestVote(
                     term,
                     core.id,
@@ -164,7 +164,7 @@ class Elections:
         """
         core = self._core
         if not message.pre_vote:
-            core.memory.promised(message.incarnation, term=message.term)
+            core.peer_acks.record(message.incarnation, term=message.term)
         withholds = self._withholding_ticks > 0 or core.role is Role.LEADER
         if withholds and not message.leadership_transfer:
             return  # §6, thesis §4.2.3: do not disrupt a working leader or raise the term
@@ -176,13 +176,13 @@ class Elections:
             granted = up_to_date and message.term > core.term
             term = message.term if granted else core.term
         else:
-            free = core.voted_for in {None, message.sender}
-            granted = up_to_date and message.term == core.term and free
+            can_vote = core.voted_for in {None, message.sender}
+            granted = up_to_date and message.term == core.term and can_vote
             term = core.term
         if granted and not message.pre_vote:
             core.vote_for(message.sender)
             self.start_timer()
-        core.promise(
+        core.send_after_persist(
             RequestVoteResponse(
                 term, core.id, message.sender, granted, message.pre_vote, core.incarnation
             )
@@ -192,30 +192,30 @@ class Elections:
         """Count a response if it belongs to the current election or pre-vote (§5.2)."""
         core = self._core
         if not message.pre_vote:
-            core.memory.promised(message.incarnation, term=message.term)
+            core.peer_acks.record(message.incarnation, term=message.term)
         granted_pre_vote = message.pre_vote and message.vote_granted
         if message.term > core.term and not granted_pre_vote:
             core.become_follower(message.term, None)
             return
         if message.pre_vote:
-            asked_term = core.term + 1 if message.vote_granted else core.term
-            expected = core.role is Role.PRE_CANDIDATE and message.term == asked_term
+            expected_term = core.term + 1 if message.vote_granted else core.term
+            expected = core.role is Role.PRE_CANDIDATE and message.term == expected_term
         else:
             expected = core.role is Role.CANDIDATE and message.term == core.term
         if expected:
             if core.role is Role.CANDIDATE and not message.vote_granted:
-                self._hasten_next()
+                self._shorten_timeout()
             self._count_vote(message.sender, granted=message.vote_granted)
 
     def _count_vote(self, voter: str, *, granted: bool) -> None:
         core = self._core
-        self._candidacy.count(voter, granted=granted)
-        if self._candidacy.is_won(core.configuration):
+        self._tally.record(voter, granted=granted)
+        if self._tally.is_won(core.configuration):
             if core.role is Role.PRE_CANDIDATE:
-                self._ask_for_votes()
+                self._start_election()
             else:
                 core.become_leader()
-        elif self._candidacy.is_lost(core.configuration):
+        elif self._tally.is_lost(core.configuration):
             core.become_follower(core.term, None)
 
     def on_timeout_now(self, message: TimeoutNow) -> None:
@@ -226,4 +226,4 @@ class Elections:
         if message.term > core.term:
             core.become_follower(message.term, message.sender)
         if self._may_campaign():
-            self._ask_for_votes(leadership_transfer=True)
+            self._start_election(leadership_transfer=True)

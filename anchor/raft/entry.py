@@ -66,13 +66,13 @@ def size_of(entries: Sequence[Entry]) -> int:
     return size_bytes
 
 
-def first_that_fit(entries: Iterable[Entry], max_bytes: int) -> list[Entry]:
+def limit_size(entries: Iterable[Entry], max_bytes: int) -> list[Entry]:
     """Return the longest prefix that fits in ``max_bytes``, but at least one entry if any."""
-    found: list[Entry] = []
+    selected: list[Entry] = []
     size_bytes = 0
     for entry in entries:
         size_bytes += entry.size_bytes
-        if found and size_bytes > max_bytes:
+        if selected and size_bytes > max_bytes:
             break
-        found.append(entry)
-    return found
+        selected.append(entry)
+    return selected

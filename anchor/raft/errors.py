@@ -11,11 +11,11 @@ class InvalidMessage(RaftError):  # noqa: N818 - named like the other errors her
     """``step`` received a message that no correct member sends. The state is unchanged."""
 
 
-class Refused(RaftError):  # noqa: N818
+class RejectedError(RaftError):  # noqa: N818
     """A request was rejected. The state is unchanged."""
 
 
-class NotLeader(Refused):
+class NotLeader(RejectedError):
     """This member is not the leader. ``leader_id`` is the last known leader, if any."""
 
     def __init__(self, leader_id: str | None = None) -> None:
@@ -23,35 +23,35 @@ class NotLeader(Refused):
         self.leader_id = leader_id
 
 
-class TransferInProgress(Refused):
+class TransferInProgress(RejectedError):
     """A leadership transfer is in progress. Retry with the new leader."""
 
 
-class Overloaded(Refused):
+class Overloaded(RejectedError):
     """The size of the uncommitted entries has reached its limit."""
 
 
-class NoRoom(Refused):
+class NoSpace(RejectedError):
     """This member (if ``is_local``) or too many members lack the disk space for the entry."""
 
-    def __init__(self, message: str, *, own: bool = False) -> None:
+    def __init__(self, message: str, *, is_local: bool = False) -> None:
         super().__init__(message)
-        self.own = own
+        self.is_local = is_local
 
 
-class ChangeInProgress(Refused):
+class ChangeInProgress(RejectedError):
     """The previous membership change is not complete (thesis §4.1)."""
 
 
-class NotReady(Refused):
+class NotReady(RejectedError):
     """The request is premature, for example before a new leader has committed in its term."""
 
 
-class InvalidConfiguration(Refused):
+class InvalidConfiguration(RejectedError):
     """The configuration is inconsistent or has no voters."""
 
 
-class UnknownMember(Refused):
+class UnknownMember(RejectedError):
     """The member does not exist or is not eligible for this operation."""
 
 

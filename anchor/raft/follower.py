@@ -11,9 +11,9 @@ from anchor.raft.interface import Role
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    FreeSpace,
     InstallSnapshot,
     InstallSnapshotResponse,
-    Room,
 )
 
 if TYPE_CHECKING:
@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
     from anchor.raft.raft import Raft
 
-NO_ROOM_PROTOCOL = 2  # the first version whose responses can report a full disk
+NO_SPACE_PROTOCOL = 2  # the first version whose responses can report a full disk
 
 
-class Following:
+class Follower:
     """Handles messages from the leader. All state belongs to :class:`Raft`."""
 
     def __init__(self, core: Raft) -> None:
@@ -37,21 +37,23 @@ class Following:
         """Handle AppendEntries (Figure 2)."""
         core = self._core
         if message.term < core.term:
-            self._refuse_append(message, 0, 0)
+            self._reject_append(message, 0, 0)
             return
         self._check_against_committed(message)
         core.follow(message)
-        has_room = core.room > Room.VOTES
+        has_space = core.free_space > FreeSpace.VOTES_ONLY
         # The latest configuration suffices even if uncommitted: all members confirmed the version
         # before it was proposed, and after a restart the commit index may depend on this response.
-        if not has_room and core.configuration.protocol_version < NO_ROOM_PROTOCOL:
+        if not has_space and core.configuration.protocol_version < NO_SPACE_PROTOCOL:
             return  # an older leader would keep sending entries after any response
         prev = message.prev_log_index
         if prev > self._log.commit_index and not self._log.matches(prev, message.prev_log_term):
-            hint = self._log.last_not_after(min(prev, self._log.last_index), message.prev_log_term)
-            self._refuse_append(message, hint, self._term_or_zero(hint))
+            hint = self._log.find_conflict_by_term(
+                min(prev, self._log.last_index), message.prev_log_term
+            )
+            self._reject_append(message, hint, self._term_or_zero(hint))
             return
-        entries = message.entries if has_room else self._that_fit(message.entries)
+        entries = message.entries if has_space else self._without_new_commands(message.entries)
         self._append_from_leader(entries)
         last_new_index = entries[-1].index if entries else prev
         if message.commit_index > self._log.commit_index:
@@ -83,7 +85,7 @@ class Following:
         except LogError:
             return 0
 
-    def _that_fit(self, entries: Sequence[Entry]) -> Sequence[Entry]:
+    def _without_new_commands(self, entries: Sequence[Entry]) -> Sequence[Entry]:
         """Return the entries to accept when the disk is full: all before the first new command."""
         if not entries:
             return entries
@@ -103,13 +105,13 @@ class Following:
         position = self._log.first_conflict(entries)
         if position is None:
             return
-        fresh = entries[position:]
-        if fresh[0].index <= self._log.last_index:
-            self._core.truncate(fresh[0].index)
-        self._log.append(fresh)
-        for entry in fresh:
+        new_entries = entries[position:]
+        if new_entries[0].index <= self._log.last_index:
+            self._core.truncate(new_entries[0].index)
+        self._log.append(new_entries)
+        for entry in new_entries:
             if entry.kind is EntryKind.CONFIGURATION:
-                self._core.put_into_force(entry.index, Configuration.decode(entry.payload))
+                self._core.activate_configuration(entry.index, Configuration.decode(entry.payload))
 
     def _acknowledge(self, message: AppendEntries, match_index: int) -> None:
         """Send a success response once the acknowledged entries are durable (Figure 2).
@@ -118,13 +120,13 @@ class Following:
         Otherwise a slow disk would look like a dead member.
         """
         core = self._core
-        hand_out = core.promise
+        send = core.send_after_persist
         if not message.entries and core.durable_term == core.term:
-            hand_out = core.send
+            send = core.send
             match_index = min(match_index, self._log.persisted_index)
         if self._log.acknowledgement_limit is not None:
             match_index = min(match_index, self._log.acknowledgement_limit)
-        hand_out(
+        send(
             AppendEntriesResponse(
                 core.term,
                 core.id,
@@ -136,19 +138,19 @@ class Following:
                 conflict_term=0,
                 read_round=message.read_round,
                 epoch=message.epoch,
-                room=core.room,
+                free_space=core.free_space,
                 eager=core.is_eager,
             )
         )
 
-    def _refuse_append(
+    def _reject_append(
         self, message: AppendEntries, conflict_index: int, conflict_term: int
     ) -> None:
         core = self._core
         # Epochs and read rounds restart in each term. If they were echoed from an old term, the
         # leader could mistake this for a response to a current message.
-        is_present = message.term == core.term
-        core.promise(
+        is_current_term = message.term == core.term
+        core.send_after_persist(
             AppendEntriesResponse(
                 core.term,
                 core.id,
@@ -158,8 +160,8 @@ class Following:
                 rejected_index=message.prev_log_index,
                 conflict_index=conflict_index,
                 conflict_term=conflict_term,
-                read_round=message.read_round if is_present else 0,
-                epoch=message.epoch if is_present else 0,
+                read_round=message.read_round if is_current_term else 0,
+                epoch=message.epoch if is_current_term else 0,
             )
         )
 
@@ -169,7 +171,7 @@ class Following:
         """Decide whether to install a snapshot whose files the caller has received (§7)."""
         core = self._core
         if message.term < core.term:
-            self._answer_snapshot(message, success=False, match_index=0)
+            self._respond_to_snapshot(message, success=False, match_index=0)
             return
         if core.role is Role.LEADER and message.term == core.term:
             raise InvalidMessage(f"{message.sender} claims to lead term {core.term} too")
@@ -177,19 +179,19 @@ class Following:
         snapshot = message.snapshot
         index = snapshot.last_included_index
         if index <= self._log.commit_index:
-            self._answer_snapshot(message, success=True, match_index=self._log.commit_index)
+            self._respond_to_snapshot(message, success=True, match_index=self._log.commit_index)
         elif self._log.matches(index, snapshot.last_included_term):
             core.commit_to(index)  # the log already contains the snapshot's entries
-            self._answer_snapshot(message, success=True, match_index=index)
+            self._respond_to_snapshot(message, success=True, match_index=index)
         else:
-            core.install(message)
-            self._answer_snapshot(message, success=True, match_index=index)
+            core.install_snapshot(message)
+            self._respond_to_snapshot(message, success=True, match_index=index)
 
-    def _answer_snapshot(
+    def _respond_to_snapshot(
         self, message: InstallSnapshot, *, success: bool, match_index: int
     ) -> None:
         core = self._core
         epoch = message.epoch if message.term == core.term else 0
-        core.promise(
+        core.send_after_persist(
             InstallSnapshotResponse(core.term, core.id, message.sender, success, match_index, epoch)
         )

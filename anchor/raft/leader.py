@@ -14,7 +14,7 @@ from anchor.raft.errors import (
     ChangeInProgress,
     Compacted,
     InvalidMessage,
-    NoRoom,
+    NoSpace,
     NotReady,
     Overloaded,
     TransferInProgress,
@@ -24,9 +24,9 @@ from anchor.raft.interface import Proposed
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    FreeSpace,
     InstallSnapshot,
     InstallSnapshotResponse,
-    Room,
     TimeoutNow,
 )
 from anchor.raft.progress import Progress, ProgressState
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(slots=True)
-class Portion:
+class AppendBatch:
     """The entries of one AppendEntries message, starting at ``next_index``."""
 
     next_index: int
@@ -50,28 +50,28 @@ class Portion:
     size_bytes: int
 
 
-NO_PORTION = Portion(0, 0, (), 0)
+NO_BATCH = AppendBatch(0, 0, (), 0)
 
 MAX_READ_BYTES = 1 << 20
 """Bytes read from storage per Ready for a lagging follower. One append may exceed the limit."""
 
 
-class Leadership:
+class Leader:
     """The leader's volatile state (Figure 2), and the rules for leaders."""
 
     def __init__(self, core: Raft) -> None:
         self._core = core
         self._log = core.log
         self._options = core.options
-        self._epochs = 0
+        self._last_epoch = 0
         self.progress: dict[str, Progress] = {}
         self._incarnations: dict[str, int] = {}
         # Removed members keep receiving the log until they learn that their removal is committed.
         self._departing: dict[str, tuple[int, Progress]] = {}
-        self._everybody: list[tuple[str, Progress]] = []  # includes departing members
-        self.may_owe = True  # whether anything changed since the last ``replicate``
+        self._targets: list[tuple[str, Progress]] = []  # includes departing members
+        self.needs_replication = True  # whether anything changed since the last ``replicate``
         self._spares_nobody = True  # until ``replicate`` has sent to all of them
-        self._portion = NO_PORTION  # cached, since followers usually need the same entries
+        self._cached_batch = NO_BATCH  # cached, since followers usually need the same entries
         self._rounds = ReadRounds()
         self._uncommitted: deque[tuple[int, int]] = deque()  # last index and size of proposals
         self._uncommitted_bytes = 0
@@ -79,13 +79,13 @@ class Leadership:
         self._quorum_elapsed_ticks = 0
         self.transferring_to: str | None = None
         self._transfer_elapsed_ticks = 0
-        self._asked_to_take_over = False
+        self._timeout_now_sent = False
         self._first_index = self._log.last_index + 1  # the index of this term's no-op
         self.configuration_changed()
 
     # ----------------------------------------------------------------- start and membership
 
-    def take_office(self) -> None:
+    def start_term(self) -> None:
         """Append a no-op, whose commit also commits all entries of earlier terms (§8)."""
         self._append([b""], EntryKind.NOOP)
         self._start_round()
@@ -109,24 +109,24 @@ class Leadership:
                 self.progress[member_id] = Progress(self._options, next_index, self._next_epoch())
         # Sorted for determinism: set order differs between processes.
         for member_id in sorted(self.progress.keys() - configuration.members.keys()):
-            left_at = self._core.configuration_index
-            self._departing[member_id] = (left_at, self.progress.pop(member_id))
+            removal_index = self._core.configuration_index
+            self._departing[member_id] = (removal_index, self.progress.pop(member_id))
             del self._incarnations[member_id]
-        self._list_everybody()
+        self._update_targets()
 
-    def remember(self) -> None:
+    def record_acks(self) -> None:
         """Copy the followers' match indexes to ``peer_acks``, which outlives this term."""
         commit_index = self._log.commit_index
         for member_id, progress in self.progress.items():
             if progress.match_index:
-                self._core.memory.promised(
+                self._core.peer_acks.record(
                     self._incarnations[member_id],
                     term=self._core.term,
                     match_index=progress.match_index,
                     committed_index=min(progress.match_index, commit_index),
                 )
 
-    def holders_of(self, index: int) -> list[int]:
+    def incarnations_with(self, index: int) -> list[int]:
         """Return the incarnations of the followers that have acknowledged ``index``."""
         return [
             self._incarnations[member_id]
@@ -134,28 +134,30 @@ class Leadership:
             if progress.match_index >= index
         ]
 
-    def take_denied(self) -> dict[str, int]:
+    def take_lost_indexes(self) -> dict[str, int]:
         """Return and clear, by member ID, the acknowledged indexes that followers have lost."""
-        denied = {i: each.denied_index for i, each in self.progress.items() if each.denied_index}
-        for member_id in denied:
-            self.progress[member_id].denied_index = 0
-        return denied
+        lost = {
+            i: follower.lost_index for i, follower in self.progress.items() if follower.lost_index
+        }
+        for member_id in lost:
+            self.progress[member_id].lost_index = 0
+        return lost
 
     def _next_epoch(self) -> int:
-        self._epochs += 1
-        return self._epochs
+        self._last_epoch += 1
+        return self._last_epoch
 
-    def _list_everybody(self) -> None:
+    def _update_targets(self) -> None:
         """Rebuild the list of replication targets."""
         departing = [(member_id, progress) for member_id, (_, progress) in self._departing.items()]
-        self._everybody = [*self.progress.items(), *departing]
+        self._targets = [*self.progress.items(), *departing]
         self._spare_nobody()
 
     def _spare_nobody(self) -> None:
         """Have each member get what it lacks; see :mod:`anchor.raft.sparing`."""
-        self._spares_nobody = self.may_owe = True
+        self._spares_nobody = self.needs_replication = True
         if self._rounds.is_asking:
-            for _, progress in self._everybody:
+            for _, progress in self._targets:
                 progress.must_send |= progress.spared
 
     def _progress_of(self, member_id: str) -> Progress | None:
@@ -183,42 +185,44 @@ class Leadership:
 
     def _start_round(self) -> None:
         self._rounds.begin(self._core.now_ticks)
-        self._ask_everybody()
+        self._schedule_heartbeats()
         self.confirm_reads()  # a single voter is a quorum
 
-    def _ask_everybody(self) -> None:
+    def _schedule_heartbeats(self) -> None:
         """Schedule an AppendEntries to every follower, with or without entries."""
-        for _, progress in self._everybody:
+        for _, progress in self._targets:
             progress.must_send = True
-        self.may_owe = True
+        self.needs_replication = True
 
     def _check_quorum(self) -> None:
         """Step down if no quorum has responded recently, so that clients move on (thesis §6.2)."""
-        active = {member_id for member_id, each in self.progress.items() if each.recently_active}
+        active = {
+            member_id for member_id, follower in self.progress.items() if follower.recently_active
+        }
         if not self._core.configuration.is_quorum(active | {self._core.id}):
             self._core.step_down()
             return
-        for _, progress in self._everybody:
+        for _, progress in self._targets:
             progress.recently_active = False
         # Stop replicating to members whose removal is committed. One that never responded learns of
         # its removal when it contacts a peer.
         self._departing = {
-            member_id: (left_at, progress)
-            for member_id, (left_at, progress) in self._departing.items()
-            if left_at > self._log.commit_index
+            member_id: (removal_index, progress)
+            for member_id, (removal_index, progress) in self._departing.items()
+            if removal_index > self._log.commit_index
         }
-        self._list_everybody()
+        self._update_targets()
 
     # ----------------------------------------------------------------- proposals
 
-    def propose(self, payloads: Sequence[bytes], room: Room) -> Proposed:
+    def propose(self, payloads: Sequence[bytes], free_space: FreeSpace) -> Proposed:
         """Append commands that require the given level of free disk space.
 
         Raises TransferInProgress, NoSpace or Overloaded.
         """
         if self.transferring_to is not None:
             raise TransferInProgress(f"transferring leadership to {self.transferring_to}")
-        self._check_room(room)
+        self._check_free_space(free_space)
         size_bytes = sum(map(len, payloads))
         if self._uncommitted and (
             self._uncommitted_bytes + size_bytes > self._options.max_uncommitted_bytes
@@ -229,20 +233,20 @@ class Leadership:
         self._uncommitted.append((proposed.last_index, size_bytes))
         return proposed
 
-    def _check_room(self, needed: Room) -> None:
+    def _check_free_space(self, needed: FreeSpace) -> None:
         """Raise NoSpace unless both the leader and a quorum have the ``needed`` free space."""
-        core, cramped = self._core, set()
-        for member_id, each in self.progress.items():
-            if each.room < needed:
-                cramped.add(member_id)
-        if core.room < needed:
-            cramped.add(core.id)
-        if not cramped:
+        core, full_members = self._core, set()
+        for member_id, follower in self.progress.items():
+            if follower.free_space < needed:
+                full_members.add(member_id)
+        if core.free_space < needed:
+            full_members.add(core.id)
+        if not full_members:
             return
-        if not core.configuration.is_quorum((self.progress.keys() | {core.id}) - cramped):
-            raise NoRoom("the disks of too many members are full")
-        if core.id in cramped:
-            raise NoRoom("the disk is full", own=True)
+        if not core.configuration.is_quorum((self.progress.keys() | {core.id}) - full_members):
+            raise NoSpace("the disks of too many members are full")
+        if core.id in full_members:
+            raise NoSpace("the disk is full", is_local=True)
 
     def _append(self, payloads: Sequence[bytes], kind: EntryKind) -> Proposed:
         term, log = self._core.term, self._log
@@ -253,7 +257,7 @@ class Leadership:
                 for index, payload in enumerate(payloads, first_index)
             ]
         )
-        self.may_owe = True
+        self.needs_replication = True
         return Proposed(term, first_index, log.last_index)
 
     def propose_configuration(self, target: Configuration) -> Proposed:
@@ -267,12 +271,12 @@ class Leadership:
         core = self._core
         if core.configuration_index > self._log.commit_index or core.configuration.is_joint:
             raise ChangeInProgress("the previous membership change is not complete yet")
-        return self._append_configuration(core.configuration.towards(target))
+        return self._append_configuration(core.configuration.next_towards(target))
 
     def _append_configuration(self, configuration: Configuration) -> Proposed:
         proposed = self._append([configuration.encode()], EntryKind.CONFIGURATION)
         # §6: a configuration takes effect when it is appended.
-        self._core.put_into_force(proposed.last_index, configuration)
+        self._core.activate_configuration(proposed.last_index, configuration)
         return proposed
 
     # ----------------------------------------------------------------- replication
@@ -282,13 +286,13 @@ class Leadership:
 
         Callers can skip this while ``needs_replication`` is false, which is the usual case.
         """
-        self.may_owe = False
+        self.needs_replication = False
         sent = False
         last_index, commit_index = self._log.last_index, self._log.commit_index
-        for member_id, progress in self._everybody:
+        for member_id, progress in self._targets:
             wanted = commit_index if progress.eager else progress.commit_wanted
             lacks_entries = progress.next_index <= last_index and (
-                self._spares_nobody or not progress.spared or bool(progress.awaited)
+                self._spares_nobody or not progress.spared or bool(progress.awaited_commits)
             )
             if lacks_entries or progress.must_send or progress.commit_sent < wanted:
                 sent |= self._send_due(member_id, progress)
@@ -296,31 +300,31 @@ class Leadership:
             self._spares_nobody = False
             spare(self._core, self.progress)
         if sent:
-            self._rounds.sent()
-            self._portion = NO_PORTION
+            self._rounds.mark_sent()
+            self._cached_batch = NO_BATCH
 
     def _send_due(self, member_id: str, progress: Progress) -> bool:
         sent, max_read_bytes = False, self._log.read_bytes + MAX_READ_BYTES
         while progress.next_index <= self._log.last_index and progress.may_send_entries:
             if self._log.read_bytes >= max_read_bytes:
-                self.may_owe = True
+                self.needs_replication = True
                 break
             if not self._send_entries(member_id, progress):
                 self._send_snapshot(member_id, progress)
                 break
             sent = True
-        if progress.must_send or (not sent and self._is_news_due(progress)):
-            self._send_empty(member_id, progress)
+        if progress.must_send or (not sent and self._is_commit_update_due(progress)):
+            self._send_heartbeat(member_id, progress)
             sent = True
         return sent
 
-    def _is_news_due(self, progress: Progress) -> bool:
+    def _is_commit_update_due(self, progress: Progress) -> bool:
         """Return whether the follower waits for a commit index that can be sent now."""
         # The commit index for entries that flow control holds back is sent with those entries.
-        newest_to_tell = min(self._log.commit_index, progress.next_index - 1)
-        wanted = newest_to_tell if progress.eager else progress.commit_wanted
+        sendable_commit = min(self._log.commit_index, progress.next_index - 1)
+        wanted = sendable_commit if progress.eager else progress.commit_wanted
         return (
-            progress.commit_sent < wanted <= newest_to_tell
+            progress.commit_sent < wanted <= sendable_commit
             and progress.state is ProgressState.REPLICATE
         )
 
@@ -328,29 +332,29 @@ class Leadership:
         """Send the follower's next entries. Return False if they have been compacted."""
         next_index = progress.next_index
         try:
-            portion = self._portion_from(next_index)
+            batch = self._batch_from(next_index)
         except Compacted:
             return False
-        entries = portion.entries
-        self._send_append(member_id, progress, next_index - 1, portion.prev_log_term, entries)
-        progress.sent(entries[-1].index, portion.size_bytes)
+        entries = batch.entries
+        self._send_append(member_id, progress, next_index - 1, batch.prev_log_term, entries)
+        progress.on_sent(entries[-1].index, batch.size_bytes)
         return True
 
-    def _portion_from(self, next_index: int) -> Portion:
+    def _batch_from(self, next_index: int) -> AppendBatch:
         """Return the entries for one append, starting at ``next_index``. Raises Compacted.
 
         The result is cached until the end of ``replicate``, because followers usually need the same
         entries.
         """
-        portion = self._portion
-        if portion.next_index != next_index:
+        batch = self._cached_batch
+        if batch.next_index != next_index:
             prev_log_term = self._log.term(next_index - 1)
             entries = tuple(self._log.entries(next_index, self._options.max_append_bytes))
-            portion = Portion(next_index, prev_log_term, entries, size_of(entries))
-            self._portion = portion
-        return portion
+            batch = AppendBatch(next_index, prev_log_term, entries, size_of(entries))
+            self._cached_batch = batch
+        return batch
 
-    def _send_empty(self, member_id: str, progress: Progress) -> None:
+    def _send_heartbeat(self, member_id: str, progress: Progress) -> None:
         """Send a heartbeat.
 
         Its previous index is the last one sent, so lost appends are detected.
@@ -410,7 +414,7 @@ class Leadership:
         # Ignore responses to messages sent before the last disconnect or rejection.
         if progress is None or message.epoch != progress.epoch:
             return
-        self.may_owe = True
+        self.needs_replication = True
         if message.match_index > self._log.last_index or message.read_round > self._rounds.current:
             raise InvalidMessage(f"{message.sender} acknowledges what was never sent")
         progress.recently_active = True
@@ -419,43 +423,43 @@ class Leadership:
             progress.acked_round = message.read_round
             self.confirm_reads()
         if message.success:
-            progress.room, progress.eager = message.room, message.eager
+            progress.free_space, progress.eager = message.free_space, message.eager
             self._on_match(message.sender, progress, message.match_index)
         else:
             self._on_conflict(progress, message)
 
     def _on_match(self, member_id: str, progress: Progress, match_index: int) -> None:
-        news = progress.matched(match_index)
-        if not progress.has_room and progress.state is not ProgressState.SNAPSHOT:
-            progress.hold(self._next_epoch())
+        advanced = progress.on_acknowledged(match_index)
+        if not progress.has_space and progress.state is not ProgressState.SNAPSHOT:
+            progress.pause_for_space(self._next_epoch())
             # A full follower still accepts this term's no-op (§8), which linearizable reads need.
             progress.paused = progress.next_index != self._first_index
         elif progress.state is ProgressState.PROBE:
             progress.become_replicate()
         elif progress.state is ProgressState.SNAPSHOT and match_index >= progress.snapshot_index:
             progress.become_probe(self._next_epoch())
-        if news and match_index > self._log.commit_index:
+        if advanced and match_index > self._log.commit_index:
             self.advance_commit()
         if member_id == self.transferring_to:
-            self._ask_to_take_over(progress)
+            self._maybe_send_timeout_now(progress)
         elif member_id in self._departing:
-            self._say_goodbye(member_id)
+            self._finish_departure(member_id)
 
-    def _say_goodbye(self, member_id: str) -> None:
+    def _finish_departure(self, member_id: str) -> None:
         """Stop replicating to a removed member once it was sent the commit of its removal."""
-        left_at, progress = self._departing[member_id]
-        progress.commit_wanted = left_at
-        if progress.match_index >= left_at and progress.commit_sent >= left_at:
+        removal_index, progress = self._departing[member_id]
+        progress.commit_wanted = removal_index
+        if progress.match_index >= removal_index and progress.commit_sent >= removal_index:
             del self._departing[member_id]
-            self._list_everybody()
+            self._update_targets()
 
     def _on_conflict(self, progress: Progress, message: AppendEntriesResponse) -> None:
         """Move ``next_index`` back, a whole term at a time, to where the logs may match (§5.3)."""
         if 0 < message.rejected_index <= progress.confirmed_index:
             # The follower has lost acknowledged entries: an older copy of its data directory was
             # restored. Resend them, and do not count them towards a quorum meanwhile (§5.3).
-            self.remember()
-            progress.forgot(message.rejected_index)
+            self.record_acks()
+            progress.on_entry_lost(message.rejected_index)
         if progress.state is ProgressState.SNAPSHOT or (
             message.rejected_index <= progress.match_index
         ):
@@ -465,7 +469,7 @@ class Leadership:
             and message.rejected_index != progress.next_index - 1
         ):
             return
-        hint = self._log.last_not_after(
+        hint = self._log.find_conflict_by_term(
             min(message.conflict_index, self._log.last_index), message.conflict_term
         )
         progress.become_probe(self._next_epoch())
@@ -476,7 +480,7 @@ class Leadership:
         progress = self._progress_of(message.sender)
         if progress is None or message.epoch != progress.epoch:
             return
-        self.may_owe = True
+        self.needs_replication = True
         if message.match_index > self._log.last_index:
             raise InvalidMessage(f"{message.sender} acknowledges what was never sent")
         progress.recently_active = True
@@ -495,7 +499,7 @@ class Leadership:
         progress = self._progress_of(member_id)
         if progress is None or progress.state is not ProgressState.SNAPSHOT:
             return
-        self.may_owe = True
+        self.needs_replication = True
         if not success:
             progress.snapshot_index = 0  # probe from the match index
         progress.become_probe(self._next_epoch())
@@ -524,54 +528,54 @@ class Leadership:
             return self._log.persisted_index  # the leader also counts only durable entries
         return self.progress[member_id].match_index
 
-    def committed(self) -> None:
+    def on_commit(self) -> None:
         """Handle a new commit index, which is always in the current term (§5.4.2)."""
-        self.may_owe = True
+        self.needs_replication = True
         commit_index = self._log.commit_index
         while self._uncommitted and self._uncommitted[0][0] <= commit_index:
             self._uncommitted_bytes -= self._uncommitted.popleft()[1]
         for progress in self.progress.values():
-            progress.committed(commit_index)
+            progress.on_commit(commit_index)
         core = self._core
-        for context in self._rounds.take_held():
+        for context in self._rounds.take_deferred():
             self.read_index(context)
         configuration = core.configuration
         if core.configuration_index > commit_index:
             return
         if configuration.voters_outgoing:
             # Thesis §4.3: C_old,new is committed, so C_new can be appended.
-            self._append_configuration(configuration.after_joint())
+            self._append_configuration(configuration.leave_joint())
         elif core.id not in configuration.voters:
             self.replicate()  # send the new commit index before stepping down
             core.step_down()  # thesis §4.2.2: C_new is committed and excludes this leader
 
-    def want_commit(self, member_id: str, index: int) -> None:
+    def notify_on_commit(self, member_id: str, index: int) -> None:
         """Send the member the commit index as soon as it reaches ``index``."""
         progress = self.progress.get(member_id)
         if progress is not None:
             progress.await_commit(index, self._log.commit_index)
-            self.may_owe = True
+            self.needs_replication = True
 
     # ----------------------------------------------------------------- reads
 
     def read_index(self, context: Hashable) -> None:
         """Start a ReadIndex request (thesis §6.4)."""
         if not self.has_committed_in_term:
-            self._rounds.hold(context)
+            self._rounds.defer(context)
             return
         before = self._rounds.current
-        self._rounds.ask(context, self._log.commit_index, self._core.now_ticks)
+        self._rounds.add_read(context, self._log.commit_index, self._core.now_ticks)
         if self._rounds.current != before:
-            for _, progress in self._everybody:
+            for _, progress in self._targets:
                 progress.must_send |= not progress.spared
-            self.may_owe = True
+            self.needs_replication = True
         self.confirm_reads()
 
     def confirm_reads(self) -> None:
         """Complete the ReadIndex requests whose round a quorum has acknowledged."""
-        if self._rounds.is_any_open:
+        if self._rounds.has_unconfirmed:
             round_ = self._core.configuration.quorum_value(self._acked_round_of)
-            self._core.answer_reads(self._rounds.confirm(round_))
+            self._core.complete_reads(self._rounds.confirm(round_))
 
     def _acked_round_of(self, member_id: str) -> int:
         if member_id == self._core.id:
@@ -585,7 +589,7 @@ class Leadership:
             # After TimeoutNow the target may campaign at any time, and voters will not withhold
             # their votes from it.
             and self.transferring_to is None
-            and not self._asked_to_take_over
+            and not self._timeout_now_sent
             and self._rounds.lease_covers(self._core.now_ticks, self._options.lease_ticks)
         )
 
@@ -604,14 +608,14 @@ class Leadership:
         self.transferring_to = member_id
         self._spare_nobody()
         self._transfer_elapsed_ticks = 0
-        self._ask_to_take_over(self.progress[member_id])
+        self._maybe_send_timeout_now(self.progress[member_id])
 
-    def _ask_to_take_over(self, progress: Progress) -> None:
+    def _maybe_send_timeout_now(self, progress: Progress) -> None:
         target = self.transferring_to
         if target is None or progress.match_index != self._log.last_index:
             return
         # In other states the match index is not reliable: the target was disconnected, and its data
         # directory may have been rolled back meanwhile.
         if progress.state is ProgressState.REPLICATE:
-            self._asked_to_take_over = True
+            self._timeout_now_sent = True
             self._core.send(TimeoutNow(self._core.term, self._core.id, target))

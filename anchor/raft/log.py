@@ -17,7 +17,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from anchor.raft.entry import first_that_fit, size_of
+from anchor.raft.entry import limit_size, size_of
 from anchor.raft.errors import Compacted, Unavailable
 
 if TYPE_CHECKING:
@@ -40,13 +40,13 @@ class Log:
         self._entries: list[Entry] = []
         self._cached_bytes = 0
         # Index and term of the entry before those in memory.
-        self._before = (last_index, storage.term(last_index) if last_index else 0)
+        self._previous = (last_index, storage.term(last_index) if last_index else 0)
         self._restored_index = 0  # stored entries below this were superseded by a snapshot
-        self._unwritten = last_index + 1  # the first entry not yet included in a Ready
+        self._next_unwritten = last_index + 1  # the first entry not yet included in a Ready
         self._writes: deque[tuple[int, int]] = deque()  # (Ready number, last index it persists)
         self.persisted_index = last_index
         self.commit_index = applied_index  # applied entries are known to be committed
-        self.handed_out_index = applied_index
+        self.applying_index = applied_index
         self.applied_index = applied_index
         self.read_bytes = 0  # total read from storage for replication
         self.is_apply_paused = False  # set by the caller to withhold committed entries
@@ -59,7 +59,7 @@ class Log:
         """The term of the last entry, 0 for an empty log."""
         if self._entries:
             return self._entries[-1].term
-        return self._before[1]
+        return self._previous[1]
 
     def term(self, index: int) -> int:
         """Return the term of an entry, or 0 for index 0. Raises Compacted or Unavailable."""
@@ -68,8 +68,8 @@ class Log:
             raise Unavailable(f"entry {index} is beyond the last, {self.last_index}")
         if position >= 0:
             return self._entries[position].term
-        if index == self._before[0]:
-            return self._before[1]
+        if index == self._previous[0]:
+            return self._previous[1]
         if 0 < index < self._restored_index:
             raise Compacted(f"entry {index} was replaced by a snapshot")
         return self._storage.term(index) if index else 0
@@ -85,7 +85,7 @@ class Log:
         """Return whether a log with this last entry is at least as up-to-date as ours (§5.4.1)."""
         return (last_term, last_index) >= (self.last_term, self.last_index)
 
-    def last_not_after(self, index: int, term: int) -> int:
+    def find_conflict_by_term(self, index: int, term: int) -> int:
         """Return the highest index up to ``index`` whose term is at most ``term``, or 0.
 
         This lets the back-off after a conflict skip whole terms (§5.3). Compacted entries are
@@ -95,17 +95,17 @@ class Log:
         a follower's conflict hint stall the leader.
         """
         low, high, step = index, index + 1, 1
-        while self._is_after(low, term):
+        while self._has_later_term(low, term):
             low, high, step = max(0, low - step), low, 2 * step
         while high - low > 1:
             middle = (low + high) // 2
-            if self._is_after(middle, term):
+            if self._has_later_term(middle, term):
                 high = middle
             else:
                 low = middle
         return low
 
-    def _is_after(self, index: int, term: int) -> bool:
+    def _has_later_term(self, index: int, term: int) -> bool:
         try:
             return self.term(index) > term
         except Compacted:
@@ -124,7 +124,7 @@ class Log:
         if low == high:  # the common case with a single client
             return [self._entries[low - self._offset]]
         positions = range(low - self._offset, high - self._offset + 1)
-        return first_that_fit(map(self._entries.__getitem__, positions), max_bytes)
+        return limit_size(map(self._entries.__getitem__, positions), max_bytes)
 
     def snapshot(self) -> SnapshotMetadata:
         """Return the newest snapshot, for a follower whose next entry has been compacted."""
@@ -157,7 +157,7 @@ class Log:
         """Drop the uncommitted entries from ``first_dropped`` on, after a conflict."""
         if first_dropped < self._offset:
             # The caller truncates the stored entries when it appends their replacements.
-            self._before = (first_dropped - 1, self.term(first_dropped - 1))
+            self._previous = (first_dropped - 1, self.term(first_dropped - 1))
             self._entries.clear()
             self._offset = first_dropped
         else:
@@ -170,7 +170,7 @@ class Log:
         self._writes = deque(
             (number, min(last_index, first_dropped - 1)) for number, last_index in self._writes
         )
-        self._unwritten = min(self._unwritten, first_dropped)
+        self._next_unwritten = min(self._next_unwritten, first_dropped)
 
     def restore(self, snapshot: SnapshotMetadata) -> None:
         """Discard the whole log and continue after the snapshot."""
@@ -179,26 +179,26 @@ class Log:
         self._cached_bytes = 0
         self.last_index = index
         self._offset = index + 1
-        self._unwritten = index + 1
-        self._before = (index, term)
+        self._next_unwritten = index + 1
+        self._previous = (index, term)
         self._restored_index = index
         # Nothing is durable until the snapshot is, and installing it discards pending writes.
         self.persisted_index = 0
         self._writes = deque((number, 0) for number, _ in self._writes)
         self.commit_index = index
-        self.handed_out_index = index
+        self.applying_index = index
 
     # ----------------------------------------------------------------- persistence
 
     def take_unwritten(self) -> Sequence[Entry]:
         """Return the entries to persist. Each is returned only once."""
-        if self._unwritten > self.last_index:
+        if self._next_unwritten > self.last_index:
             return ()
-        taken = self._entries[self._unwritten - self._offset :]
-        self._unwritten = self.last_index + 1
+        taken = self._entries[self._next_unwritten - self._offset :]
+        self._next_unwritten = self.last_index + 1
         return taken
 
-    def writing(self, number: int) -> None:
+    def begin_write(self, number: int) -> None:
         """Record that Ready ``number`` persists the log up to its current end."""
         self._writes.append((number, self.last_index))
 
@@ -230,18 +230,18 @@ class Log:
         return True
 
     @property
-    def has_news(self) -> bool:
+    def has_pending_entries(self) -> bool:
         """Whether there are entries to persist or to apply."""
-        handed_out_index = self.handed_out_index
-        return self._unwritten <= self.last_index or (
-            handed_out_index < self.commit_index
-            and handed_out_index < self.persisted_index
+        applying_index = self.applying_index
+        return self._next_unwritten <= self.last_index or (
+            applying_index < self.commit_index
+            and applying_index < self.persisted_index
             and not self.is_apply_paused
         )
 
     def take_committed(self, max_bytes: int) -> Sequence[Entry]:
         """Return the next entries to apply. Each is returned only once."""
-        low = self.handed_out_index + 1
+        low = self.applying_index + 1
         high = min(self.commit_index, self.persisted_index)
         if low > high or self.is_apply_paused:
             return ()
@@ -249,7 +249,7 @@ class Log:
             taken = self._storage.entries(low, min(high, self._offset - 1), max_bytes)
         else:
             taken = self._slice(low, high, max_bytes)
-        self.handed_out_index = taken[-1].index
+        self.applying_index = taken[-1].index
         return taken
 
     def applied(self, index: int) -> None:
@@ -258,11 +258,11 @@ class Log:
 
     def _shrink(self) -> None:
         """Evict the oldest durable entries, a quarter at a time, until the cache fits."""
-        most = min(self.persisted_index, self._unwritten - 1)
-        while self._cached_bytes > self._max_cache_bytes and self._offset <= most:
-            count = min(len(self._entries) // 4 + 1, most - self._offset + 1)
+        max_evictable = min(self.persisted_index, self._next_unwritten - 1)
+        while self._cached_bytes > self._max_cache_bytes and self._offset <= max_evictable:
+            count = min(len(self._entries) // 4 + 1, max_evictable - self._offset + 1)
             last = self._entries[count - 1]
             self._cached_bytes -= size_of(self._entries[:count])
             del self._entries[:count]
             self._offset += count
-            self._before = (last.index, last.term)
+            self._previous = (last.index, last.term)

@@ -12,12 +12,12 @@ if TYPE_CHECKING:
     from anchor.raft.entry import Entry
 
 
-class Room(IntEnum):
+class FreeSpace(IntEnum):
     """A member's level of free disk space. Each level permits everything that lower ones do."""
 
-    NOTHING = 0
-    VOTES = 1  # hard state, no-ops and configurations, which are all small
-    LITTLE = 2  # also commands that do not grow the state
+    NONE = 0
+    VOTES_ONLY = 1  # hard state, no-ops and configurations, which are all small
+    LOW = 2  # also commands that do not grow the state
     PLENTY = 3
 
 
@@ -84,7 +84,7 @@ class AppendEntriesResponse(Message):
     conflict_term: int
     read_round: int
     epoch: int
-    room: Room = Room.PLENTY
+    free_space: FreeSpace = FreeSpace.PLENTY
     eager: bool = False
 
 

@@ -38,18 +38,18 @@ from __future__ import annotations
 
 from anchor.frozen import frozen
 
-DISKS_MAX = 100  # more than any cluster has; bounded because non-members can request votes
+MAX_INCARNATIONS = 100  # more than any cluster has; bounded because non-members can request votes
 
 
 @frozen
-class Remembered:
+class AckedState:
     """The latest state that one incarnation has acknowledged."""
 
     term: int = 0  # the latest term in which it participated
     match_index: int = 0  # its log matched the leader's up to here in that term
     committed_index: int = 0  # the highest committed entry that it had
 
-    def is_forgotten_by(self, term: int, last_log_index: int) -> bool:
+    def is_lost_by(self, term: int, last_log_index: int) -> bool:
         """Return whether a member with this term and last log index has lost any of this state."""
         return (
             term < self.term
@@ -58,32 +58,32 @@ class Remembered:
         )
 
 
-NOTHING = Remembered()
+NO_ACKS = AckedState()
 
 
-class Memory:
+class PeerAcks:
     """The state that each peer incarnation has acknowledged to this member."""
 
     def __init__(self) -> None:
-        self._by_disk: dict[int, Remembered] = {}
+        self._by_incarnation: dict[int, AckedState] = {}
 
-    def of(self, incarnation: int) -> Remembered:
+    def get(self, incarnation: int) -> AckedState:
         """Return the latest state acknowledged by an incarnation."""
-        return self._by_disk.get(incarnation, NOTHING)
+        return self._by_incarnation.get(incarnation, NO_ACKS)
 
-    def promised(
+    def record(
         self, incarnation: int, *, term: int = 0, match_index: int = 0, committed_index: int = 0
     ) -> None:
         """Record an acknowledgement. An older one never lowers the recorded state."""
         if not incarnation:
             return  # without incarnations, data directories cannot be told apart
-        before = self._by_disk.pop(incarnation, NOTHING)
-        if term < before.term:
-            term, match_index = before.term, before.match_index
-        elif term == before.term:
-            match_index = max(match_index, before.match_index)
-        self._by_disk[incarnation] = Remembered(
-            term, match_index, max(committed_index, before.committed_index)
+        previous = self._by_incarnation.pop(incarnation, NO_ACKS)
+        if term < previous.term:
+            term, match_index = previous.term, previous.match_index
+        elif term == previous.term:
+            match_index = max(match_index, previous.match_index)
+        self._by_incarnation[incarnation] = AckedState(
+            term, match_index, max(committed_index, previous.committed_index)
         )
-        if len(self._by_disk) > DISKS_MAX:
-            del self._by_disk[next(iter(self._by_disk))]
+        if len(self._by_incarnation) > MAX_INCARNATIONS:
+            del self._by_incarnation[next(iter(self._by_incarnation))]

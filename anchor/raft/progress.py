@@ -6,7 +6,7 @@ from collections import deque
 from enum import Enum
 from typing import TYPE_CHECKING
 
-from anchor.raft.messages import Room
+from anchor.raft.messages import FreeSpace
 
 if TYPE_CHECKING:
     from anchor.raft.interface import Options
@@ -35,19 +35,19 @@ class Progress:
         "_inflight_bytes",
         "_options",
         "acked_round",
-        "awaited",
+        "awaited_commits",
         "commit_sent",
         "commit_wanted",
         "confirmed_index",
-        "denied_index",
         "eager",
         "epoch",
+        "free_space",
+        "lost_index",
         "match_index",
         "must_send",
         "next_index",
         "paused",
         "recently_active",
-        "room",
         "snapshot_index",
         "snapshot_term",
         "spared",
@@ -64,35 +64,35 @@ class Progress:
         self.epoch = epoch
         self.paused = False  # in PROBE: entries were sent once, so send only heartbeats
         self.must_send = True  # an AppendEntries is due even if there are no entries
-        self.room = Room.PLENTY  # as last reported by the follower
+        self.free_space = FreeSpace.PLENTY  # as last reported by the follower
         self.recently_active = True  # since the last check-quorum
         self.acked_round = 0
         self.confirmed_index = 0
-        self.denied_index = 0  # an acknowledged entry that the follower has lost, or 0
+        self.lost_index = 0  # an acknowledged entry that the follower has lost, or 0
         self.snapshot_index = 0
         self.snapshot_term = 0
         self.commit_sent = 0
         self.commit_wanted = 0  # the highest committed index that it must be notified of
-        self.awaited: deque[int] = deque()  # uncommitted indexes to notify it of, ascending
+        self.awaited_commits: deque[int] = deque()  # uncommitted indexes to notify it of, ascending
         self.eager = False  # whether it asked to be notified of every commit
         self.spared = False  # whether it gets entries and questions with the next tick only
 
     def await_commit(self, index: int, commit_index: int) -> None:
         """Notify the follower as soon as ``index`` is committed, which it may be already."""
         if index > commit_index:
-            self.awaited.append(index)
+            self.awaited_commits.append(index)
         else:
             self.commit_wanted = max(self.commit_wanted, index)
 
-    def committed(self, commit_index: int) -> None:
+    def on_commit(self, commit_index: int) -> None:
         """Mark the awaited indexes up to ``commit_index`` as due for notification."""
-        while self.awaited and self.awaited[0] <= commit_index:
-            self.commit_wanted = self.awaited.popleft()
+        while self.awaited_commits and self.awaited_commits[0] <= commit_index:
+            self.commit_wanted = self.awaited_commits.popleft()
 
     @property
-    def has_room(self) -> bool:
+    def has_space(self) -> bool:
         """Whether the follower has disk space for commands."""
-        return self.room > Room.VOTES
+        return self.free_space > FreeSpace.VOTES_ONLY
 
     @property
     def inflight(self) -> int:
@@ -113,9 +113,9 @@ class Progress:
         self.state = ProgressState.REPLICATE
         self.paused = False
         self.next_index = max(self.next_index, self.match_index + 1)
-        self._forget_inflight()
+        self._reset_inflight()
 
-    def hold(self, epoch: int) -> None:
+    def pause_for_space(self, epoch: int) -> None:
         """Send only heartbeats until the follower has disk space. Discard the in-flight window."""
         if self.state is ProgressState.REPLICATE:
             self.become_probe(epoch)
@@ -128,9 +128,9 @@ class Progress:
         self.snapshot_term = snapshot_term
         self._start_epoch(epoch)
 
-    def forgot(self, index: int) -> None:
+    def on_entry_lost(self, index: int) -> None:
         """Reset the match index, because the follower has lost the acknowledged entry ``index``."""
-        self.denied_index = max(self.denied_index, index)
+        self.lost_index = max(self.lost_index, index)
         self.match_index = self.confirmed_index = 0
 
     def _start_epoch(self, epoch: int) -> None:
@@ -138,9 +138,9 @@ class Progress:
         self.confirmed_index = self.match_index
         self.paused = False
         self.must_send = True
-        self._forget_inflight()
+        self._reset_inflight()
 
-    def _forget_inflight(self) -> None:
+    def _reset_inflight(self) -> None:
         self._inflight.clear()
         self._inflight_bytes = 0
 
@@ -154,7 +154,7 @@ class Progress:
             )
         return self.state is ProgressState.PROBE and not self.paused
 
-    def sent(self, last_index: int, size_bytes: int) -> None:
+    def on_sent(self, last_index: int, size_bytes: int) -> None:
         """Record an append whose entries end at ``last_index``."""
         if self.state is ProgressState.PROBE:
             self.paused = True
@@ -163,7 +163,7 @@ class Progress:
         self._inflight.append((last_index, size_bytes))
         self._inflight_bytes += size_bytes
 
-    def matched(self, index: int) -> bool:
+    def on_acknowledged(self, index: int) -> bool:
         """Record an acknowledgement of ``index`` and return whether the match index advanced."""
         while self._inflight and self._inflight[0][0] <= index:
             self._inflight_bytes -= self._inflight.popleft()[1]

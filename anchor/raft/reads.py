@@ -31,62 +31,62 @@ class ReadRounds:
     def __init__(self) -> None:
         self.current = 0
         self._sent = True  # whether any message has carried the current round
-        self._began: deque[tuple[int, int]] = deque()  # (round, start tick) if unconfirmed
-        self._confirmed_began: int | None = None  # start tick of the last confirmed round
+        self._start_ticks: deque[tuple[int, int]] = deque()  # (round, start tick) if unconfirmed
+        self._lease_start: int | None = None  # start tick of the last confirmed round
         self._waiting: deque[tuple[int, ReadState]] = deque()  # ordered by round
-        self._held: list[Hashable] = []  # reads deferred until the term's first commit
+        self._deferred: list[Hashable] = []  # reads deferred until the term's first commit
 
     def begin(self, now_ticks: int) -> None:
         """Start a new round, unless the current one has not been sent yet."""
         if self._sent:
             self.current += 1
             self._sent = False
-            self._began.append((self.current, now_ticks))
+            self._start_ticks.append((self.current, now_ticks))
 
     @property
     def is_asking(self) -> bool:
         """Whether a question waits for the answers of a quorum."""
         return bool(self._waiting)
 
-    def sent(self) -> None:
+    def mark_sent(self) -> None:
         """Record that a message has carried the current round."""
         self._sent = True
 
-    def hold(self, context: Hashable) -> None:
+    def defer(self, context: Hashable) -> None:
         """Defer a read until the leader has committed in its term (thesis §6.4, step 1)."""
-        self._held.append(context)
+        self._deferred.append(context)
 
-    def take_held(self) -> list[Hashable]:
+    def take_deferred(self) -> list[Hashable]:
         """Return and clear the deferred reads."""
-        held, self._held = self._held, []
-        return held
+        deferred, self._deferred = self._deferred, []
+        return deferred
 
-    def ask(self, context: Hashable, commit_index: int, now_ticks: int) -> None:
+    def add_read(self, context: Hashable, commit_index: int, now_ticks: int) -> None:
         """Queue a read at ``commit_index`` until a round that starts now is confirmed."""
         self.begin(now_ticks)
         self._waiting.append((self.current, ReadState(context, commit_index)))
 
     @property
-    def is_any_open(self) -> bool:
+    def has_unconfirmed(self) -> bool:
         """Whether any round or read still waits for a quorum."""
-        return bool(self._began or self._waiting)
+        return bool(self._start_ticks or self._waiting)
 
     def confirm(self, round_: int) -> list[ReadState]:
         """Record that a quorum has acknowledged ``round_``; return the reads that this confirms."""
         if round_ == self.current:
             self._sent = True  # a single voter confirms the round without sending it
-        while self._began and self._began[0][0] <= round_:
-            self._confirmed_began = self._began.popleft()[1]
-        settled = []
+        while self._start_ticks and self._start_ticks[0][0] <= round_:
+            self._lease_start = self._start_ticks.popleft()[1]
+        confirmed = []
         while self._waiting and self._waiting[0][0] <= round_:
-            settled.append(self._waiting.popleft()[1])
-        return settled
+            confirmed.append(self._waiting.popleft()[1])
+        return confirmed
 
     def lease_covers(self, now_ticks: int, lease_ticks: int) -> bool:
         """Return whether the last confirmed round started less than ``lease_ticks`` ago."""
-        began = self._confirmed_began
-        return began is not None and now_ticks < began + lease_ticks
+        start = self._lease_start
+        return start is not None and now_ticks < start + lease_ticks
 
     def abort(self) -> list[Hashable]:
         """Return the contexts of all unconfirmed reads."""
-        return self._held + [state.context for _, state in self._waiting]
+        return self._deferred + [state.context for _, state in self._waiting]

@@ -40,10 +40,10 @@ def spare(core: Raft, others: Mapping[str, Progress]) -> None:
             and configuration.has_vote(member_id)  # who has none yet is waited for to catch up
             and configuration.is_quorum(asked)
         )
-        if is_up_to_date and progress.has_room:
+        if is_up_to_date and progress.has_space:
             asked.add(member_id)
 
 
 def _reluctance(progress: Progress) -> tuple[bool, int]:
     """By this they are in order: who waits for news itself, and then who has got furthest."""
-    return not (progress.eager or progress.awaited), -progress.match_index
+    return not (progress.eager or progress.awaited_commits), -progress.match_index

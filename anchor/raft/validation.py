@@ -18,15 +18,18 @@ LIMIT = 1 << 63  # terms and indexes must fit in a signed 64-bit integer
 # One bad message must not push the cluster to the maximum term permanently. Any term in the lower
 # half of the range is accepted. Above that, a term may jump only as far as elections could take it:
 # one per millisecond for 50 days.
-FREE_TERMS = LIMIT >> 1
-LEAP_MAX = 1 << 32
+MAX_UNRESTRICTED_TERM = LIMIT >> 1
+MAX_TERM_JUMP = 1 << 32
 
 
-def check(message: Message, own_term: int) -> None:
+def validate_message(message: Message, own_term: int) -> None:
     """Raise InvalidMessage if the message is malformed. ``own_term`` is the recipient's term."""
     if not 0 < message.term < LIMIT:
         raise InvalidMessage(f"{message.sender}: term {message.term} is out of range")
-    if message.term - LEAP_MAX > FREE_TERMS and message.term - LEAP_MAX > own_term:
+    if (
+        message.term - MAX_TERM_JUMP > MAX_UNRESTRICTED_TERM
+        and message.term - MAX_TERM_JUMP > own_term
+    ):
         raise InvalidMessage(f"{message.sender}: term {message.term} is too far from {own_term}")
     match message:
         case AppendEntries():
@@ -34,7 +37,7 @@ def check(message: Message, own_term: int) -> None:
         case RequestVote():
             _check_candidate(message)
         case AppendEntriesResponse():
-            _check_answer(message)
+            _check_response(message)
         case InstallSnapshotResponse():
             _check_position(message, message.match_index, 0)
         case InstallSnapshot():
@@ -52,7 +55,7 @@ def _check_candidate(message: RequestVote) -> None:
         raise InvalidMessage(f"{message.sender}: its log is ahead of its term")
 
 
-def _check_answer(message: AppendEntriesResponse) -> None:
+def _check_response(message: AppendEntriesResponse) -> None:
     match_index, rejected_index = message.match_index, message.rejected_index
     conflict_index, conflict_term = message.conflict_index, message.conflict_term
     if not (

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.raft import Refused
+from anchor.raft import RejectedError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -22,31 +22,31 @@ if TYPE_CHECKING:
     from anchor.replica.writes import Batch
 
 
-class JudgedEarly(Refused):
+class StaleAuthRevisionError(RejectedError):
     """Somebody's rights have changed since these writes were judged."""
 
 
-def knows_rights(raft: Raft, machine: StateMachine) -> bool:
+def has_current_permissions(raft: Raft, machine: StateMachine) -> bool:
     """Whether this leader can tell which rights there are."""
     if not machine.access_version:
         return True
     return machine.applied_term == raft.term and machine.applied_index >= raft.commit_index
 
 
-def check_judged(judged_by: int, raft: Raft, machine: StateMachine) -> None:
+def check_auth_revision(auth_revision: int, raft: Raft, machine: StateMachine) -> None:
     """As leader: raise Refused for writes that were judged by this version, if it is too old."""
-    if not knows_rights(raft, machine):
-        raise Refused("this leader does not know all that is committed yet")
-    if judged_by < machine.access_version:
-        raise JudgedEarly("rights have changed since these writes were judged")
+    if not has_current_permissions(raft, machine):
+        raise RejectedError("this leader does not know all that is committed yet")
+    if auth_revision < machine.access_version:
+        raise StaleAuthRevisionError("rights have changed since these writes were judged")
 
 
-def stamp(batches: Iterable[Batch], version: int) -> None:
+def stamp_auth_revision(batches: Iterable[Batch], version: int) -> None:
     """Note that these were judged by this version, unless they were handed out before."""
     for batch in batches:
-        batch.judged_by = batch.judged_by or version
+        batch.auth_revision = batch.auth_revision or version
 
 
-def judged_by(batches: Iterable[Batch]) -> int:
+def oldest_auth_revision(batches: Iterable[Batch]) -> int:
     """Give the oldest version by which any of these was judged."""
-    return min(batch.judged_by for batch in batches)
+    return min(batch.auth_revision for batch in batches)

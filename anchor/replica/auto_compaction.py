@@ -11,11 +11,11 @@ from anchor.fsm import (
     Compact,
     encode_batch,
     encode_command,
-    forgetful_suffix,
+    no_history_suffix,
     revision_by_clock,
     revisions_suffix,
 )
-from anchor.raft import Role, Room
+from anchor.raft import FreeSpace, Role
 from anchor.settings import HISTORY_PROTOCOL
 
 if TYPE_CHECKING:
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from anchor.raft import Raft
 
 
-REVISIONS_KEPT = 10_000
+MIN_REVISIONS_KEPT = 10_000
 """The newest stay, however old they are: whoever looks at a quiet store finds what it was."""
 
 
-class Forgetting:
+class AutoCompactor:
     """What one member proposes about the past, while it leads."""
 
     def __init__(
@@ -52,25 +52,25 @@ class Forgetting:
         """
         raft = self._raft
         if self._machine.revision:
-            if raft.room < Room.PLENTY:
-                return forgetful_suffix()
-            for each in raft.progress.values():
-                if each.room < Room.PLENTY and each.recently_active:
-                    return forgetful_suffix()
+            if raft.free_space < FreeSpace.PLENTY:
+                return no_history_suffix()
+            for progress in raft.progress.values():
+                if progress.free_space < FreeSpace.PLENTY and progress.recently_active:
+                    return no_history_suffix()
             return b""
         # In its log the entry that says so comes before the batch, committed or not.
         if raft.configuration.protocol_version >= HISTORY_PROTOCOL:
             return revisions_suffix(revision_by_clock(self._wall_clock()))
         return b""
 
-    def due(self) -> bytes | None:
+    def next_proposal(self) -> bytes | None:
         """Give the batch to propose now; None while there is none. Tell ``proposed`` of it."""
         machine = self._machine
         if self._raft.role is not Role.LEADER or machine.applied_index < self._proposed_index:
             return None
         if not machine.revision:
             return encode_batch(0, 0, []) if self.suffix() else None
-        if not machine.forgets_with(self.limits):
+        if not machine.would_compact(self.limits):
             return None
         return encode_batch(0, 0, [encode_command(self.limits)])
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm import may_wait
+from anchor.fsm import may_delay
 from anchor.raft import Overloaded
 
 if TYPE_CHECKING:
@@ -110,7 +110,7 @@ class BackPressure:
     def admit_forwarded(self, payloads: Sequence[bytes]) -> None:
         """Raise Overloaded if the leader cannot accept these batches of another node now."""
         is_large = sum(map(len, payloads)) >= BULK_REQUEST_BYTES
-        if self.is_full or (self.is_behind and is_large and may_wait(payloads)):
+        if self.is_full or (self.is_behind and is_large and may_delay(payloads)):
             if self._is_followers_turn:
                 # The leader's own clients would otherwise always be first when the backlog ends.
                 self._pause_bulk(2 * RETRY_HEARTBEATS)

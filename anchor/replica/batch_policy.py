@@ -10,20 +10,20 @@ from __future__ import annotations
 from typing import Protocol
 
 
-class Pace(Protocol):
+class BatchPolicy(Protocol):
     """Says when a round begins, once there is room for one; :mod:`anchor.node.batching.policy` has it."""
 
-    def round_ended(self, answered: int, waiting: int) -> None:
+    def round_ended(self, completed: int, waiting: int) -> None:
         """Note how many clients were just answered, and how many wait already."""
 
     def may_begin(self, waiting: int) -> bool:
         """Whether to begin with as many as wait now. It is asked again at every turn."""
 
 
-class AtOnce:
+class ImmediatePolicy:
     """A round begins as soon as there is anything for it."""
 
-    def round_ended(self, answered: int, waiting: int) -> None:
+    def round_ended(self, completed: int, waiting: int) -> None:
         """Make nothing of it."""
 
     def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - a Pace is told

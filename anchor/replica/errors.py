@@ -20,7 +20,7 @@ class NodeError(Exception):
     code = "internal"
     status = 500
     retryable = False
-    more: Mapping[str, object] = MappingProxyType({})  # that programs may want to know
+    details: Mapping[str, object] = MappingProxyType({})  # that programs may want to know
 
 
 class NoLeader(NodeError):  # noqa: N818 - named for what it is
@@ -118,7 +118,7 @@ class Compacted(NodeError):  # noqa: N818 - named for what it is
 
     def __init__(self, oldest_revision: int) -> None:
         super().__init__(f"that is forgotten; the oldest revision here is {oldest_revision}")
-        self.more = {"oldest_revision": oldest_revision}
+        self.details = {"oldest_revision": oldest_revision}
 
 
 class FutureRevision(NodeError):  # noqa: N818 - named for what it is
@@ -128,13 +128,13 @@ class FutureRevision(NodeError):  # noqa: N818 - named for what it is
     status = 400
 
 
-class NotAllDone(NodeError):  # noqa: N818 - named for what it is
+class PartialBatchError(NodeError):  # noqa: N818 - named for what it is
     """Of many commands the one at ``place`` could not be done, for this reason; others were."""
 
-    def __init__(self, place: int, why: int) -> None:
+    def __init__(self, index: int, reason: int) -> None:
         super().__init__("one of many writes could not be done; others were")
-        self.place = place
-        self.why = why
+        self.index = index
+        self.reason = reason
 
 
 class Unauthenticated(NodeError):  # noqa: N818 - named for what it is
@@ -161,7 +161,7 @@ class ForeignSession(Forbidden):
     code = "session_foreign"
 
 
-class RightsChanged(NodeError):  # noqa: N818 - named for what it is
+class PermissionsChanged(NodeError):  # noqa: N818 - named for what it is
     """Rights have changed while this was on its way: have it judged anew. Nothing was done."""
 
     code = "rights_changed"
@@ -187,7 +187,7 @@ class MembershipError(NodeError):
         super().__init__(detail)
         self.code = code
         self.status = _STATUSES.get(code, 409)
-        self.retryable = code in _PASSING
+        self.retryable = code in _RETRYABLE_CODES
 
 
 INCARNATION_CONFLICT = "incarnation_conflict"
@@ -213,4 +213,4 @@ _STATUSES = {
     TRANSFER_FAILED: 503,
     "bad_request": 400,
 }
-_PASSING = {CHANGE_IN_PROGRESS, TRANSFER_IN_PROGRESS, TRANSFER_FAILED}
+_RETRYABLE_CODES = {CHANGE_IN_PROGRESS, TRANSFER_IN_PROGRESS, TRANSFER_FAILED}

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import EXPIRY_MS, LIMITS_GRACE_SUFFIX, clock_suffix
+from anchor.fsm import EXPIRY_INTERVAL_MS, LIMITS_GRACE_SUFFIX, clock_suffix
 from anchor.raft import Role
 
 if TYPE_CHECKING:
@@ -34,11 +34,11 @@ class LeaderClock:
         self._raft = raft
         self._machine = machine
         self._tick_ms = tick_ms
-        self._most_ticks = raft.options.election_timeout_ticks
+        self._max_step_ticks = raft.options.election_timeout_ticks
         self._term = 0  # in which it goes
         self._now_ms = 0.0
         # The time and term of the last applied entry, and the ticks with a leader since then.
-        self._heard = (machine.clock_ms, machine.applied_term)
+        self._last_applied = (machine.clock_ms, machine.applied_term)
         self._ticks_since = 0
         self._applied_index = 0
         self._blocked_ticks = 0  # with entries outstanding and none applied
@@ -47,7 +47,7 @@ class LeaderClock:
     def tick(self, elapsed_ticks: int, *, rejects_writes: bool = False) -> None:
         if self.now_ms() is not None:
             if not self._is_blocked(elapsed_ticks) and not rejects_writes:
-                self._now_ms += min(elapsed_ticks, self._most_ticks) * self._tick_ms
+                self._now_ms += min(elapsed_ticks, self._max_step_ticks) * self._tick_ms
         elif not self._resynchronize() and self._raft.leader_id is not None:
             self._ticks_since += elapsed_ticks
 
@@ -58,17 +58,17 @@ class LeaderClock:
             self._applied_index, self._blocked_ticks = applied_index, 0
         else:
             self._blocked_ticks += elapsed_ticks
-        return self._blocked_ticks > self._most_ticks
+        return self._blocked_ticks > self._max_step_ticks
 
     def _resynchronize(self) -> bool:
         """Restart the estimate if the log has a newer time or leader; return whether it has."""
-        heard = (self._machine.clock_ms, self._machine.applied_term)
-        if heard == self._heard:
+        applied = (self._machine.clock_ms, self._machine.applied_term)
+        if applied == self._last_applied:
             return False
-        self._heard, self._ticks_since = heard, 0
+        self._last_applied, self._ticks_since = applied, 0
         return True
 
-    def about_ms(self) -> float:
+    def estimated_ms(self) -> float:
         """Give the time that the leader may have by now, for people: nothing is decided by it."""
         now_ms = self.now_ms()
         if now_ms is not None:
@@ -89,7 +89,7 @@ class LeaderClock:
             # Before that, entries of earlier leaders may be on their way that are further.
             if self._machine.applied_term != raft.term:
                 return None
-            if not raft.cluster_speaks(SESSIONS_PROTOCOL):
+            if not raft.cluster_supports(SESSIONS_PROTOCOL):
                 return None
             self._term = raft.term
             self._now_ms = float(max(1, self._machine.clock_ms))
@@ -102,7 +102,7 @@ class LeaderClock:
             return b""
         if now_ms != self._suffix[0]:
             self._suffix = (now_ms, clock_suffix(now_ms))
-        if not self._machine.limits_grace and self._raft.cluster_speaks(LIMITED_GRACE_PROTOCOL):
+        if not self._machine.limits_grace and self._raft.cluster_supports(LIMITED_GRACE_PROTOCOL):
             return self._suffix[1] + LIMITS_GRACE_SUFFIX
         return self._suffix[1]
 
@@ -114,9 +114,9 @@ class LeaderClock:
         now_ms, machine = self.now_ms(), self._machine
         if now_ms is None:
             return False
-        second_ms = now_ms - now_ms % EXPIRY_MS
-        if second_ms <= machine.clock_ms or machine.has_more_to_end:
-            return machine.has_more_to_end
-        return second_ms >= machine.nothing_ends_before_ms or (
-            machine.has_ttls and self._raft.cluster_speaks(LIMITED_GRACE_PROTOCOL)
+        second_ms = now_ms - now_ms % EXPIRY_INTERVAL_MS
+        if second_ms <= machine.clock_ms or machine.has_more_to_expire:
+            return machine.has_more_to_expire
+        return second_ms >= machine.earliest_expiry_ms or (
+            machine.has_ttls and self._raft.cluster_supports(LIMITED_GRACE_PROTOCOL)
         )

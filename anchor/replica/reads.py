@@ -13,17 +13,17 @@ from __future__ import annotations
 import heapq
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.replica.batch_policy import AtOnce
+from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, NoLeader, RequestTimeout
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable
 
-    from anchor.replica.batch_policy import Pace
+    from anchor.replica.batch_policy import BatchPolicy
     from anchor.replica.writes import Pending
 
 
-class Question(NamedTuple):
+class ReadIndexRequest(NamedTuple):
     """A question for a read index, asked of ``leader`` for all ``waiters``."""
 
     number: int
@@ -35,18 +35,23 @@ class Question(NamedTuple):
 class ReadQueue:
     """Gathers reads, asks for a read index on behalf of all, and releases them once applied."""
 
-    def __init__(self, pace: Pace | None = None, lease_pace: Pace | None = None) -> None:
+    def __init__(
+        self, policy: BatchPolicy | None = None, lease_policy: BatchPolicy | None = None
+    ) -> None:
         self.max_rounds = 1  # questions that may be open at once, of either kind
-        self.waits_for = ""  # what the bootstrap waits for: the error of reads that time out
-        self._paces: dict[bool, Pace] = {False: pace or AtOnce(), True: lease_pace or AtOnce()}
-        self._gathering: dict[bool, list[Pending]] = {False: [], True: []}  # by lease
-        self._open: dict[int, Question] = {}
+        self.bootstrap_reason = ""  # what the bootstrap waits for: the error of reads that time out
+        self._policies: dict[bool, BatchPolicy] = {
+            False: policy or ImmediatePolicy(),
+            True: lease_policy or ImmediatePolicy(),
+        }
+        self._queued: dict[bool, list[Pending]] = {False: [], True: []}  # by lease
+        self._in_flight: dict[int, ReadIndexRequest] = {}
         self._number = 0
         self._confirmed: list[tuple[int, int, list[Pending]]] = []  # a heap by index
 
     def add(self, waiter: Pending, *, lease: bool = False) -> None:
         """Let a read wait for a read index."""
-        self._gathering[lease].append(waiter)
+        self._queued[lease].append(waiter)
 
     def add_confirmed(self, waiter: Pending, index: int) -> None:
         """Let a read wait for an index that is already known."""
@@ -54,50 +59,50 @@ class ReadQueue:
         heapq.heappush(self._confirmed, (index, self._number, [waiter]))
 
     @property
-    def wait_for_entries(self) -> bool:
+    def waits_for_apply(self) -> bool:
         """Whether any read is confirmed, and waits for something to be applied."""
         return bool(self._confirmed)
 
-    def due(self, leader: Hashable) -> list[Question]:
+    def take_due(self, leader: Hashable) -> list[ReadIndexRequest]:
         """The questions to ask of ``leader`` now; those asked of another are asked again."""
-        if not (self._open or self._gathering[False] or self._gathering[True]):
+        if not (self._in_flight or self._queued[False] or self._queued[True]):
             return []
-        for question in [q for q in reversed(self._open.values()) if q.leader != leader]:
-            self.aborted(question.number)
-        open_ones = {question.lease for question in self._open.values()}
-        questions = []
-        for lease, waiters in self._gathering.items():
-            has_room = lease not in open_ones or len(self._open) < self.max_rounds
-            if waiters and has_room and self._paces[lease].may_begin(len(waiters)):
+        for request in [q for q in reversed(self._in_flight.values()) if q.leader != leader]:
+            self.aborted(request.number)
+        kinds_in_flight = {request.lease for request in self._in_flight.values()}
+        requests = []
+        for lease, waiters in self._queued.items():
+            has_capacity = lease not in kinds_in_flight or len(self._in_flight) < self.max_rounds
+            if waiters and has_capacity and self._policies[lease].may_begin(len(waiters)):
                 self._number += 1
-                question = Question(self._number, leader, lease, waiters[:])
+                request = ReadIndexRequest(self._number, leader, lease, waiters[:])
                 waiters.clear()
-                self._open[question.number] = question
-                questions.append(question)
-        return questions
+                self._in_flight[request.number] = request
+                requests.append(request)
+        return requests
 
     def confirmed(self, number: int, index: int, applied_index: int) -> None:
         """The question's reads may be served by whoever has applied ``index``."""
-        question = self._open.pop(number, None)
-        if question is None:
+        request = self._in_flight.pop(number, None)
+        if request is None:
             return
-        waiting = self._gathering[question.lease]
-        self._paces[question.lease].round_ended(len(question.waiters), len(waiting))
+        waiting = self._queued[request.lease]
+        self._policies[request.lease].round_ended(len(request.waiters), len(waiting))
         if index <= applied_index:
-            for waiter in question.waiters:
+            for waiter in request.waiters:
                 waiter.resolve(None)
         else:
-            heapq.heappush(self._confirmed, (index, number, question.waiters))
+            heapq.heappush(self._confirmed, (index, number, request.waiters))
 
     def aborted(self, number: int) -> None:
         """This question gets no answer: its reads join the next one."""
-        question = self._open.pop(number, None)
-        if question is not None:
-            self._gathering[question.lease][:0] = question.waiters
+        request = self._in_flight.pop(number, None)
+        if request is not None:
+            self._queued[request.lease][:0] = request.waiters
 
-    def lost_touch(self) -> None:
+    def connection_lost(self) -> None:
         """The way to the leader broke: ask everything again."""
-        for number in reversed(list(self._open)):
+        for number in reversed(list(self._in_flight)):
             self.aborted(number)
 
     def applied(self, applied_index: int) -> None:
@@ -108,36 +113,36 @@ class ReadQueue:
 
     def expire(self, now: float, leader_known: Callable[[], bool]) -> None:
         """Answer the reads whose time is up."""
-        if not (self._open or self._confirmed or any(self._gathering.values())):
+        if not (self._in_flight or self._confirmed or any(self._queued.values())):
             return
-        waiting: list[list[Pending]] = list(self._gathering.values())
-        waiting += [question.waiters for question in self._open.values()]
+        waiting: list[list[Pending]] = list(self._queued.values())
+        waiting += [request.waiters for request in self._in_flight.values()]
         waiting += [waiters for _, _, waiters in self._confirmed]
         for waiters in waiting:
             if waiters and waiters[0].deadline <= now:
                 for waiter in waiters:
                     if waiter.deadline <= now:
-                        waiter.resolve(self._too_late(leader_known))
+                        waiter.resolve(self._timeout_error(leader_known))
                 waiters[:] = [waiter for waiter in waiters if waiter.deadline > now]
         # One that is never answered must not keep the next ones from being asked.
-        self._open = {n: question for n, question in self._open.items() if question.waiters}
+        self._in_flight = {n: request for n, request in self._in_flight.items() if request.waiters}
 
-    def _too_late(self, leader_known: Callable[[], bool]) -> NodeError:
-        if self.waits_for and not leader_known():
-            return NoLeader(f"{self.waits_for}; nothing was read")
+    def _timeout_error(self, leader_known: Callable[[], bool]) -> NodeError:
+        if self.bootstrap_reason and not leader_known():
+            return NoLeader(f"{self.bootstrap_reason}; nothing was read")
         if leader_known():
             return RequestTimeout("the leader did not confirm the read in time")
         return NoLeader("no leader was known in time; nothing was read")
 
-    def fail_all(self, error: Callable[[str], NodeError], why: str) -> None:
+    def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
         """Answer everything still waiting: the node stops."""
         waiting = [
-            *self._gathering.values(),
-            *(question.waiters for question in self._open.values()),
+            *self._queued.values(),
+            *(request.waiters for request in self._in_flight.values()),
         ]
         for waiters in [*waiting, *(entry[2] for entry in self._confirmed)]:
             for waiter in waiters:
-                waiter.resolve(error(why))
+                waiter.resolve(error(message))
             waiters.clear()
-        self._open.clear()
+        self._in_flight.clear()
         self._confirmed.clear()

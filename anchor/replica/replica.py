@@ -20,16 +20,22 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import Compact, batch_takes_space, takes_space
-from anchor.raft import NoRoom, NotLeader, Refused, Role, first_that_fit
+from anchor.raft import NoSpace, NotLeader, RejectedError, Role, limit_size
 from anchor.raft.entry import size_of
-from anchor.replica.auth_revision import JudgedEarly, check_judged, judged_by, knows_rights, stamp
-from anchor.replica.auto_compaction import Forgetting
+from anchor.replica.auth_revision import (
+    StaleAuthRevisionError,
+    check_auth_revision,
+    has_current_permissions,
+    oldest_auth_revision,
+    stamp_auth_revision,
+)
+from anchor.replica.auto_compaction import AutoCompactor
 from anchor.replica.back_pressure import BackPressure, NoLoad
-from anchor.replica.batch_policy import AtOnce
-from anchor.replica.errors import DiskFull, RightsChanged
+from anchor.replica.batch_policy import ImmediatePolicy
+from anchor.replica.errors import DiskFull, PermissionsChanged
 from anchor.replica.leader_clock import LeaderClock
 from anchor.replica.reads import ReadQueue
-from anchor.replica.step_down import resign
+from anchor.replica.step_down import give_up_leadership
 from anchor.replica.writes import Batch, Pending, WriteQueue
 from anchor.system.failpoints import point
 
@@ -47,21 +53,21 @@ if TYPE_CHECKING:
         Ready,
     )
     from anchor.replica.back_pressure import StorageLoad
-    from anchor.replica.batch_policy import Pace
+    from anchor.replica.batch_policy import BatchPolicy
     from anchor.replica.errors import NodeError
 
 
 # With ``max_committed_bytes`` this bounds how long heartbeats may have to wait for a turn.
-READYS_PER_TURN = 8
+MAX_READYS_PER_CALL = 8
 # A turn applies no further entry once it has processed this many bytes of payloads and of replaced
 # or compacted records. It ends once it has read as much of the log for other members.
-MAX_TURN_BYTES = 1 << 20
+MAX_WORK_BYTES = 1 << 20
 # With this many Readys waiting for a sync, messages are dropped: each could add another response.
 MAX_HELD_READYS = 4096
 # After a sync of this length a leader steps down, even if the other disks are no faster.
 HUNG_ELECTION_TIMEOUTS = 5
 
-FORGET_NOTHING = Compact()
+KEEP_ALL_HISTORY = Compact()
 NO_LOAD = NoLoad()
 
 # One round of writes at a time: what gathers meanwhile shares the next one's messages and fsync.
@@ -76,7 +82,7 @@ class Log(Protocol):
         """Write without a sync; drops what was there from the first of these entries on."""
 
 
-class Outside(Protocol):
+class ReplicaHost(Protocol):
     """What the replica asks of its owner, the node. No call blocks, none fails."""
 
     def catch_up_with_time(self) -> None:
@@ -89,7 +95,7 @@ class Outside(Protocol):
         """Send each message to its recipient."""
 
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
-        """Send batches to the leader; ``writes_refused`` if it proposes none of them."""
+        """Send batches to the leader; ``writes_rejected`` if it proposes none of them."""
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
         """Ask the leader for a read index; then ``read_confirmed`` or ``read_aborted``."""
@@ -115,13 +121,17 @@ class Replica:
         raft: Raft,
         log: Log,
         machine: StateMachine,
-        outside: Outside,
+        host: ReplicaHost,
         *,
         origin: int,
         tick_ms: float,
         wall_clock: Callable[[], float],
-        paces: tuple[Pace, Pace, Pace] = (AtOnce(), AtOnce(), AtOnce()),
-        history: Compact = FORGET_NOTHING,
+        policies: tuple[BatchPolicy, BatchPolicy, BatchPolicy] = (
+            ImmediatePolicy(),
+            ImmediatePolicy(),
+            ImmediatePolicy(),
+        ),
+        history: Compact = KEEP_ALL_HISTORY,
         load: StorageLoad = NO_LOAD,
     ) -> None:
         """``paces`` are those of writes, reads and lease reads; ``history`` is what stays of it.
@@ -130,17 +140,20 @@ class Replica:
         """
         self.raft = raft
         self.machine = machine
-        machine.max_apply_bytes = MAX_TURN_BYTES
+        machine.max_apply_bytes = MAX_WORK_BYTES
         machine.may_pause = True
         self.writes = WriteQueue(
-            origin, max_rounds=ROUNDS_IN_FLIGHT, pace=paces[0], replaced_bytes=load.replaced_bytes
+            origin,
+            max_rounds=ROUNDS_IN_FLIGHT,
+            policy=policies[0],
+            replaced_bytes=load.replaced_bytes,
         )
         self.back_pressure = BackPressure(raft, load)
-        self.reads = ReadQueue(*paces[1:])
+        self.reads = ReadQueue(*policies[1:])
         self.clock = LeaderClock(raft, machine, tick_ms)
-        self.forgetting = Forgetting(raft, machine, history, wall_clock)
+        self.auto_compactor = AutoCompactor(raft, machine, history, wall_clock)
         self._log = log
-        self._outside = outside
+        self._host = host
         self._origin = origin
         self._written = 0  # the newest Ready that went into the log
         self._synced = 0  # the newest one that is durable
@@ -151,11 +164,11 @@ class Replica:
         self._held: deque[tuple[int, list[Message]]] = deque()  # until their Ready is durable
         self._postponed: Sequence[Entry] = ()  # committed, and applied once nobody waits for more
         self._is_unfinished = False  # whether the postponed entries did not fit the last turn
-        self._proposed: Sequence[Entry] = ()  # written last: the next to be applied, it may be
+        self._last_appended: Sequence[Entry] = ()  # written last: the next to be applied, it may be
         self._configuration: Configuration | None = None
         self._read_handlers: dict[int, Callable[[int | None], None]] = {}
         self._read_contexts = 0
-        self._holding_back = False
+        self._retry_after_tick = False
         self._access_version = machine.access_version
         self.trusts_leases = True  # false: another voter may elect a leader before they end
 
@@ -168,7 +181,7 @@ class Replica:
 
     def tick(self, elapsed_ticks: int) -> None:
         """Let time pass. What the leader refused is sent to it again from here on."""
-        self._holding_back = False
+        self._retry_after_tick = False
         self._syncing_ticks += elapsed_ticks
         if self.raft.commit_index > self.raft.log.persisted_index:
             self._outpaced_ticks += elapsed_ticks
@@ -184,11 +197,11 @@ class Replica:
         self.writes.expire(now, self._leader_known)
         self.reads.expire(now, self._leader_known)
         self.back_pressure.measure()
-        self.end_what_is_due()
-        self._forget_what_is_due()
+        self.propose_expiry()
+        self._propose_compaction()
         others = self.raft.configuration.voters - {self.raft.id}
         if self.raft.role is Role.LEADER and others and self._another_should_lead():
-            resign(self.raft)
+            give_up_leadership(self.raft)
 
     def _another_should_lead(self) -> bool:
         """Whether this disk is much slower than those of a majority, or does not respond at all.
@@ -205,19 +218,19 @@ class Replica:
     def _leader_known(self) -> bool:
         return self.raft.leader_id is not None
 
-    def end_what_is_due(self) -> None:
+    def propose_expiry(self) -> None:
         """As leader: if anything may have run out, propose an empty entry with the time in it."""
         if self.machine.applied_index == self.raft.last_log_index and self.clock.is_due():
-            with suppress(Refused):
-                self.raft.propose(self._with_time([b""]), takes_space=False)
+            with suppress(RejectedError):
+                self.raft.propose(self._with_suffixes([b""]), takes_space=False)
 
-    def _forget_what_is_due(self) -> None:
+    def _propose_compaction(self) -> None:
         """As leader: see to the past."""
-        batch = self.forgetting.due()
+        batch = self.auto_compactor.next_proposal()
         if batch is not None:
-            with suppress(Refused):
-                proposed = self.raft.propose(self._with_time([batch]), takes_space=False)
-                self.forgetting.proposed(proposed.last_index)
+            with suppress(RejectedError):
+                proposed = self.raft.propose(self._with_suffixes([batch]), takes_space=False)
+                self.auto_compactor.proposed(proposed.last_index)
 
     def begin_sync(self) -> bool:
         """Whether the log has to be synced now; if so, ``end_sync`` is owed.
@@ -237,7 +250,7 @@ class Replica:
         held = self._held
         while held and held[0][0] <= number:
             point("promise.before")
-            self._outside.send(held.popleft()[1])
+            self._host.send(held.popleft()[1])
             point("promise.after")
         return number
 
@@ -255,7 +268,7 @@ class Replica:
 
     def read(self, waiter: Pending, *, lease: bool = False) -> None:
         """Let a client's read wait until this member may serve it."""
-        if self.raft.is_whole_cluster or (lease and self._lease_valid()):
+        if self.raft.is_sole_member or (lease and self._lease_valid()):
             self.await_applied(waiter, self.raft.commit_index)
         else:
             self.reads.add(waiter, lease=lease)
@@ -279,7 +292,7 @@ class Replica:
         else:
             self.reads.add_confirmed(waiter, index)
 
-    def let_overlap(self, max_rounds: int) -> None:
+    def set_max_rounds(self, max_rounds: int) -> None:
         """Let so many rounds of writes, and questions about reads, be under way at the same time.
 
         More than one pays where they take long because members are far apart, and not because they
@@ -289,59 +302,61 @@ class Replica:
 
     # ----------------------------------------------------------------- what other nodes forward
 
-    def propose_for(self, member_id: str, batches: Sequence[bytes], judged_by: int = 0) -> Proposed:
+    def propose_for(
+        self, member_id: str, batches: Sequence[bytes], auth_revision: int = 0
+    ) -> Proposed:
         """Propose another node's batches; raises Refused, and then none was.
 
         ``judged_by`` is the version of the access records by which they were judged there.
         """
-        check_judged(judged_by, self.raft, self.machine)
+        check_auth_revision(auth_revision, self.raft, self.machine)
         if self.raft.role is Role.LEADER:
             self.back_pressure.admit_forwarded(batches)
         proposed = self._append(batches)
         # That node waits to see them applied: tell it as soon as they are committed.
-        self.raft.want_commit(member_id, proposed.last_index)
+        self.raft.notify_on_commit(member_id, proposed.last_index)
         return proposed
 
     def read_index_for(
-        self, member_id: str, answer: Callable[[int | None], None], *, lease: bool
+        self, member_id: str, callback: Callable[[int | None], None], *, lease: bool
     ) -> None:
         """Find a read index for another node; ``answer`` gets it, or None if this one cannot."""
 
-        def answer_and_tell(index: int | None) -> None:
-            answer(index)
+        def respond(index: int | None) -> None:
+            callback(index)
             if index is not None:
-                self.raft.want_commit(member_id, index)
+                self.raft.notify_on_commit(member_id, index)
 
         if lease and self._lease_valid():
-            answer_and_tell(self.raft.commit_index)
+            respond(self.raft.commit_index)
         else:
-            self._ask_core(answer_and_tell)
+            self._request_read_index(respond)
 
     # ----------------------------------------------------------------- what the leader answers
 
-    def writes_refused(self, batches: Sequence[Batch], why: NodeError | None = None) -> None:
+    def writes_rejected(self, batches: Sequence[Batch], error: NodeError | None = None) -> None:
         """The leader proposed none of these; it gets them again at the next tick.
 
         Unless there is a reason ``why`` that a tick does not mend: then their clients get it. It is
         about what takes space, if any of them does; the others have another try.
         """
-        if isinstance(why, RightsChanged):
-            self._have_judged_anew(batches)
+        if isinstance(error, PermissionsChanged):
+            self._reauthorize(batches)
             return
-        has_values = any(takes_space(each) for batch in batches for each in batch.commands)
-        self.writes.refused(batches)
-        if why is None and any(batch.is_bulk for batch in batches):
+        has_values = any(takes_space(command) for batch in batches for command in batch.commands)
+        self.writes.rejected(batches)
+        if error is None and any(batch.is_bulk for batch in batches):
             self.back_pressure.bulk_rejected()
-        if why is not None:
-            self.writes.refuse_gathered(
-                lambda command: why if takes_space(command) or not has_values else None
+        if error is not None:
+            self.writes.reject_queued(
+                lambda command: error if takes_space(command) or not has_values else None
             )
-        self._holding_back = True
+        self._retry_after_tick = True
 
-    def _have_judged_anew(self, batches: Sequence[Batch]) -> None:
-        self.writes.refused(batches)
-        self.writes.give_up(batches)
-        self.writes.judge_anew()
+    def _reauthorize(self, batches: Sequence[Batch]) -> None:
+        self.writes.rejected(batches)
+        self.writes.abandon(batches)
+        self.writes.reauthorize_queued()
 
     def read_confirmed(self, number: int, index: int) -> None:
         """The leader answered a question of ``forward_read``."""
@@ -350,46 +365,46 @@ class Replica:
     def read_aborted(self, number: int) -> None:
         """The leader will not answer; ask again at the next tick."""
         self.reads.aborted(number)
-        self._holding_back = True
+        self._retry_after_tick = True
 
-    def lost_touch(self) -> None:
+    def connection_lost(self) -> None:
         """The way to the leader broke: what is open is asked again at the next tick."""
-        self.writes.lost_touch()
-        self.reads.lost_touch()
-        self._holding_back = True
+        self.writes.connection_lost()
+        self.reads.connection_lost()
+        self._retry_after_tick = True
 
     # ----------------------------------------------------------------- carrying it out
 
     def work(self) -> bool:
         """Carry out what can be done now; True if there is more: let others have a turn first."""
         machine, back_pressure = self.machine, self.back_pressure
-        turn_ends_bytes = machine.work_bytes + MAX_TURN_BYTES
-        reading_ends_bytes = self.raft.log.read_bytes + MAX_TURN_BYTES
+        work_limit_bytes = machine.work_bytes + MAX_WORK_BYTES
+        read_limit_bytes = self.raft.log.read_bytes + MAX_WORK_BYTES
         if self._postponed and not back_pressure.is_full and not self._may_postpone():
             self._apply_postponed()
-        for _ in range(READYS_PER_TURN):
-            is_spent = machine.work_bytes >= turn_ends_bytes
+        for _ in range(MAX_READYS_PER_CALL):
+            is_spent = machine.work_bytes >= work_limit_bytes
             self.raft.log.is_apply_paused = is_spent or self._is_unfinished or back_pressure.is_full
-            leads = self.raft.role is Role.LEADER
-            if leads:
-                self._hand_out()  # what it proposes leaves with the next Ready
+            is_leader = self.raft.role is Role.LEADER
+            if is_leader:
+                self._dispatch_queued()  # what it proposes leaves with the next Ready
             if not self.raft.has_ready():
-                if not leads:
-                    self._hand_out()  # its leader waited for the above, and has enough to do
+                if not is_leader:
+                    self._dispatch_queued()  # its leader waited for the above, and has enough to do
                 if is_spent or (self._is_unfinished and not back_pressure.is_full):
                     return True
-                if self._proposed:
+                if self._last_appended:
                     self._prepare()
                 return False
-            self._carry_out(self.raft.ready())
-            if self.machine.has_more_to_end:
-                self.end_what_is_due()
-            if self.raft.log.read_bytes >= reading_ends_bytes:
+            self._process_ready(self.raft.ready())
+            if self.machine.has_more_to_expire:
+                self.propose_expiry()
+            if self.raft.log.read_bytes >= read_limit_bytes:
                 break
-        self._hand_out()
+        self._dispatch_queued()
         return True
 
-    def _carry_out(self, ready: Ready) -> None:
+    def _process_ready(self, ready: Ready) -> None:
         """One Ready, in the order of the duties in ``anchor.raft``."""
         if ready.snapshot is not None:
             self._apply_postponed()
@@ -398,46 +413,46 @@ class Replica:
         if ready.messages:
             # Thesis §10.2.1: the others write while this member does. Theirs is the longer way.
             point("send.before")
-            self._outside.send(ready.messages)
+            self._host.send(ready.messages)
             point("send.after")
         if ready.must_persist:
             self._log.append(ready.entries, ready.hard_state)
-            self._written, self._proposed = ready.number, ready.entries
-            self._outside.written(ready.entries)
+            self._written, self._last_appended = ready.number, ready.entries
+            self._host.written(ready.entries)
             self.back_pressure.wrote(size_of(ready.entries))
         if ready.messages_after_persist:
             self._held.append((ready.number, ready.messages_after_persist))
         if self.raft.configuration is not self._configuration:
             self._configuration = self.raft.configuration
-            self._outside.configuration_changed(self._configuration)
+            self._host.configuration_changed(self._configuration)
         if ready.committed:
-            self._apply_in_time(ready.committed)
+            self._apply_or_postpone(ready.committed)
         for read in ready.reads:
-            self._read_answered(read.context, read.index)
+            self._on_read_index(read.context, read.index)
         for context in ready.aborted_reads:
-            self._read_answered(context, None)
+            self._on_read_index(context, None)
         if ready.role_changed:
-            self._outside.role_changed()
+            self._host.role_changed()
 
     def _prepare(self) -> None:
         """As leader: work out what the newest entries will do, while others write them.
 
         No more than is sure to be committed together: if less is, all is worked out anew.
         """
-        entries, self._proposed = self._proposed, ()
+        entries, self._last_appended = self._last_appended, ()
         if self.raft.role is Role.LEADER:
             options = self.raft.options
-            most_bytes = min(options.max_append_bytes, options.max_committed_bytes)
-            self.machine.prepare(first_that_fit(entries, most_bytes))
+            max_bytes = min(options.max_append_bytes, options.max_committed_bytes)
+            self.machine.prepare(limit_size(entries, max_bytes))
 
     def _install(self, ready: Ready) -> None:
-        self._outside.install(ready)
+        self._host.install(ready)
         self.raft.applied(self.machine.applied_index)
-        self._look_at_rights()
-        self.writes.skipped(self.machine.last_number(self._origin))
+        self._check_access_version()
+        self.writes.snapshot_installed(self.machine.last_number(self._origin))
         self.reads.applied(self.machine.applied_index)
 
-    def _apply_in_time(self, entries: Sequence[Entry]) -> None:
+    def _apply_or_postpone(self, entries: Sequence[Entry]) -> None:
         if not self._postponed and self._may_postpone():
             self._postponed = entries
             return
@@ -453,7 +468,7 @@ class Replica:
         """
         if not self._held or not self._syncing or self._syncing_ticks or self._is_unfinished:
             return False  # it owes no promise, or has owed it for long
-        return not (self.writes or self.reads.wait_for_entries or self.raft.is_eager)
+        return not (self.writes or self.reads.waits_for_apply or self.raft.is_eager)
 
     def _apply_postponed(self) -> None:
         if self._postponed:
@@ -473,90 +488,91 @@ class Replica:
             if outcome is not None and outcome.origin == self._origin:
                 self.writes.applied(outcome)
         if self.machine.access_version != self._access_version:
-            self._look_at_rights()
+            self._check_access_version()
         self.reads.applied(applied_index)
 
-    def _look_at_rights(self) -> None:
+    def _check_access_version(self) -> None:
         """See whether what gathers was judged by rights that are not the newest any more."""
         if self.machine.access_version != self._access_version:
             self._access_version = self.machine.access_version
-            self.writes.judge_anew()
+            self.writes.reauthorize_queued()
 
-    def _hand_out(self) -> None:
+    def _dispatch_queued(self) -> None:
         """Give what has gathered to the leader: this member's core, or another node."""
         leader_id = self.raft.leader_id
-        if leader_id is None or self._holding_back:
+        if leader_id is None or self._retry_after_tick:
             return
         leader = (self.raft.term, leader_id)
         is_leader = leader_id == self.raft.id
         batches: Sequence[Batch] = ()
         if (self.writes and not self.back_pressure.is_full) and (
-            not (is_leader and self.machine.access_version) or knows_rights(self.raft, self.machine)
+            not (is_leader and self.machine.access_version)
+            or has_current_permissions(self.raft, self.machine)
         ):
-            batches = self.writes.due(leader, with_bulk=self.back_pressure.admits_bulk)
+            batches = self.writes.take_due(leader, with_bulk=self.back_pressure.admits_bulk)
         if batches:
             if self._access_version:
-                stamp(batches, self._access_version)
+                stamp_auth_revision(batches, self._access_version)
             if is_leader:
                 self._propose(batches)
             else:
-                self._outside.forward_writes(leader_id, batches)
-        for question in self.reads.due(leader):
+                self._host.forward_writes(leader_id, batches)
+        for request in self.reads.take_due(leader):
             if is_leader:
-                self._ask_core(self._answer_to_own(question.number))
+                self._request_read_index(self._local_read_callback(request.number))
             else:
-                self._outside.forward_read(leader_id, question.number, lease=question.lease)
+                self._host.forward_read(leader_id, request.number, lease=request.lease)
 
     def _propose(self, batches: Sequence[Batch]) -> None:
         try:
             if self._access_version:
-                check_judged(judged_by(batches), self.raft, self.machine)
+                check_auth_revision(oldest_auth_revision(batches), self.raft, self.machine)
             self._append([batch.payload for batch in batches])
             if batches[-1].is_bulk:
                 self.back_pressure.bulk_proposed()
-        except JudgedEarly as error:
-            self.writes_refused(batches, RightsChanged(str(error)))
-        except NoRoom as error:
-            self.writes_refused(batches, DiskFull(f"{error}; nothing was done"))
-        except Refused:
-            self.writes_refused(batches)
+        except StaleAuthRevisionError as error:
+            self.writes_rejected(batches, PermissionsChanged(str(error)))
+        except NoSpace as error:
+            self.writes_rejected(batches, DiskFull(f"{error}; nothing was done"))
+        except RejectedError:
+            self.writes_rejected(batches)
 
     def _append(self, payloads: Sequence[bytes]) -> Proposed:
         """Propose these; on a full disk only if none of them takes space. Raises Refused."""
-        payloads = self._with_time(payloads)
+        payloads = self._with_suffixes(payloads)
         try:
             return self.raft.propose(payloads)
-        except NoRoom:
+        except NoSpace:
             if any(map(batch_takes_space, payloads)):
                 raise
             return self.raft.propose(payloads, takes_space=False)
 
-    def _with_time(self, payloads: Sequence[bytes]) -> Sequence[bytes]:
+    def _with_suffixes(self, payloads: Sequence[bytes]) -> Sequence[bytes]:
         # After a pause the clock is late: sessions used now would seem unused since before it.
-        self._outside.catch_up_with_time()
-        suffix = self.clock.suffix() + self.forgetting.suffix()
+        self._host.catch_up_with_time()
+        suffix = self.clock.suffix() + self.auto_compactor.suffix()
         return [payload + suffix for payload in payloads] if suffix else payloads
 
     # ----------------------------------------------------------------- questions to the own core
 
-    def _ask_core(self, answer: Callable[[int | None], None]) -> None:
+    def _request_read_index(self, callback: Callable[[int | None], None]) -> None:
         self._read_contexts += 1
         try:
             self.raft.read_index(self._read_contexts)
         except NotLeader:
-            answer(None)
+            callback(None)
         else:
-            self._read_handlers[self._read_contexts] = answer
+            self._read_handlers[self._read_contexts] = callback
 
-    def _answer_to_own(self, number: int) -> Callable[[int | None], None]:
-        def answer(index: int | None) -> None:
+    def _local_read_callback(self, number: int) -> Callable[[int | None], None]:
+        def callback(index: int | None) -> None:
             if index is None:
                 self.read_aborted(number)
             else:
                 self.read_confirmed(number, index)
 
-        return answer
+        return callback
 
-    def _read_answered(self, context: object, index: int | None) -> None:
+    def _on_read_index(self, context: object, index: int | None) -> None:
         assert isinstance(context, int)  # noqa: S101 - narrows the type: contexts are drawn above
         self._read_handlers.pop(context)(index)

@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from anchor.raft import Raft
 
 
-def resign(raft: Raft) -> None:
+def give_up_leadership(raft: Raft) -> None:
     """Begin a transfer to a healthy voter; step down if there is none, or on the second call."""
     successors = [
         (progress.match_index, member_id)
         for member_id, progress in raft.progress.items()
         if member_id in raft.configuration.voters
-        and progress.has_room
+        and progress.has_space
         and progress.state is ProgressState.REPLICATE
         and progress.match_index >= raft.commit_index
     ]

@@ -37,20 +37,20 @@ from collections import deque
 from typing import TYPE_CHECKING, Protocol
 
 from anchor.fsm import CloseSession, encode_batch, encode_command
-from anchor.replica.batch_policy import AtOnce
+from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import (
     CommitUnknown,
     NodeError,
     NoLeader,
     Overloaded,
-    RightsChanged,
+    PermissionsChanged,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Hashable, Iterable, Sequence
 
     from anchor.fsm import BatchOutcome
-    from anchor.replica.batch_policy import Pace
+    from anchor.replica.batch_policy import BatchPolicy
 
 
 class Pending(Protocol):
@@ -62,7 +62,7 @@ class Pending(Protocol):
         """Decide it; a NodeError means it failed. Called once."""
 
 
-class _Answered:
+class _Expired:
     """Stands where somebody waited until its time was up, while the others of its batch go on."""
 
     deadline = -math.inf
@@ -71,7 +71,7 @@ class _Answered:
         """Tell nobody."""
 
 
-_ANSWERED = _Answered()
+_EXPIRED = _Expired()
 
 
 class _EveryKey(set[bytes]):
@@ -106,21 +106,21 @@ class Batch:
     """Commands that travel as one log entry, and who waits for each."""
 
     __slots__ = (
+        "auth_revision",
         "commands",
-        "doubtful",
-        "handed_to",
+        "has_single_waiter",
+        "in_doubt",
         "is_bulk",
-        "is_whole",
-        "judged_by",
         "keys",
         "number",
         "payload",
         "replaced_bytes",
         "round",
+        "sent_to",
         "since",
         "size_bytes",
         "waiters",
-        "was_doubtful",
+        "was_in_doubt",
     )
 
     def __init__(self, *, is_bulk: bool = False) -> None:
@@ -130,30 +130,30 @@ class Batch:
         self.keys: set[bytes] = set()
         self.waiters: list[Pending] = []
         self.size_bytes = 0
-        self.is_whole = False  # one client waits for all of it
+        self.has_single_waiter = False  # one client waits for all of it
         self.number = 0
         self.payload = b""
-        self.judged_by = 0  # see judging.py; 0 until it is handed out
+        self.auth_revision = 0  # see judging.py; 0 until it is handed out
         self.round = 0
         self.since: float | None = None  # when ``expire`` first saw it gathering, or in flight
-        self.handed_to: Hashable = None
+        self.sent_to: Hashable = None
         # Handed to somebody who may have proposed it: its fate is unknown until applied.
-        self.doubtful = False
-        self.was_doubtful = False  # before it was handed out last
+        self.in_doubt = False
+        self.was_in_doubt = False  # before it was handed out last
 
     @classmethod
-    def whole(cls, commands: list[bytes], waiter: Pending) -> Batch:
+    def with_single_waiter(cls, commands: list[bytes], waiter: Pending) -> Batch:
         """Make one that nothing is added to, and that one client waits for."""
         batch = cls(is_bulk=max(map(len, commands), default=0) >= BULK_BYTES)
         batch.commands, batch.keys, batch.waiters = commands, _EVERY_KEY, [waiter]
         batch.size_bytes = sum(map(len, commands))
-        batch.is_whole = True
+        batch.has_single_waiter = True
         return batch
 
     @property
-    def is_on_range(self) -> bool:
+    def is_range_transaction(self) -> bool:
         """Whether it is a transaction that may write any key."""
-        return self.keys is _EVERY_KEY and not self.is_whole
+        return self.keys is _EVERY_KEY and not self.has_single_waiter
 
     def add(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
         self.commands.append(command)
@@ -162,25 +162,25 @@ class Batch:
         self.waiters.append(waiter)
         self.size_bytes += len(command)
 
-    def answer(self, answer_to: Callable[[bytes, Pending], NodeError | None]) -> int:
+    def fail_matching(self, error_for: Callable[[bytes, Pending], NodeError | None]) -> int:
         """Resolve whoever there is an answer for, and drop what they asked; give its size."""
-        size_bytes, asked = self.size_bytes, zip(self.commands, self.waiters, strict=True)
+        size_bytes, pairs = self.size_bytes, zip(self.commands, self.waiters, strict=True)
         self.commands, self.waiters, self.size_bytes = [], [], 0
-        for command, waiter in asked:
-            answer = answer_to(command, waiter)
-            if answer is None:
+        for command, waiter in pairs:
+            error = error_for(command, waiter)
+            if error is None:
                 self.commands.append(command)
                 self.waiters.append(waiter)
                 self.size_bytes += len(command)
             else:
-                waiter.resolve(answer)
+                waiter.resolve(error)
         return size_bytes - self.size_bytes
 
-    def answer_whole(self, answer: NodeError | None) -> int:
+    def fail_whole(self, error: NodeError | None) -> int:
         """Do the same where one client waits for all of it."""
-        if answer is None:
+        if error is None:
             return 0
-        self.waiters.pop().resolve(answer)
+        self.waiters.pop().resolve(error)
         return self.size_bytes
 
 
@@ -212,39 +212,41 @@ class WriteQueue:
         max_batch_bytes: int = 512 << 10,
         max_rounds: int = 2,
         max_waiting_bytes: int = 96 << 20,
-        pace: Pace | None = None,
+        policy: BatchPolicy | None = None,
         replaced_bytes: Callable[[bytes], int] = lambda _: 0,
     ) -> None:
         """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
-        self.waits_for = ""  # what the bootstrap waits for: the error of writes that time out
+        self.bootstrap_reason = (
+            ""  # what the bootstrap waits for: the error of writes that time out
+        )
         self._replaced_bytes = replaced_bytes
         self._origin = origin
         self._max_batch_bytes = max_batch_bytes
         self.max_rounds = max_rounds
         self._max_waiting_bytes = max_waiting_bytes
-        self._pace = pace or AtOnce()
+        self._policy = policy or ImmediatePolicy()
         self._small, self._bulk = _Lane(), _Lane()
-        self._gathering_bytes = 0
+        self._queued_bytes = 0
         self._in_flight: dict[int, Batch] = {}  # by number, so in rising order
         self._round = 0
         self._batches_in_round: dict[int, int] = {}
-        self._answered = 0  # since a round ended
+        self._completed = 0  # since a round ended
         self._last_number = 0
         self._now = 0.0  # of the last ``expire``
         self._bulk_round_seconds = 0.0  # how long the last bulk batch was in flight
-        self._handed_to: Hashable = None
+        self._sent_to: Hashable = None
 
     def __len__(self) -> int:
         return len(self._small) + len(self._bulk) + len(self._in_flight)
 
     @property
-    def _gathering(self) -> list[Batch]:
+    def _queued(self) -> list[Batch]:
         return [*self._small, *self._bulk]
 
     @property
     def waiting(self) -> int:
         """How many commands are not applied yet."""
-        return sum(len(each.commands) for each in (*self._gathering, *self._in_flight.values()))
+        return sum(len(batch.commands) for batch in (*self._queued, *self._in_flight.values()))
 
     def add(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
         """Take one serialized command that writes ``key``, if any; raises Overloaded.
@@ -270,13 +272,13 @@ class WriteQueue:
             batch.keys |= keys
         batch.add(command, None, waiter)
 
-    def add_whole(self, commands: list[bytes], waiter: Pending) -> None:
+    def add_batch(self, commands: list[bytes], waiter: Pending) -> None:
         """Take commands as a batch; raises Overloaded.
 
         The waiter gets the BatchOutcome once they are applied. Two writes of a key share an index:
         who minds does not put them together.
         """
-        batch = Batch.whole(commands, waiter)
+        batch = Batch.with_single_waiter(commands, waiter)
         self._reserve(batch.size_bytes, is_bulk=batch.is_bulk)
         self._lane_of(batch).append(batch)
 
@@ -302,41 +304,46 @@ class WriteQueue:
 
     def _reserve(self, size_bytes: int, *, is_bulk: bool) -> None:
         max_bytes = self._max_waiting_bytes * BULK_SHARE if is_bulk else self._max_waiting_bytes
-        if self._gathering_bytes + size_bytes > max_bytes:
+        if self._queued_bytes + size_bytes > max_bytes:
             raise Overloaded("too many writes are waiting for this node; try again later")
-        self._gathering_bytes += size_bytes
+        self._queued_bytes += size_bytes
 
-    def due(self, leader: Hashable, *, with_bulk: bool = True) -> list[Batch]:
+    def take_due(self, leader: Hashable, *, with_bulk: bool = True) -> list[Batch]:
         """All batches to hand to ``leader`` now, in the order of their numbers.
 
         Those on their way to somebody else come first; new ones as far as the window allows.
         They count as handed over: ``refused`` takes that back. Without ``with_bulk``, gathered bulk
         writes continue to wait.
         """
-        again: list[Batch] = []
-        if leader != self._handed_to:
-            again = [b for b in self._in_flight.values() if b.handed_to != leader]
-            self._handed_to = leader
-        if self._small and self._has_room(self._small) and self._may_begin():
-            again.extend(self._new_round(self._small))
-        if with_bulk and self._bulk and self._has_room(self._bulk) and (again or self._may_begin()):
-            again.extend(self._new_round(self._bulk))
-        for batch in again:
-            batch.handed_to = leader
-            batch.was_doubtful, batch.doubtful = batch.doubtful, True
-        return again
+        to_send: list[Batch] = []
+        if leader != self._sent_to:
+            to_send = [b for b in self._in_flight.values() if b.sent_to != leader]
+            self._sent_to = leader
+        if self._small and self._has_capacity(self._small) and self._may_begin():
+            to_send.extend(self._new_round(self._small))
+        if (
+            with_bulk
+            and self._bulk
+            and self._has_capacity(self._bulk)
+            and (to_send or self._may_begin())
+        ):
+            to_send.extend(self._new_round(self._bulk))
+        for batch in to_send:
+            batch.sent_to = leader
+            batch.was_in_doubt, batch.in_doubt = batch.in_doubt, True
+        return to_send
 
     def _may_begin(self) -> bool:
-        return self._pace.may_begin(self._count_gathering())
+        return self._policy.may_begin(self._count_queued())
 
-    def _count_gathering(self) -> int:
+    def _count_queued(self) -> int:
         count = 0
         for lane in (self._small, self._bulk):
             for batch in lane:
                 count += len(batch.commands)
         return count
 
-    def _has_room(self, lane: _Lane) -> bool:
+    def _has_capacity(self, lane: _Lane) -> bool:
         return lane.rounds < self.max_rounds and lane.in_flight_bytes < MAX_ROUND_BYTES
 
     def _lane_of(self, batch: Batch) -> _Lane:
@@ -344,22 +351,22 @@ class WriteQueue:
 
     def _new_round(self, lane: _Lane) -> Iterable[Batch]:
         taken: list[Batch] = []
-        passed_over: list[Batch] = []
+        deferred: list[Batch] = []
         size_bytes = lane.in_flight_bytes
-        has_range = any(batch.is_on_range for batch in self._in_flight.values())
+        has_range = any(batch.is_range_transaction for batch in self._in_flight.values())
         while lane:
             batch = lane[0]
-            if has_range and batch.is_on_range:
-                passed_over.append(lane.popleft())
+            if has_range and batch.is_range_transaction:
+                deferred.append(lane.popleft())
                 continue
             size_bytes += batch.size_bytes + batch.replaced_bytes
             if taken and size_bytes > MAX_ROUND_BYTES:
                 break
-            has_range = has_range or batch.is_on_range
+            has_range = has_range or batch.is_range_transaction
             taken.append(lane.popleft())
-            self._gathering_bytes -= batch.size_bytes
-        if passed_over:
-            lane.extendleft(reversed(passed_over))
+            self._queued_bytes -= batch.size_bytes
+        if deferred:
+            lane.extendleft(reversed(deferred))
         if not taken:
             return taken
         self._round += 1
@@ -374,49 +381,49 @@ class WriteQueue:
             self._in_flight[batch.number] = batch
         return taken
 
-    def refused(self, batches: Sequence[Batch]) -> None:
+    def rejected(self, batches: Sequence[Batch]) -> None:
         """The leader proposed none of these: they are due again.
 
         Those that no leader ever had gather again, so that their clients can still be told that
         nothing happened.
         """
-        self._handed_to = None
+        self._sent_to = None
         for batch in reversed(batches):
-            batch.handed_to = None
-            batch.doubtful = batch.was_doubtful
-            if not batch.doubtful and self._in_flight.pop(batch.number, None) is not None:
+            batch.sent_to = None
+            batch.in_doubt = batch.was_in_doubt
+            if not batch.in_doubt and self._in_flight.pop(batch.number, None) is not None:
                 self._leave_round(batch)
-                self._gather_again(batch)
+                self._requeue(batch)
 
-    def refuse_gathered(self, refusal_of: Callable[[bytes], NodeError | None]) -> None:
+    def reject_queued(self, error_for: Callable[[bytes], NodeError | None]) -> None:
         """Refuse gathered writes for which ``refusal_of`` has an error; no leader had them."""
-        for batch in self._gathering:
-            if batch.is_whole:
-                refusals = filter(None, map(refusal_of, batch.commands))
-                self._gathering_bytes -= batch.answer_whole(next(refusals, None))
+        for batch in self._queued:
+            if batch.has_single_waiter:
+                errors = filter(None, map(error_for, batch.commands))
+                self._queued_bytes -= batch.fail_whole(next(errors, None))
             else:
-                self._gathering_bytes -= batch.answer(lambda command, _: refusal_of(command))
-        self._forget_answered()
+                self._queued_bytes -= batch.fail_matching(lambda command, _: error_for(command))
+        self._drop_empty_batches()
 
-    def judge_anew(self) -> None:
+    def reauthorize_queued(self) -> None:
         """Have all gathered writes judged again: no leader had them."""
-        changed = RightsChanged("rights have changed meanwhile; nothing was written")
-        self.refuse_gathered(lambda _: changed)
+        changed = PermissionsChanged("rights have changed meanwhile; nothing was written")
+        self.reject_queued(lambda _: changed)
 
-    def give_up(self, batches: Sequence[Batch]) -> None:
+    def abandon(self, batches: Sequence[Batch]) -> None:
         """Answer those of these that a leader may have proposed: no leader will take them again."""
         for batch in batches:
             if self._in_flight.pop(batch.number, None) is not None:
                 self._leave_round(batch)
-                why = "leader and rights have changed; whether the write was done is not known"
+                message = "leader and rights have changed; whether the write was done is not known"
                 for waiter in batch.waiters:
-                    waiter.resolve(CommitUnknown(why))
+                    waiter.resolve(CommitUnknown(message))
 
-    def lost_touch(self) -> None:
+    def connection_lost(self) -> None:
         """The way to the leader broke: what was handed over may or may not have arrived."""
         for batch in self._in_flight.values():
-            batch.handed_to = None
-        self._handed_to = None
+            batch.sent_to = None
+        self._sent_to = None
 
     def applied(self, outcome: BatchOutcome) -> None:
         """A batch of this node's was applied, or skipped as replayed: answer its clients."""
@@ -425,21 +432,21 @@ class WriteQueue:
             return
         self._leave_round(batch)
         if outcome.replayed:
-            self._gather_again(batch)
+            self._requeue(batch)
             return
-        results = [outcome] if batch.is_whole else outcome.results
+        results = [outcome] if batch.has_single_waiter else outcome.results
         if batch.is_bulk:
             self._bulk_round_seconds = 0.0 if batch.since is None else self._now - batch.since
-        self._answered += len(batch.commands)
+        self._completed += len(batch.commands)
         # Who handed it on may remember it for long: not with all its values.
         batch.commands, batch.payload = [], b""
         for waiter, result in zip(batch.waiters, results, strict=True):
             waiter.resolve(result)
         if batch.round not in self._batches_in_round:
-            self._pace.round_ended(self._answered, self._count_gathering())
-            self._answered = 0
+            self._policy.round_ended(self._completed, self._count_queued())
+            self._completed = 0
 
-    def skipped(self, last_number: int) -> None:
+    def snapshot_installed(self, last_number: int) -> None:
         """A snapshot took the place of entries up to this batch: what they did is not known."""
         for batch in [b for b in self._in_flight.values() if b.number <= last_number]:
             del self._in_flight[batch.number]
@@ -448,7 +455,7 @@ class WriteQueue:
                 waiter.resolve(
                     CommitUnknown("this node got a snapshot; whether it has the write is not known")
                 )
-        self.lost_touch()
+        self.connection_lost()
 
     def _leave_round(self, batch: Batch) -> None:
         lane = self._lane_of(batch)
@@ -460,15 +467,15 @@ class WriteQueue:
             del self._batches_in_round[batch.round]
             lane.rounds -= 1
 
-    def _gather_again(self, batch: Batch) -> None:
+    def _requeue(self, batch: Batch) -> None:
         # Its number is spent; its order among the others was never promised.
         fresh = Batch(is_bulk=batch.is_bulk)
         fresh.commands, fresh.waiters = batch.commands, batch.waiters
         fresh.keys, fresh.replaced_bytes = batch.keys, batch.replaced_bytes
-        fresh.size_bytes, fresh.is_whole = batch.size_bytes, batch.is_whole
-        fresh.judged_by = batch.judged_by
+        fresh.size_bytes, fresh.has_single_waiter = batch.size_bytes, batch.has_single_waiter
+        fresh.auth_revision = batch.auth_revision
         self._lane_of(fresh).appendleft(fresh)
-        self._gathering_bytes += fresh.size_bytes
+        self._queued_bytes += fresh.size_bytes
 
     def expire(self, now: float, leader_known: Callable[[], bool]) -> None:
         """Answer the writes whose time is up, and forget batches nobody waits for any more."""
@@ -478,21 +485,21 @@ class WriteQueue:
         for batch in (*self._bulk, *self._in_flight.values()):
             if batch.since is None:
                 batch.since = now
-        for batch in self._gathering:
+        for batch in self._queued:
             due = now + self._margin_seconds(batch)
             if batch.waiters[0].deadline <= due:
-                self._gathering_bytes -= self._expire_in(batch, due, leader_known)
-        self._forget_answered()
+                self._queued_bytes -= self._expire_in(batch, due, leader_known)
+        self._drop_empty_batches()
         late = [b for b in self._in_flight.values() if b.waiters[0].deadline <= now]
         for batch in late:
             # What is doubtful is done as a whole or not at all: it stays while anybody waits.
             if max(waiter.deadline for waiter in batch.waiters) <= now:
                 del self._in_flight[batch.number]
                 self._leave_round(batch)
-            for place, waiter in enumerate(batch.waiters):
+            for index, waiter in enumerate(batch.waiters):
                 if waiter.deadline <= now:
-                    waiter.resolve(self._too_late(batch, leader_known))
-                    batch.waiters[place] = _ANSWERED
+                    waiter.resolve(self._timeout_error(batch, leader_known))
+                    batch.waiters[index] = _EXPIRED
 
     def _margin_seconds(self, batch: Batch) -> float:
         """Return how long before their deadline the writes of a gathering batch fail.
@@ -504,36 +511,36 @@ class WriteQueue:
             return 0.0
         return min(self._bulk_round_seconds, max(0.0, batch.waiters[0].deadline - batch.since) / 2)
 
-    def _forget_answered(self) -> None:
+    def _drop_empty_batches(self) -> None:
         for lane in (self._small, self._bulk):
             waiting = [batch for batch in lane if batch.waiters]
             lane.clear()
             lane.extend(waiting)
 
     def _expire_in(self, batch: Batch, now: float, leader_known: Callable[[], bool]) -> int:
-        if batch.is_whole:
-            return batch.answer_whole(self._too_late(batch, leader_known))
-        return batch.answer(
+        if batch.has_single_waiter:
+            return batch.fail_whole(self._timeout_error(batch, leader_known))
+        return batch.fail_matching(
             lambda _, waiter: (
-                self._too_late(batch, leader_known) if waiter.deadline <= now else None
+                self._timeout_error(batch, leader_known) if waiter.deadline <= now else None
             )
         )
 
-    def _too_late(self, batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
-        if batch.doubtful:
+    def _timeout_error(self, batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
+        if batch.in_doubt:
             return CommitUnknown("the write was handed to the leader, and its fate is not known")
-        if self.waits_for:
-            return NoLeader(f"{self.waits_for}; nothing was written")
+        if self.bootstrap_reason:
+            return NoLeader(f"{self.bootstrap_reason}; nothing was written")
         if leader_known():
             return Overloaded("the leader did not take the write in time; nothing was written")
         return NoLeader("no leader was known in time; nothing was written")
 
-    def fail_all(self, error: Callable[[str], NodeError], why: str) -> None:
+    def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
         """Answer everything still waiting: the node stops."""
-        for batch in (*self._in_flight.values(), *self._gathering):
+        for batch in (*self._in_flight.values(), *self._queued):
             for waiter in batch.waiters:
-                waiter.resolve(CommitUnknown(why) if batch.doubtful else error(why))
+                waiter.resolve(CommitUnknown(message) if batch.in_doubt else error(message))
         self._in_flight.clear()
         self._small, self._bulk = _Lane(), _Lane()
         self._batches_in_round.clear()
-        self._gathering_bytes = 0
+        self._queued_bytes = 0

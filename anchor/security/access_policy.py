@@ -4,7 +4,7 @@ A caller is identified by its token, or else by the user in its certificate, or 
 Its permissions are looked up again whenever the access records change, so a revocation applies to
 the next request and to requests that are waiting.
 
-:data:`NEEDS` lists the requirement of each route, and unlisted routes are denied. Most routes only
+:data:`ROUTE_REQUIREMENTS` lists the requirement of each route, and unlisted routes are denied. Most routes only
 require a known user. The keys that they touch are checked by the store that handlers are given
 (:mod:`anchor.api.auth.authorized_store`), so that no handler can omit the check.
 """
@@ -15,13 +15,13 @@ from contextvars import ContextVar
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
-from anchor.security.permissions import ALL_RIGHTS, Rights
-from anchor.security.users import Accounts, hash_of_token
+from anchor.security.permissions import ALL_PERMISSIONS, Permissions
+from anchor.security.users import Accounts, hash_token
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-_KNOWN_MAX = 1024
+_MAX_CACHED_CALLERS = 1024
 
 
 class Policy(NamedTuple):
@@ -41,71 +41,75 @@ class AccessRecords(Protocol):
         """Return all records by name."""
 
 
-class Need(Enum):
+class Requirement(Enum):
     """What a route requires of its caller. The values appear in error messages."""
 
-    NOTHING = "nothing"  # health probes have no token
-    NAME = "a known user"
+    NONE = "nothing"  # health probes have no token
+    AUTHENTICATED = "a known user"
     STATE = "permission to see the state"
     ADMINISTRATION = "permission to administer"
     ACCOUNTS = "permission to manage users"  # and a user name, even in permissive mode
     CALL = "the requirement of the etcd call"
 
 
-NEEDS: Mapping[str, Mapping[str, Need]] = {
-    "/": {"GET": Need.NAME},
-    "/kv": {"GET": Need.NAME, "POST": Need.NAME, "DELETE": Need.NAME},
-    "/kv/{key}": dict.fromkeys(("GET", "PUT", "POST", "DELETE"), Need.NAME),
-    "/locks": {"GET": Need.NAME},
-    "/watch": {"GET": Need.NAME},
-    "/txn": {"POST": Need.NAME},
-    "/compact": {"POST": Need.ADMINISTRATION},
-    "/status": {"GET": Need.STATE},
-    "/events": {"GET": Need.STATE},
-    "/metrics": {"GET": Need.STATE},
-    "/join": {"POST": Need.ADMINISTRATION},
-    "/remove": {"POST": Need.ADMINISTRATION},
+ROUTE_REQUIREMENTS: Mapping[str, Mapping[str, Requirement]] = {
+    "/": {"GET": Requirement.AUTHENTICATED},
+    "/kv": {
+        "GET": Requirement.AUTHENTICATED,
+        "POST": Requirement.AUTHENTICATED,
+        "DELETE": Requirement.AUTHENTICATED,
+    },
+    "/kv/{key}": dict.fromkeys(("GET", "PUT", "POST", "DELETE"), Requirement.AUTHENTICATED),
+    "/locks": {"GET": Requirement.AUTHENTICATED},
+    "/watch": {"GET": Requirement.AUTHENTICATED},
+    "/txn": {"POST": Requirement.AUTHENTICATED},
+    "/compact": {"POST": Requirement.ADMINISTRATION},
+    "/status": {"GET": Requirement.STATE},
+    "/events": {"GET": Requirement.STATE},
+    "/metrics": {"GET": Requirement.STATE},
+    "/join": {"POST": Requirement.ADMINISTRATION},
+    "/remove": {"POST": Requirement.ADMINISTRATION},
     # Clients use these two for discovery.
-    "/members": {"GET": Need.NAME, "POST": Need.ADMINISTRATION},
-    "/leader": {"GET": Need.NAME, "POST": Need.ADMINISTRATION},
-    "/members/{member_id}/promote": {"POST": Need.ADMINISTRATION},
-    "/snapshot": {"GET": Need.ADMINISTRATION},
-    "/sessions": {"POST": Need.NAME},
-    "/sessions/{session}": {"DELETE": Need.NAME},
-    "/sessions/{session}/keepalive": {"POST": Need.NAME},
-    "/users": {"GET": Need.ACCOUNTS},
-    "/users/{name}": dict.fromkeys(("GET", "POST", "DELETE"), Need.ACCOUNTS),
-    "/users/{name}/tokens": {"POST": Need.ACCOUNTS},
-    "/tokens/{token_id}": {"DELETE": Need.ACCOUNTS},
-    "/livez": {"GET": Need.NOTHING},
-    "/readyz": {"GET": Need.NOTHING},
-    "/health": {"GET": Need.NOTHING},
-    "/version": {"GET": Need.NOTHING},
-    "/v3/{call:path}": {"POST": Need.CALL},
-    "/v3beta/{call:path}": {"POST": Need.CALL},
+    "/members": {"GET": Requirement.AUTHENTICATED, "POST": Requirement.ADMINISTRATION},
+    "/leader": {"GET": Requirement.AUTHENTICATED, "POST": Requirement.ADMINISTRATION},
+    "/members/{member_id}/promote": {"POST": Requirement.ADMINISTRATION},
+    "/snapshot": {"GET": Requirement.ADMINISTRATION},
+    "/sessions": {"POST": Requirement.AUTHENTICATED},
+    "/sessions/{session}": {"DELETE": Requirement.AUTHENTICATED},
+    "/sessions/{session}/keepalive": {"POST": Requirement.AUTHENTICATED},
+    "/users": {"GET": Requirement.ACCOUNTS},
+    "/users/{name}": dict.fromkeys(("GET", "POST", "DELETE"), Requirement.ACCOUNTS),
+    "/users/{name}/tokens": {"POST": Requirement.ACCOUNTS},
+    "/tokens/{token_id}": {"DELETE": Requirement.ACCOUNTS},
+    "/livez": {"GET": Requirement.NONE},
+    "/readyz": {"GET": Requirement.NONE},
+    "/health": {"GET": Requirement.NONE},
+    "/version": {"GET": Requirement.NONE},
+    "/v3/{call:path}": {"POST": Requirement.CALL},
+    "/v3beta/{call:path}": {"POST": Requirement.CALL},
 }
 """Requirements by route and method. HEAD is treated as GET."""
 
 
-CALL_NEEDS: Mapping[str, Need] = {
-    "range": Need.NAME,
-    "put": Need.NAME,
-    "delete_range": Need.NAME,
-    "txn": Need.NAME,
-    "compact": Need.ADMINISTRATION,
-    "watch": Need.NAME,
-    "lease_grant": Need.NAME,
-    "lease_revoke": Need.NAME,
-    "lease_keep_alive": Need.NAME,
-    "lease_time_to_live": Need.NAME,
-    "lease_leases": Need.NAME,
+CALL_REQUIREMENTS: Mapping[str, Requirement] = {
+    "range": Requirement.AUTHENTICATED,
+    "put": Requirement.AUTHENTICATED,
+    "delete_range": Requirement.AUTHENTICATED,
+    "txn": Requirement.AUTHENTICATED,
+    "compact": Requirement.ADMINISTRATION,
+    "watch": Requirement.AUTHENTICATED,
+    "lease_grant": Requirement.AUTHENTICATED,
+    "lease_revoke": Requirement.AUTHENTICATED,
+    "lease_keep_alive": Requirement.AUTHENTICATED,
+    "lease_time_to_live": Requirement.AUTHENTICATED,
+    "lease_leases": Requirement.AUTHENTICATED,
     # Clients use these two for discovery.
-    "member_list": Need.NAME,
-    "status": Need.NAME,
-    "alarm": Need.STATE,
+    "member_list": Requirement.AUTHENTICATED,
+    "status": Requirement.AUTHENTICATED,
+    "alarm": Requirement.STATE,
     # Clients use these to log in.
-    "authenticate": Need.NOTHING,
-    "auth_status": Need.NOTHING,
+    "authenticate": Requirement.NONE,
+    "auth_status": Requirement.NONE,
     **dict.fromkeys(
         (
             "auth_enable",
@@ -124,28 +128,28 @@ CALL_NEEDS: Mapping[str, Need] = {
             "role_grant_permission",
             "role_revoke_permission",
         ),
-        Need.ACCOUNTS,
+        Requirement.ACCOUNTS,
     ),
 }
 """Requirements of etcd calls, by the method names of :class:`anchor.etcd.methods.Service`."""
 
 
-def need_of(route: str, method: str) -> Need | None:
+def route_requirement(route: str, method: str) -> Requirement | None:
     """Return a route's requirement, or None if it has none defined and must be denied."""
-    return NEEDS.get(route, {}).get("GET" if method == "HEAD" else method)
+    return ROUTE_REQUIREMENTS.get(route, {}).get("GET" if method == "HEAD" else method)
 
 
-def meets(rights: Rights | None, need: Need, name: str) -> bool:
+def meets_requirement(permissions: Permissions | None, requirement: Requirement, name: str) -> bool:
     """Return whether a user with this name and these permissions meets a requirement."""
-    if need is Need.NOTHING:
+    if requirement is Requirement.NONE:
         return True
-    if rights is None:
+    if permissions is None:
         return False
-    if need is Need.STATE:
-        return rights.sees_state
-    if need is Need.ACCOUNTS:
-        return rights.administers and bool(name)
-    return need is Need.NAME or rights.administers
+    if requirement is Requirement.STATE:
+        return permissions.sees_state
+    if requirement is Requirement.ACCOUNTS:
+        return permissions.administers and bool(name)
+    return requirement is Requirement.AUTHENTICATED or permissions.administers
 
 
 class Caller:
@@ -156,45 +160,54 @@ class Caller:
     further keys.
     """
 
-    __slots__ = ("certified", "hashed", "name", "reads", "rights", "token", "version", "writes")
+    __slots__ = (
+        "cert_user",
+        "name",
+        "permissions",
+        "reads",
+        "token",
+        "token_hash",
+        "version",
+        "writes",
+    )
 
     def __init__(
-        self, token: bytes | None = None, hashed: bytes = b"", certified: str = ""
+        self, token: bytes | None = None, token_hash: bytes = b"", cert_user: str = ""
     ) -> None:
         self.token = token
-        self.hashed = hashed
-        self.certified = certified  # the user named in its certificate
+        self.token_hash = token_hash
+        self.cert_user = cert_user  # the user named in its certificate
         self.name = ""
         self.version = -1
-        self.give(None)
+        self.set_permissions(None)
 
-    def give(self, rights: Rights | None) -> None:
+    def set_permissions(self, permissions: Permissions | None) -> None:
         """Set the permissions and the prefixes derived from them."""
-        self.rights = rights
-        self.reads, self.writes = ((), ()) if rights is None else rights.prefixes()
+        self.permissions = permissions
+        self.reads, self.writes = ((), ()) if permissions is None else permissions.prefixes()
 
 
-NOBODY = Caller()
+NO_CALLER = Caller()
 """The caller where none has been set. It has no permissions, even in permissive mode."""
 
-current: ContextVar[Caller] = ContextVar("caller", default=NOBODY)
+current_caller: ContextVar[Caller] = ContextVar("caller", default=NO_CALLER)
 """The caller on this greenlet. A greenlet spawned for a caller must be given its context."""
 
 
-class Gate:
+class AccessPolicy:
     """Resolves credentials to callers, using this node's copy of the access records."""
 
     def __init__(
         self,
         records: AccessRecords,
         policy: Policy,
-        is_other: Callable[[str], bool] = lambda _node_id: True,
+        is_other_member: Callable[[str], bool] = lambda _node_id: True,
     ) -> None:
         self.records = records
         self.policy = policy
-        self._is_other = is_other  # whether an id belongs to another current member
+        self._is_other_member = is_other_member  # whether an id belongs to another current member
         self._accounts = Accounts(-1)
-        self._known: dict[tuple[bytes | None, str], Caller] = {}
+        self._callers: dict[tuple[bytes | None, str], Caller] = {}
 
     @property
     def accounts(self) -> Accounts:
@@ -205,44 +218,44 @@ class Gate:
         return self._accounts
 
     @property
-    def is_open(self) -> bool:
+    def is_permissive_cluster(self) -> bool:
         """Whether anonymous clients have full access, as they do while any member is permissive."""
-        return self.policy.is_permissive or any(map(self._is_other, self.accounts.open_nodes))
+        return self.policy.is_permissive or any(
+            map(self._is_other_member, self.accounts.permissive_nodes)
+        )
 
-    def caller(self, token: bytes | None, certified: str = "") -> Caller:
+    def caller(self, token: bytes | None, cert_user: str = "") -> Caller:
         """Return the caller with this token and certificate user.
 
         Only authenticated callers are cached, so all invalid credentials take the same time.
         """
-        brought = token, certified
-        caller = self._known.get(brought)
+        credentials = token, cert_user
+        caller = self._callers.get(credentials)
         if caller is not None and caller.version == self.records.access_version:
             return caller
-        hashed = hash_of_token(token or b"")
-        caller = Caller(token, b"" if token is None else hashed, certified)
-        self.renew(caller)
-        if caller.rights is None:
-            self._known.pop(brought, None)
+        token_hash = hash_token(token or b"")
+        caller = Caller(token, b"" if token is None else token_hash, cert_user)
+        self.refresh(caller)
+        if caller.permissions is None:
+            self._callers.pop(credentials, None)
         else:
-            if len(self._known) >= _KNOWN_MAX:
-                self._known.clear()
-            self._known[brought] = caller
+            if len(self._callers) >= _MAX_CACHED_CALLERS:
+                self._callers.clear()
+            self._callers[credentials] = caller
         return caller
 
-    def renew(self, caller: Caller) -> None:
+    def refresh(self, caller: Caller) -> None:
         """Update a caller's name and permissions from the current records."""
-        if caller is NOBODY:
+        if caller is NO_CALLER:
             return
         accounts = self.accounts
         caller.version = accounts.version
-        if caller.hashed:
-            token = accounts.tokens.get(caller.hashed)
-            caller.name = (
-                accounts.who_logged_in(caller.token or b"") if token is None else token.user
-            )
+        if caller.token_hash:
+            token = accounts.tokens.get(caller.token_hash)
+            caller.name = accounts.login_user(caller.token or b"") if token is None else token.user
         else:
-            caller.name = caller.certified
-            if not caller.certified:
-                caller.give(ALL_RIGHTS if self.is_open else None)
+            caller.name = caller.cert_user
+            if not caller.cert_user:
+                caller.set_permissions(ALL_PERMISSIONS if self.is_permissive_cluster else None)
                 return
-        caller.give(accounts.rights_of(caller.name))
+        caller.set_permissions(accounts.permissions_of(caller.name))

@@ -15,46 +15,46 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from pathlib import Path
 
-_BEGINS = "-----BEGIN CERTIFICATE-----"
+_PEM_HEADER = "-----BEGIN CERTIFICATE-----"
 
 
-def show_with_issuers(
-    context: ssl.SSLContext, certificate: Path, key: Path, shown: Mapping[str, object]
+def preload_chain(
+    context: ssl.SSLContext, certificate: Path, key: Path, fields: Mapping[str, object]
 ) -> None:
     """Make a context present the certificate with its issuers from the context's trusted CAs.
 
     ``fields`` is the certificate as ``SSLObject.getpeercert`` returns it. If the chain cannot be
     preloaded, the context still works and only handshakes are slower.
     """
-    own = certificate.read_text(encoding="ascii", errors="replace")
-    if own.count(_BEGINS) != 1 or not hasattr(os, "memfd_create"):
+    leaf = certificate.read_text(encoding="ascii", errors="replace")
+    if leaf.count(_PEM_HEADER) != 1 or not hasattr(os, "memfd_create"):
         return  # the file already has the chain, or there is no memfd (macOS)
-    issuers = _issuers(context, shown)
+    issuers = _issuers(context, fields)
     if not issuers:
         return
     try:
-        with _readable("\n".join((own, *issuers)).encode()) as path:
+        with _memory_file("\n".join((leaf, *issuers)).encode()) as path:
             context.load_cert_chain(path, key, password=lambda: b"")
     except OSError:  # for example, without /proc
         context.load_cert_chain(certificate, key, password=lambda: b"")
 
 
-def _issuers(context: ssl.SSLContext, shown: Mapping[str, object]) -> list[str]:
+def _issuers(context: ssl.SSLContext, fields: Mapping[str, object]) -> list[str]:
     """Return the certificate's issuer, that issuer's issuer and so on, in PEM."""
-    known = {
-        str(each["subject"]): (str(each["issuer"]), encoded)
-        for each, encoded in zip(context.get_ca_certs(), context.get_ca_certs(True), strict=True)
+    by_subject = {
+        str(ca["subject"]): (str(ca["issuer"]), encoded)
+        for ca, encoded in zip(context.get_ca_certs(), context.get_ca_certs(True), strict=True)
     }
-    found = []
-    issuer = str(shown["issuer"])
-    while issuer in known:  # a self-signed root ends the chain
-        issuer, encoded = known.pop(issuer)
-        found.append(ssl.DER_cert_to_PEM_cert(encoded))
-    return found
+    chain = []
+    issuer = str(fields["issuer"])
+    while issuer in by_subject:  # a self-signed root ends the chain
+        issuer, encoded = by_subject.pop(issuer)
+        chain.append(ssl.DER_cert_to_PEM_cert(encoded))
+    return chain
 
 
 @contextmanager
-def _readable(content: bytes) -> Iterator[str]:
+def _memory_file(content: bytes) -> Iterator[str]:
     """Yield a path to this content, because OpenSSL loads certificate chains only from files."""
     with os.fdopen(os.memfd_create("certificates"), "wb") as file:
         file.write(content)

@@ -26,24 +26,24 @@ from anchor.security.names import ANY_NODE, NODE_URI, USER_URI
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-AUTHORITY_DAYS = 3650
+CA_DAYS = 3650
 CERTIFICATE_DAYS = 825
 """The longest validity that Apple's systems accept for a server certificate."""
-_AT_HOME = ("localhost", "127.0.0.1", "::1")
-_BEFORE = timedelta(hours=1)  # allows for clock skew
-_OF_USERS = [ExtendedKeyUsageOID.CLIENT_AUTH]
-_OF_NODES = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
+_LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
+_BACKDATE = timedelta(hours=1)  # allows for clock skew
+_USER_PURPOSES = [ExtendedKeyUsageOID.CLIENT_AUTH]
+_NODE_PURPOSES = [ExtendedKeyUsageOID.SERVER_AUTH, ExtendedKeyUsageOID.CLIENT_AUTH]
 
 
 @frozen
-class Pair:
+class KeyPair:
     """A certificate and its key, both in PEM."""
 
     certificate: bytes
     key: bytes
 
 
-class Authority:
+class CertificateAuthority:
     """Signs node and user certificates. Its private key can impersonate any of them."""
 
     def __init__(self, certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> None:
@@ -51,12 +51,12 @@ class Authority:
         self._key = key
 
     @classmethod
-    def new(cls, now: datetime | None = None) -> Authority:
+    def new(cls, now: datetime | None = None) -> CertificateAuthority:
         """Create a CA. Its name has a random suffix, so that two CAs can be distinguished."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _name(f"anchor CA {secrets.token_hex(4)}")
         usage = _usage(signs_certificates=True)
-        builder = _builder(name, name, key, AUTHORITY_DAYS, now)
+        builder = _builder(name, name, key, CA_DAYS, now)
         builder = builder.add_extension(
             x509.BasicConstraints(ca=True, path_length=0), critical=True
         )
@@ -64,7 +64,7 @@ class Authority:
         return cls(builder.sign(key, hashes.SHA256()), key)
 
     @classmethod
-    def load(cls, pair: Pair) -> Authority:
+    def load(cls, pair: KeyPair) -> CertificateAuthority:
         """Load an existing CA; raises ValueError."""
         try:
             certificate = x509.load_pem_x509_certificate(pair.certificate)
@@ -83,46 +83,50 @@ class Authority:
         return self._certificate.not_valid_after_utc
 
     @property
-    def pair(self) -> Pair:
+    def pair(self) -> KeyPair:
         """The CA's certificate and key, in PEM."""
         return _pair(self._certificate, self._key)
 
     def for_node(
         self, node_id: str, hosts: Iterable[str] = (), now: datetime | None = None
-    ) -> Pair:
+    ) -> KeyPair:
         """Issue a node certificate for these hosts and localhost. The id ``*`` means any node."""
         uri = f"{NODE_URI}{node_id}"
-        names = [_host_name(host) for host in dict.fromkeys((*_AT_HOME, *hosts))]
-        shown = "any node" if node_id == ANY_NODE else node_id
-        return self._vouch(shown, [x509.UniformResourceIdentifier(uri), *names], _OF_NODES, now)
+        names = [_host_name(host) for host in dict.fromkeys((*_LOOPBACK_HOSTS, *hosts))]
+        common_name = "any node" if node_id == ANY_NODE else node_id
+        return self._issue(
+            common_name, [x509.UniformResourceIdentifier(uri), *names], _NODE_PURPOSES, now
+        )
 
-    def for_user(self, user: str, now: datetime | None = None) -> Pair:
+    def for_user(self, user: str, now: datetime | None = None) -> KeyPair:
         """Issue a client certificate for a user."""
         names = [x509.UniformResourceIdentifier(f"{USER_URI}{user}")]
-        return self._vouch(user, names, _OF_USERS, now)
+        return self._issue(user, names, _USER_PURPOSES, now)
 
-    def renew(self, old: x509.Certificate) -> Pair:
+    def renew(self, old: x509.Certificate) -> KeyPair:
         """Issue a certificate with the same names and purposes, and a new key."""
         names = old.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
         purposes = old.extensions.get_extension_for_class(x509.ExtendedKeyUsage).value
         name = str(old.subject.get_attributes_for_oid(NameOID.COMMON_NAME)[0].value)
-        return self._vouch(name, list(names), list(purposes), None)
+        return self._issue(name, list(names), list(purposes), None)
 
     def _key_identifier(self) -> x509.AuthorityKeyIdentifier:
         """Return the key identifier from the CA's certificate, which another tool may have made."""
         try:
-            known = self._certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
+            subject_key_id = self._certificate.extensions.get_extension_for_class(
+                x509.SubjectKeyIdentifier
+            )
         except x509.ExtensionNotFound:
             return x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key())
-        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(known.value)
+        return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(subject_key_id.value)
 
-    def _vouch(
+    def _issue(
         self,
         name: str,
         names: Sequence[x509.GeneralName],
         purposes: list[x509.ObjectIdentifier],
         now: datetime | None,
-    ) -> Pair:
+    ) -> KeyPair:
         key = ec.generate_private_key(ec.SECP256R1())
         builder = _builder(_name(name), self._certificate.subject, key, CERTIFICATE_DAYS, now)
         extensions: list[tuple[x509.ExtensionType, bool]] = [
@@ -137,10 +141,10 @@ class Authority:
         return _pair(builder.sign(self._key, hashes.SHA256()), key)
 
 
-def renewed(authority: Authority, certificate: bytes) -> Pair:
+def renew_certificate(ca: CertificateAuthority, certificate: bytes) -> KeyPair:
     """Return a replacement for a PEM certificate; raises ValueError if it is not like ours."""
     try:
-        return authority.renew(x509.load_pem_x509_certificate(certificate))
+        return ca.renew(x509.load_pem_x509_certificate(certificate))
     except (
         x509.DuplicateExtension,
         x509.ExtensionNotFound,
@@ -157,7 +161,7 @@ def _builder(
     days: int,
     now: datetime | None,
 ) -> x509.CertificateBuilder:
-    since = (now or datetime.now(UTC)) - _BEFORE
+    valid_from = (now or datetime.now(UTC)) - _BACKDATE
     identifier = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     return (
         x509.CertificateBuilder()
@@ -165,8 +169,8 @@ def _builder(
         .issuer_name(issuer)
         .public_key(key.public_key())
         .serial_number(x509.random_serial_number())
-        .not_valid_before(since)
-        .not_valid_after(since + timedelta(days=days))
+        .not_valid_before(valid_from)
+        .not_valid_after(valid_from + timedelta(days=days))
         .add_extension(identifier, critical=False)
     )
 
@@ -197,8 +201,8 @@ def _host_name(host: str) -> x509.GeneralName:
         return x509.DNSName(host)
 
 
-def _pair(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> Pair:
-    return Pair(
+def _pair(certificate: x509.Certificate, key: ec.EllipticCurvePrivateKey) -> KeyPair:
+    return KeyPair(
         certificate.public_bytes(serialization.Encoding.PEM),
         key.private_bytes(
             serialization.Encoding.PEM,

@@ -13,10 +13,10 @@ import time
 from typing import TYPE_CHECKING, NoReturn
 
 from anchor.frozen import frozen
-from anchor.security.cert_chain import show_with_issuers
+from anchor.security.cert_chain import preload_chain
 from anchor.security.client_hello import prefers_x25519
 from anchor.security.expiry import ChainCertificate, first_to_expire
-from anchor.security.names import ANY_NODE, NODE_URI, holds_for, names_in, nodes_in, uris_in
+from anchor.security.names import ANY_NODE, NODE_URI, covers_node, names_in, nodes_in, uris_in
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.security")
 
-LOOK_SECONDS = 5.0
+RELOAD_SECONDS = 5.0
 """How often the owner of a ``Credentials`` should check for changed files."""
 DAY_SECONDS = 86_400
 
@@ -37,7 +37,7 @@ _CURVE = "prime256v1"
 # RFC 5480 §2.1.1: the DER encoding that marks a P-256 key in a certificate.
 _ON_P256 = bytes.fromhex("06072a8648ce3d0201 06082a8648ce3d030107")
 _NO_CHECK_TIME = 0x200000  # X509_V_FLAG_NO_CHECK_TIME: Python has no name for it
-_HAS_ENDED, _WRONG_PURPOSE = 10, 26  # X509_V_ERR_…
+_EXPIRED, _WRONG_PURPOSE = 10, 26  # X509_V_ERR_…
 _OTHERS_MAY_READ = 0o004
 
 
@@ -46,12 +46,12 @@ class BadCredentials(Exception):  # noqa: N818 - the name already says that it i
 
 
 @frozen
-class Loaded:
+class TlsContexts:
     """The TLS contexts built from the files. They never change, so open connections keep theirs."""
 
     for_clients: ssl.SSLContext
     """The server context for clients, whose certificates are optional."""
-    for_modern_clients: ssl.SSLContext
+    for_x25519_clients: ssl.SSLContext
     """The same with X25519, for clients that would need a retry with another curve."""
     for_nodes: ssl.SSLContext
     """The server context for peers, which must present a certificate."""
@@ -61,7 +61,7 @@ class Loaded:
     """The node's certificate, or a CA of its chain that expires earlier."""
     hosts: frozenset[str]
     """The DNS names in the certificate; they may start with ``*.``."""
-    is_quick: bool
+    has_fast_key: bool
     """Whether the key is on P-256.
 
     Signing then takes 35 µs; other keys take up to 100 times that.
@@ -69,7 +69,7 @@ class Loaded:
 
     def for_client(self, hello: bytes) -> ssl.SSLContext:
         """Choose the server context for a ClientHello."""
-        return self.for_modern_clients if prefers_x25519(hello) else self.for_clients
+        return self.for_x25519_clients if prefers_x25519(hello) else self.for_clients
 
 
 class Credentials:
@@ -78,7 +78,7 @@ class Credentials:
     def __init__(self, files: CredentialFiles, node_id: str) -> None:
         self._files = files
         self._node_id = node_id
-        self._seen = self._tried = self._signature()
+        self._last_signature = self._tried_signature = self._signature()
         self.current = load(files, node_id)
         self.failed_handshakes = {"client": 0, "node": 0}  # by the kind of peer expected
 
@@ -87,13 +87,13 @@ class Credentials:
         """Days until the first certificate of the chain expires; negative after that."""
         return (self.current.first_to_expire.expires_at - time.time()) / DAY_SECONDS
 
-    def look(self) -> None:
+    def reload_if_changed(self) -> None:
         """Reload the files if they have changed and are valid."""
         signature = self._signature()
-        is_still, self._seen = signature == self._seen, signature
-        if signature == self._tried or not is_still:  # they may still be being copied
+        is_stable, self._last_signature = signature == self._last_signature, signature
+        if signature == self._tried_signature or not is_stable:  # they may still be being copied
             return
-        self._tried = signature
+        self._tried_signature = signature
         try:
             self.current = load(self._files, self._node_id)
         except BadCredentials as error:
@@ -103,71 +103,83 @@ class Credentials:
 
     def _signature(self) -> tuple[tuple[int, ...], ...]:
         files = self._files
-        return tuple(map(_identity, (files.certificate, files.key, files.authority)))
+        return tuple(map(_identity, (files.certificate, files.key, files.ca)))
 
 
 def _identity(path: Path) -> tuple[int, ...]:
     try:
-        found = path.stat()
+        stat = path.stat()
     except OSError:
         return ()
-    return found.st_ino, found.st_mtime_ns, found.st_size, found.st_mode
+    return stat.st_ino, stat.st_mtime_ns, stat.st_size, stat.st_mode
 
 
-def load(files: CredentialFiles, node_id: str) -> Loaded:
+def load(files: CredentialFiles, node_id: str) -> TlsContexts:
     """Read and validate the files; raises BadCredentials."""
-    _check_folder(files.certificate, node_id)
-    authority = _text(files.authority)
-    bundles = {files.certificate: _text(files.certificate), files.authority: authority}
-    _text(files.key)
+    _check_directory(files.certificate, node_id)
+    ca_pem = _read_text(files.ca)
+    bundles = {files.certificate: _read_text(files.certificate), files.ca: ca_pem}
+    _read_text(files.key)
     if files.key.stat().st_mode & _OTHERS_MAY_READ:
-        is_of_kubernetes = files.key.with_name("..data").exists()  # a read-only Secret volume
-        cure = "give its volume defaultMode: 0440" if is_of_kubernetes else f"chmod 600 {files.key}"
-        _refuse(files.key, f"every user on this machine can read it; {cure}")
-    seen = _judge(files, authority, node_id)
-    shown, encoded = seen.getpeercert() or {}, seen.getpeercert(binary_form=True) or b""
-    leaf = ChainCertificate.parse(files.certificate, shown, encoded, is_ca=False)
+        is_kubernetes_secret = files.key.with_name("..data").exists()  # a read-only Secret volume
+        hint = (
+            "give its volume defaultMode: 0440"
+            if is_kubernetes_secret
+            else f"chmod 600 {files.key}"
+        )
+        _reject(files.key, f"every user on this machine can read it; {hint}")
+    server_side = _validate(files, ca_pem, node_id)
+    fields, encoded = (
+        server_side.getpeercert() or {},
+        server_side.getpeercert(binary_form=True) or b"",
+    )
+    leaf = ChainCertificate.parse(files.certificate, fields, encoded, is_ca=False)
     expiring = first_to_expire(leaf, bundles)
-    _check_chain_dates(files, authority, expiring)
-    for_clients, for_modern_clients, for_nodes, to_nodes = contexts = [
-        _context(files, authority, protocol)
+    _check_chain_dates(files, ca_pem, expiring)
+    for_clients, for_x25519_clients, for_nodes, to_nodes = contexts = [
+        _context(files, ca_pem, protocol)
         for protocol in (*[ssl.PROTOCOL_TLS_SERVER] * 3, ssl.PROTOCOL_TLS_CLIENT)
     ]
     for context in contexts:
-        show_with_issuers(context, files.certificate, files.key, shown)
+        preload_chain(context, files.certificate, files.key, fields)
     try:
-        for_modern_clients.set_ecdh_curve("X25519")
+        for_x25519_clients.set_ecdh_curve("X25519")
     except ssl.SSLError:  # Debian 12's Python 3.11.2 lacks X25519
-        for_modern_clients = for_clients
-    for context in (for_clients, for_modern_clients):
+        for_x25519_clients = for_clients
+    for context in (for_clients, for_x25519_clients):
         context.verify_mode = ssl.CERT_OPTIONAL
         # The first wins if a client offers both, as curl does. HTTP/2 is only for gRPC.
         context.set_alpn_protocols(["http/1.1", "h2"])
     for_nodes.verify_mode = ssl.CERT_REQUIRED
     for_nodes.set_alpn_protocols(["h2"])
     to_nodes.set_alpn_protocols(["h2"])
-    hosts = frozenset(name.lower() for name in names_in(shown, "DNS"))
-    is_quick = _ON_P256 in encoded
-    return Loaded(for_clients, for_modern_clients, for_nodes, to_nodes, expiring, hosts, is_quick)
+    hosts = frozenset(name.lower() for name in names_in(fields, "DNS"))
+    has_fast_key = _ON_P256 in encoded
+    return TlsContexts(
+        for_clients, for_x25519_clients, for_nodes, to_nodes, expiring, hosts, has_fast_key
+    )
 
 
-def _check_folder(certificate: Path, node_id: str) -> None:
+def _check_directory(certificate: Path, node_id: str) -> None:
     """Reject the parent directory of all nodes' directories, which is a common mistake."""
-    own = certificate.parent / node_id
-    if not certificate.exists() and (own / certificate.name).exists():
-        _refuse(certificate.parent, f"holds the directories of all nodes; this node's is {own}")
+    node_directory = certificate.parent / node_id
+    if not certificate.exists() and (node_directory / certificate.name).exists():
+        _reject(
+            certificate.parent,
+            f"holds the directories of all nodes; this node's is {node_directory}",
+        )
 
 
-def _text(path: Path) -> str:
+def _read_text(path: Path) -> str:
     try:
         # Non-ASCII text can only be a comment, which commercial CAs often add.
         return path.read_text(encoding="ascii", errors="backslashreplace")
     except OSError as error:
-        _refuse(path, f"cannot be read: {(error.strerror or str(error)).lower()}")
+        _reject(path, f"cannot be read: {(error.strerror or str(error)).lower()}")
 
 
 def _context(
-    files: CredentialFiles, authority: str, protocol: int, *, checks_time: bool = True
+    files: CredentialFiles, ca_pem: str, protocol: int, *, checks_time: bool = True
 ) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -187,77 +199,84 @@ def _context(
     if not checks_time:
         context.verify_flags |= _NO_CHECK_TIME
     try:
-        context.load_verify_locations(cadata=authority)
+        context.load_verify_locations(cadata=ca_pem)
     except (ssl.SSLError, ValueError):
-        _refuse(files.authority, "is not a PEM certificate")
+        _reject(files.ca, "is not a PEM certificate")
     try:
         # Without the callback, OpenSSL would prompt for a password on the terminal.
         context.load_cert_chain(files.certificate, files.key, password=lambda: b"")
     except ssl.SSLError as error:
-        _refuse_pair(files, error)
+        _reject_key_pair(files, error)
     return context
 
 
-def _refuse_pair(files: CredentialFiles, error: ssl.SSLError) -> NoReturn:
+def _reject_key_pair(files: CredentialFiles, error: ssl.SSLError) -> NoReturn:
     if error.reason == "KEY_VALUES_MISMATCH":
-        _refuse(files.key, f"is not the key of {files.certificate}; copy both again, together")
-    if "BEGIN CERTIFICATE" not in _text(files.certificate):
-        _refuse(files.certificate, "is not a PEM certificate")
-    if "ENCRYPTED" in _text(files.key):
-        _refuse(files.key, "has a password; store it without one")
-    if "PRIVATE KEY" not in _text(files.key):
-        _refuse(files.key, "is not a PEM key")
-    _refuse(files.certificate, f"cannot be used: {error.reason or error}")
+        _reject(files.key, f"is not the key of {files.certificate}; copy both again, together")
+    if "BEGIN CERTIFICATE" not in _read_text(files.certificate):
+        _reject(files.certificate, "is not a PEM certificate")
+    if "ENCRYPTED" in _read_text(files.key):
+        _reject(files.key, "has a password; store it without one")
+    if "PRIVATE KEY" not in _read_text(files.key):
+        _reject(files.key, "is not a PEM key")
+    _reject(files.certificate, f"cannot be used: {error.reason or error}")
 
 
-def _judge(files: CredentialFiles, authority: str, node_id: str) -> ssl.SSLObject:
+def _validate(files: CredentialFiles, ca_pem: str, node_id: str) -> ssl.SSLObject:
     """Check the chain, dates and node id; return the server side of the test handshake."""
-    seen = _try(files, authority, checks_time=False)
-    shown = seen.getpeercert() or {}
+    server_side = _test_handshake(files, ca_pem, checks_time=False)
+    fields = server_side.getpeercert() or {}
     now = time.time()
-    begins, ends = (
-        ssl.cert_time_to_seconds(str(shown[name])) for name in ("notBefore", "notAfter")
+    valid_from, expires_at = (
+        ssl.cert_time_to_seconds(str(fields[name])) for name in ("notBefore", "notAfter")
     )
-    if ends <= now:
-        _refuse(files.certificate, f"expired on {_day(ends)}; renew it: {_RENEW}")
-    if begins > now:
-        _refuse(files.certificate, f"is not valid before {_day(begins)}; check the clock")
-    nodes = nodes_in(uris_in(shown))
+    if expires_at <= now:
+        _reject(
+            files.certificate, f"expired on {_format_date(expires_at)}; renew it: {_RENEW_COMMAND}"
+        )
+    if valid_from > now:
+        _reject(
+            files.certificate, f"is not valid before {_format_date(valid_from)}; check the clock"
+        )
+    nodes = nodes_in(uris_in(fields))
     if not nodes:
         uri = f"{NODE_URI}{node_id}"
-        _refuse(files.certificate, f"is not a node certificate: its names lack the URI {uri}")
-    if not holds_for(nodes, node_id):
+        _reject(files.certificate, f"is not a node certificate: its names lack the URI {uri}")
+    if not covers_node(nodes, node_id):
         others = ", ".join(sorted(nodes - {ANY_NODE}))
-        _refuse(files.certificate, f"is for {others}, and this is {node_id}; give it its own")
-    return seen
+        _reject(files.certificate, f"is for {others}, and this is {node_id}; give it its own")
+    return server_side
 
 
-def _check_chain_dates(files: CredentialFiles, authority: str, expiring: ChainCertificate) -> None:
+def _check_chain_dates(files: CredentialFiles, ca_pem: str, expiring: ChainCertificate) -> None:
     """Raise BadCredentials if other nodes would reject the chain because of a CA's dates."""
     try:
-        _try(files, authority, checks_time=True)
+        _test_handshake(files, ca_pem, checks_time=True)
     except BadCredentials:
-        if expiring.file != files.authority and expiring.expires_at <= time.time():
-            _refuse(
+        if expiring.file != files.ca and expiring.expires_at <= time.time():
+            _reject(
                 expiring.file,
-                f"its CA certificate ({expiring.subject}) expired on {_day(expiring.expires_at)}; "
+                f"its CA certificate ({expiring.subject}) expired on {_format_date(expiring.expires_at)}; "
                 "get a current chain from the issuer",
             )
         raise
 
 
-_RENEW = "anchor.pyz secure renew DIR"
+_RENEW_COMMAND = "anchor.pyz secure renew DIR"
 
 
-def _try(files: CredentialFiles, authority: str, *, checks_time: bool) -> ssl.SSLObject:
+def _test_handshake(files: CredentialFiles, ca_pem: str, *, checks_time: bool) -> ssl.SSLObject:
     """Run a mutual TLS handshake in memory with these files; return the server side."""
     server, client = (
-        _context(files, authority, protocol, checks_time=checks_time)
+        _context(files, ca_pem, protocol, checks_time=checks_time)
         for protocol in (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT)
     )
     server.verify_mode = ssl.CERT_REQUIRED
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    sides = [client.wrap_bio(back, there), server.wrap_bio(there, back, server_side=True)]
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    sides = [
+        client.wrap_bio(to_client, to_server),
+        server.wrap_bio(to_server, to_client, server_side=True),
+    ]
     for _ in range(3):
         for side in sides:
             try:
@@ -265,29 +284,29 @@ def _try(files: CredentialFiles, authority: str, *, checks_time: bool) -> ssl.SS
             except ssl.SSLWantReadError:
                 pass
             except ssl.SSLCertVerificationError as error:
-                _refuse_trust(files, error)
+                _reject_chain(files, error)
             except ssl.SSLError as error:
-                _refuse(files.certificate, f"cannot be used: {error.reason or error}")
+                _reject(files.certificate, f"cannot be used: {error.reason or error}")
     return sides[1]
 
 
-def _refuse_trust(files: CredentialFiles, error: ssl.SSLCertVerificationError) -> NoReturn:
-    if error.verify_code == _HAS_ENDED:
-        _refuse(files.authority, f"has expired; create a new CA and new certificates: {_NEW}")
+def _reject_chain(files: CredentialFiles, error: ssl.SSLCertVerificationError) -> NoReturn:
+    if error.verify_code == _EXPIRED:
+        _reject(files.ca, f"has expired; create a new CA and new certificates: {_NEW_COMMAND}")
     if error.verify_code == _WRONG_PURPOSE:
-        _refuse(files.certificate, "must allow server and client authentication: a node needs both")
-    _refuse(
+        _reject(files.certificate, "must allow server and client authentication: a node needs both")
+    _reject(
         files.certificate,
-        f"was not issued by the CA in {files.authority} ({error.verify_message}); copy both again",
+        f"was not issued by the CA in {files.ca} ({error.verify_message}); copy both again",
     )
 
 
-_NEW = "anchor.pyz secure new DIR"
+_NEW_COMMAND = "anchor.pyz secure new DIR"
 
 
-def _day(seconds: float) -> str:
+def _format_date(seconds: float) -> str:
     return time.strftime("%Y-%m-%d", time.gmtime(seconds))
 
 
-def _refuse(path: Path, why: str) -> NoReturn:
-    raise BadCredentials(f"{path}: {why}")
+def _reject(path: Path, reason: str) -> NoReturn:
+    raise BadCredentials(f"{path}: {reason}")

@@ -13,36 +13,36 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from anchor.security.names import AUTHORITY_FILE
+from anchor.security.names import CA_FILE
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-def remember(directory: Path, environ: Mapping[str, str]) -> Path:
+def set_default_directory(directory: Path, environ: Mapping[str, str]) -> Path:
     """Make this directory the default and return the link; raises OSError."""
     link = _link(environ)
     if link is None:
         raise FileNotFoundError("this user's home directory is unknown")
     link.parent.mkdir(parents=True, mode=0o700, exist_ok=True)
-    new = link.with_name(f".{link.name}.{os.getpid()}")
-    new.symlink_to(directory.absolute(), target_is_directory=True)
-    new.replace(link)
+    temporary = link.with_name(f".{link.name}.{os.getpid()}")
+    temporary.symlink_to(directory.absolute(), target_is_directory=True)
+    temporary.replace(link)
     return link
 
 
-def remembered(environ: Mapping[str, str]) -> Path | None:
+def linked_directory(environ: Mapping[str, str]) -> Path | None:
     """Return the directory that the link points to, if it contains a CA certificate."""
     link = _link(environ)
-    return link.resolve() if link is not None and (link / AUTHORITY_FILE).exists() else None
+    return link.resolve() if link is not None and (link / CA_FILE).exists() else None
 
 
-def found(environ: Mapping[str, str]) -> Path | None:
+def find_default_directory(environ: Mapping[str, str]) -> Path | None:
     """Return the first default directory whose CA certificate is readable, or None."""
-    of_node = environ.get("ANCHOR_SECURE")
-    for folder in (Path(of_node) if of_node else None, _link(environ)):
-        if folder is not None and os.access(folder / AUTHORITY_FILE, os.R_OK):
-            return folder
+    node_directory = environ.get("ANCHOR_SECURE")
+    for directory in (Path(node_directory) if node_directory else None, _link(environ)):
+        if directory is not None and os.access(directory / CA_FILE, os.R_OK):
+            return directory
     return None
 
 

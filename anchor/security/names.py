@@ -12,8 +12,8 @@ USER_URI = "urn:anchor:user:"
 ANY_NODE = "*"
 """A node id that matches any node of the cluster."""
 
-AUTHORITY_FILE = "ca.crt"
-AUTHORITY_KEY_FILE = "ca.key"
+CA_FILE = "ca.crt"
+CA_KEY_FILE = "ca.key"
 NODE_FILES = "node.crt", "node.key"
 USER_FILES = "client.crt", "client.key"
 ADMIN_TOKEN_FILE = "admin.token"  # noqa: S105 - a file name
@@ -25,11 +25,11 @@ def uris_in(certificate: Mapping[str, object] | None) -> list[str]:
     return names_in(certificate, "URI")
 
 
-def names_in(certificate: Mapping[str, object] | None, wanted: str) -> list[str]:
+def names_in(certificate: Mapping[str, object] | None, wanted_kind: str) -> list[str]:
     """Return the subject alternative names of one kind: ``URI``, ``DNS`` or ``IP Address``."""
     names = (certificate or {}).get("subjectAltName", ())
     assert isinstance(names, tuple)  # noqa: S101 - narrows the type
-    return [name for kind, name in names if kind == wanted]
+    return [name for kind, name in names if kind == wanted_kind]
 
 
 def nodes_in(uris: Iterable[str]) -> frozenset[str]:
@@ -44,6 +44,6 @@ def user_in(uris: Iterable[str]) -> str:
     return users[0] if len(users) == 1 and not nodes_in(uris) else ""
 
 
-def holds_for(nodes: frozenset[str], node_id: str) -> bool:
+def covers_node(nodes: frozenset[str], node_id: str) -> bool:
     """Return whether a certificate with these node ids is valid for this node."""
     return node_id in nodes or ANY_NODE in nodes

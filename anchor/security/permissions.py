@@ -10,108 +10,110 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
-from anchor.fsm import prefix_end, span_of
+from anchor.fsm import key_range_of, prefix_end
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from anchor.fsm import Span
+    from anchor.fsm import KeyRange
 
-ALL_KEYS: Span = (b"", None)
+ALL_KEYS: KeyRange = (b"", None)
 
 
-def span_of_key(key: bytes) -> Span:
+def single_key_range(key: bytes) -> KeyRange:
     """Return the range that contains only this key."""
     return key, key + b"\0"
 
 
-def span_of_prefix(prefix: bytes) -> Span:
+def prefix_range(prefix: bytes) -> KeyRange:
     """Return the range of all keys with this prefix."""
-    return span_of(prefix, prefix_end(prefix))
+    return key_range_of(prefix, prefix_end(prefix))
 
 
-def is_single_key(span: Span) -> bool:
+def is_single_key(key_range: KeyRange) -> bool:
     """Return whether the range contains exactly one key."""
-    return span[1] == span[0] + b"\0"
+    return key_range[1] == key_range[0] + b"\0"
 
 
-def add_up(spans: Iterable[Span]) -> tuple[Span, ...]:
+def merge_ranges(key_ranges: Iterable[KeyRange]) -> tuple[KeyRange, ...]:
     """Merge overlapping and adjacent ranges, and return them in order."""
-    joined: list[Span] = []
-    for start, end in sorted(spans, key=lambda span: span[0]):
+    merged: list[KeyRange] = []
+    for start, end in sorted(key_ranges, key=lambda key_range: key_range[0]):
         if end is not None and end <= start:
             continue  # an empty range
-        if joined:
-            first, last = joined[-1]
+        if merged:
+            first, last = merged[-1]
             if last is None:
                 break
             if start <= last:
-                joined[-1] = first, None if end is None else max(last, end)
+                merged[-1] = first, None if end is None else max(last, end)
                 continue
-        joined.append((start, end))
-    return tuple(joined)
+        merged.append((start, end))
+    return tuple(merged)
 
 
-def has_span(spans: tuple[Span, ...], asked: Span) -> bool:
+def contains_range(key_ranges: tuple[KeyRange, ...], requested: KeyRange) -> bool:
     """Return whether one of these merged ranges contains ``requested``; False if that is empty."""
-    start, end = asked
+    start, end = requested
     if end is not None and end <= start:
         return False
-    for first, last in spans:
+    for first, last in key_ranges:
         if first <= start and (last is None or (end is not None and end <= last)):
             return True
     return False
 
 
-def has_key(spans: tuple[Span, ...], key: bytes) -> bool:
+def contains_key(key_ranges: tuple[KeyRange, ...], key: bytes) -> bool:
     """Return whether one of these ranges contains the key."""
-    for first, last in spans:  # noqa: SIM110 - hot path; faster than any()
+    for first, last in key_ranges:  # noqa: SIM110 - hot path; faster than any()
         if first <= key and (last is None or key < last):
             return True
     return False
 
 
 @frozen
-class Rights:
+class Permissions:
     """What a user may do. The field names are stored in the access records.
 
     Build effective permissions with :func:`combine_permissions`, which gives administrators
     everything.
     """
 
-    reads: tuple[Span, ...] = ()
-    writes: tuple[Span, ...] = ()
+    reads: tuple[KeyRange, ...] = ()
+    writes: tuple[KeyRange, ...] = ()
     sees_state: bool = False
     administers: bool = False
 
-    def may_read(self, span: Span) -> bool:
+    def may_read(self, key_range: KeyRange) -> bool:
         """Return whether all keys in the range may be read."""
-        return has_span(self.reads, span)
+        return contains_range(self.reads, key_range)
 
-    def may_write(self, span: Span) -> bool:
+    def may_write(self, key_range: KeyRange) -> bool:
         """Return whether all keys in the range may be written and deleted."""
-        return has_span(self.writes, span)
+        return contains_range(self.writes, key_range)
 
     def prefixes(self) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
         """Return the readable and the writable prefixes, as tuples for ``bytes.startswith``."""
         return _prefixes_among(self.reads), _prefixes_among(self.writes)
 
 
-def _prefixes_among(spans: tuple[Span, ...]) -> tuple[bytes, ...]:
-    return tuple(span[0] for span in spans if span == span_of_prefix(span[0]))
+def _prefixes_among(key_ranges: tuple[KeyRange, ...]) -> tuple[bytes, ...]:
+    return tuple(
+        key_range[0] for key_range in key_ranges if key_range == prefix_range(key_range[0])
+    )
 
 
-NO_RIGHTS = Rights()
-ALL_RIGHTS = Rights((ALL_KEYS,), (ALL_KEYS,), sees_state=True, administers=True)
+NO_PERMISSIONS = Permissions()
+ALL_PERMISSIONS = Permissions((ALL_KEYS,), (ALL_KEYS,), sees_state=True, administers=True)
 
 
-def rights_of(grants: Iterable[Rights]) -> Rights:
+def combine_permissions(grants: Iterable[Permissions]) -> Permissions:
     """Return the union of several grants. An administrator gets all permissions."""
     grants = list(grants)
-    if any(each.administers for each in grants):
-        return ALL_RIGHTS
-    return Rights(
-        add_up(span for each in grants for span in each.reads),
-        add_up(span for each in grants for span in each.writes),
-        any(each.sees_state for each in grants),
+    if any(grant.administers for grant in grants):
+        return ALL_PERMISSIONS
+    return Permissions(
+        merge_ranges(key_range for grant in grants for key_range in grant.reads),
+        merge_ranges(key_range for grant in grants for key_range in grant.writes),
+        any(grant.sees_state for grant in grants),
     )

@@ -15,40 +15,45 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.security import names
-from anchor.security.certificates import CERTIFICATE_DAYS, Authority, Pair, renewed
-from anchor.security.tokens import TOKEN_BEGINS
+from anchor.security.certificates import (
+    CERTIFICATE_DAYS,
+    CertificateAuthority,
+    KeyPair,
+    renew_certificate,
+)
+from anchor.security.tokens import TOKEN_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-ANY_NODE_FOLDER = "any-node"
+ANY_NODE_DIRECTORY = "any-node"
 
 Contents = dict[str, bytes]
 
 
-class FolderError(Exception):
+class PkiError(Exception):
     """The operation failed. The message gives the reason and a hint."""
 
 
 def create(directory: Path, nodes: Mapping[str, Iterable[str]]) -> list[Path]:
     """Create a CA, the administrator token and a directory per node (``nodes``: hosts by id)."""
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-        raise FolderError(f"{directory} already exists; add to it with secure add, or name another")
-    authority = Authority.new()
-    _appear(
+        raise PkiError(f"{directory} already exists; add to it with secure add, or name another")
+    ca = CertificateAuthority.new()
+    _create_atomically(
         directory,
         {
-            names.AUTHORITY_FILE: authority.pair.certificate,
-            names.AUTHORITY_KEY_FILE: authority.pair.key,
-            **_administrator(),
+            names.CA_FILE: ca.pair.certificate,
+            names.CA_KEY_FILE: ca.pair.key,
+            **_new_admin_files(),
         },
     )
     return add(directory, nodes)
 
 
-def _administrator() -> Contents:
+def _new_admin_files() -> Contents:
     """Generate an administrator token, and the hash that nodes are given."""
-    token = TOKEN_BEGINS + secrets.token_urlsafe(32)
+    token = TOKEN_PREFIX + secrets.token_urlsafe(32)
     admin_hash = hashlib.sha256(token.encode()).hexdigest()
     return {
         names.ADMIN_TOKEN_FILE: f"{token}\n".encode(),
@@ -60,43 +65,47 @@ def add(
     directory: Path, nodes: Mapping[str, Iterable[str]], users: Iterable[str] = ()
 ) -> list[Path]:
     """Create directories for more nodes and users, and return their paths."""
-    authority = _authority_in(directory)
-    made: dict[Path, Contents] = {}
+    ca = _load_ca(directory)
+    new_files: dict[Path, Contents] = {}
     for node_id, hosts in nodes.items():
-        folder = directory / (ANY_NODE_FOLDER if node_id == names.ANY_NODE else node_id)
-        made[folder] = _files_of(authority, authority.for_node(node_id, hosts), names.NODE_FILES)
-        made[folder][names.ADMIN_HASH_FILE] = (directory / names.ADMIN_HASH_FILE).read_bytes()
+        subdirectory = directory / (ANY_NODE_DIRECTORY if node_id == names.ANY_NODE else node_id)
+        new_files[subdirectory] = _certificate_files(
+            ca, ca.for_node(node_id, hosts), names.NODE_FILES
+        )
+        new_files[subdirectory][names.ADMIN_HASH_FILE] = (
+            directory / names.ADMIN_HASH_FILE
+        ).read_bytes()
     for user in users:
-        pair = authority.for_user(user)
-        made[directory / f"user-{user}"] = _files_of(authority, pair, names.USER_FILES)
-    for folder in made:
-        if folder.exists():
-            raise FolderError(f"{folder} already exists; renew it with secure renew {directory}")
-    for folder, contents in made.items():
-        _appear(folder, contents)
-    return list(made)
+        pair = ca.for_user(user)
+        new_files[directory / f"user-{user}"] = _certificate_files(ca, pair, names.USER_FILES)
+    for subdirectory in new_files:
+        if subdirectory.exists():
+            raise PkiError(f"{subdirectory} already exists; renew it with secure renew {directory}")
+    for subdirectory, contents in new_files.items():
+        _create_atomically(subdirectory, contents)
+    return list(new_files)
 
 
 def renew(directory: Path) -> list[Path]:
     """Replace the certificate and key in every subdirectory, keeping the names."""
-    authority = _authority_in(directory)
-    done = []
+    ca = _load_ca(directory)
+    updated = []
     for certificate_name, key_name in (names.NODE_FILES, names.USER_FILES):
         for old in sorted(directory.glob(f"*/{certificate_name}")):
             try:
-                pair = renewed(authority, old.read_bytes())
+                pair = renew_certificate(ca, old.read_bytes())
             except ValueError as error:
-                why = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
-                raise FolderError(why) from None
+                message = f"{old} cannot be renewed: {error}; remove {old.parent}, and add it again"
+                raise PkiError(message) from None
             # The key first. A node that reloads now finds a mismatch and tries again later.
             _replace(old.parent / key_name, pair.key)
             _replace(old, pair.certificate)
-            done.append(old.parent)
-    if not done:
-        raise FolderError(
+            updated.append(old.parent)
+    if not updated:
+        raise PkiError(
             f"{directory} has no subdirectory with a certificate; create one with secure add"
         )
-    return done
+    return updated
 
 
 def replace_administrator(directory: Path) -> list[Path]:
@@ -105,48 +114,48 @@ def replace_administrator(directory: Path) -> list[Path]:
     ``directory`` may itself be a node's directory, so that an operator with access to the machine
     can recover. It may also be a new directory, for nodes whose certificates are elsewhere.
     """
-    folders = [old.parent for old in sorted(directory.glob(f"*/{names.ADMIN_HASH_FILE}"))]
-    made = _administrator()
+    subdirectories = [old.parent for old in sorted(directory.glob(f"*/{names.ADMIN_HASH_FILE}"))]
+    new_files = _new_admin_files()
     if not directory.exists():
-        _appear(directory, made)
+        _create_atomically(directory, new_files)
         return [directory]
-    known = names.ADMIN_HASH_FILE, names.NODE_FILES[0]
-    if not (folders or any((directory / name).exists() for name in known)):
-        raise FolderError(f"{directory} has no node certificate; use the output of secure new")
-    for name, content in made.items():
+    marker_files = names.ADMIN_HASH_FILE, names.NODE_FILES[0]
+    if not (subdirectories or any((directory / name).exists() for name in marker_files)):
+        raise PkiError(f"{directory} has no node certificate; use the output of secure new")
+    for name, content in new_files.items():
         _replace(directory / name, content)
-    for folder in folders:
-        _replace(folder / names.ADMIN_HASH_FILE, made[names.ADMIN_HASH_FILE])
-    return folders or [directory]
+    for subdirectory in subdirectories:
+        _replace(subdirectory / names.ADMIN_HASH_FILE, new_files[names.ADMIN_HASH_FILE])
+    return subdirectories or [directory]
 
 
-def _files_of(authority: Authority, pair: Pair, files: tuple[str, str]) -> Contents:
+def _certificate_files(ca: CertificateAuthority, pair: KeyPair, files: tuple[str, str]) -> Contents:
     return {
-        names.AUTHORITY_FILE: authority.pair.certificate,
+        names.CA_FILE: ca.pair.certificate,
         files[0]: pair.certificate,
         files[1]: pair.key,
     }
 
 
-def _authority_in(directory: Path) -> Authority:
-    paths = directory / names.AUTHORITY_FILE, directory / names.AUTHORITY_KEY_FILE
+def _load_ca(directory: Path) -> CertificateAuthority:
+    paths = directory / names.CA_FILE, directory / names.CA_KEY_FILE
     try:
-        authority = Authority.load(Pair(*(path.read_bytes() for path in paths)))
+        ca = CertificateAuthority.load(KeyPair(*(path.read_bytes() for path in paths)))
     except FileNotFoundError as error:
-        raise FolderError(f"{error.filename} is missing; use the output of secure new") from None
+        raise PkiError(f"{error.filename} is missing; use the output of secure new") from None
     except ValueError as error:
-        raise FolderError(f"{paths[0]} and {paths[1]} cannot be used: {error}") from None
-    if authority.expires_at <= datetime.now(UTC):
-        raise FolderError(
-            f"the CA certificate {paths[0]} expired on {authority.expires_at:%Y-%m-%d}, so nodes "
+        raise PkiError(f"{paths[0]} and {paths[1]} cannot be used: {error}") from None
+    if ca.expires_at <= datetime.now(UTC):
+        raise PkiError(
+            f"the CA certificate {paths[0]} expired on {ca.expires_at:%Y-%m-%d}, so nodes "
             "would reject what it signs; create a new CA in another directory with secure new"
         )
-    return authority
+    return ca
 
 
 def ca_expiry_warning(directory: Path) -> str:
     """Return a warning if the CA expires before the certificates that it signs today."""
-    expires_at = _authority_in(directory).expires_at
+    expires_at = _load_ca(directory).expires_at
     if expires_at >= datetime.now(UTC) + timedelta(days=CERTIFICATE_DAYS):
         return ""
     return (
@@ -155,24 +164,24 @@ def ca_expiry_warning(directory: Path) -> str:
     )
 
 
-def _appear(directory: Path, contents: Contents) -> None:
+def _create_atomically(directory: Path, contents: Contents) -> None:
     """Atomically create a directory with these files."""
     directory.parent.mkdir(parents=True, exist_ok=True)
-    unfinished = Path(tempfile.mkdtemp(prefix=f".{directory.name}-", dir=directory.parent))
+    staging = Path(tempfile.mkdtemp(prefix=f".{directory.name}-", dir=directory.parent))
     try:
         for name, content in contents.items():
-            _write(unfinished / name, content)
-        unfinished.rename(directory)
+            _write(staging / name, content)
+        staging.rename(directory)
     except OSError:
-        shutil.rmtree(unfinished, ignore_errors=True)
+        shutil.rmtree(staging, ignore_errors=True)
         raise
 
 
 def _replace(path: Path, content: bytes) -> None:
-    new = path.with_name(f".{path.name}.new")
-    new.unlink(missing_ok=True)
-    _write(new, content)
-    new.replace(path)
+    temporary = path.with_name(f".{path.name}.new")
+    temporary.unlink(missing_ok=True)
+    _write(temporary, content)
+    temporary.replace(path)
 
 
 def _write(path: Path, content: bytes) -> None:

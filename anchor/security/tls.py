@@ -28,16 +28,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     # Receive ciphertext, feed it to OpenSSL (returns its length), read plaintext; the input buffer.
-    _Hearing = tuple[
+    _ReceiveCalls = tuple[
         Callable[[int], bytes], Callable[[bytes], int], Callable[[int], bytes], ssl.MemoryBIO
     ]
 
 RECORD_BYTES = 16 << 10  # RFC 8446 §5.1: the maximum plaintext of a record
-_TOGETHER_BYTES = 64 << 10  # the most that is encrypted before sending
-_RESETS = struct.Struct("ii").pack(1, 0)  # struct linger
+_ENCRYPT_BYTES = 64 << 10  # the most that is encrypted before sending
+_LINGER_RESET = struct.Struct("ii").pack(1, 0)  # struct linger
 
 
-def _nothing(_size: int) -> bytes:
+def _read_nothing(_size: int) -> bytes:
     return b""
 
 
@@ -48,9 +48,24 @@ class TlsStream:
     """
 
     __slots__ = (
-        "_heard_all", "_hearing", "_incoming", "_kept_back", "_outgoing", "_resets",
-        "_said_all", "_saying", "_session", "_socket", "_unsent",
-        "family", "fileno", "getpeername", "getsockname", "getsockopt", "proto", "type",
+        "_byte_withheld",
+        "_incoming",
+        "_outgoing",
+        "_receive_calls",
+        "_received_close",
+        "_reset_on_close",
+        "_send_calls",
+        "_sent_close",
+        "_session",
+        "_socket",
+        "_unsent",
+        "family",
+        "fileno",
+        "getpeername",
+        "getsockname",
+        "getsockopt",
+        "proto",
+        "type",
     )  # fmt: skip
 
     def __init__(
@@ -71,62 +86,62 @@ class TlsStream:
         # Hot path: unpacking a tuple is faster than separate lookups, and using the object inside
         # SSLObject saves a call.
         inner = getattr(session, "_sslobj", session)
-        self._hearing: _Hearing = sock.recv, incoming.write, inner.read, incoming
-        self._saying = inner.write, outgoing.read, sock.send
+        self._receive_calls: _ReceiveCalls = sock.recv, incoming.write, inner.read, incoming
+        self._send_calls = inner.write, outgoing.read, sock.send
         self._unsent: bytes | memoryview = b""  # ciphertext
-        self._kept_back = False  # one byte is encrypted but not yet reported as sent
-        self._heard_all = self._said_all = False  # close_notify received, sent
-        self._resets = False
+        self._byte_withheld = False  # one byte is encrypted but not yet reported as sent
+        self._received_close = self._sent_close = False  # close_notify received, sent
+        self._reset_on_close = False
 
     # ----------------------------------------------------------------- receiving
 
     def recv(self, size: int, _flags: int = 0) -> bytes:
         """Return all available data, or b"" at the end; raises BlockingIOError if there is none."""
-        receive, feed, read, incoming = self._hearing
-        room = feed(receive(size))  # an upper bound: plaintext is shorter than its record
+        receive, feed, read, incoming = self._receive_calls
+        max_bytes = feed(receive(size))  # an upper bound: plaintext is shorter than its record
         try:
-            heard = read(room)
+            plaintext = read(max_bytes)
         except ssl.SSLWantReadError:
-            heard = b""
+            plaintext = b""
         except ssl.SSLError:
             self._flush()  # send the alert
             raise
-        if heard and len(heard) < room and not incoming.pending:
-            return heard  # the next ``send`` flushes any key update
-        return self._hear_on(heard, room)
+        if plaintext and len(plaintext) < max_bytes and not incoming.pending:
+            return plaintext  # the next ``send`` flushes any key update
+        return self._finish_recv(plaintext, max_bytes)
 
-    def _hear_on(self, heard: bytes, received: int) -> bytes:
+    def _finish_recv(self, plaintext: bytes, received: int) -> bytes:
         """Finish a ``recv`` that did not consist of exactly one record."""
-        if not received or self._heard_all:
+        if not received or self._received_close:
             return b""
-        if self._said_all:
+        if self._sent_close:
             return b"?"
-        heard += self.heard()
-        if not (heard or self._heard_all):
+        plaintext += self.read_buffered()
+        if not (plaintext or self._received_close):
             raise BlockingIOError(errno.EWOULDBLOCK, os.strerror(errno.EWOULDBLOCK))
-        return heard
+        return plaintext
 
-    def _pass_over(self) -> None:
+    def _stop_decrypting(self) -> None:
         """Discard further input instead of decrypting it, after either side's ``close_notify``.
 
         Bytes after the peer's ``close_notify`` are not authenticated. After our own, nothing can be
         decrypted, and the caller only reads to wait for the end.
         """
-        receive, *_, incoming = self._hearing
-        self._hearing = receive, len, _nothing, incoming
+        receive, *_, incoming = self._receive_calls
+        self._receive_calls = receive, len, _read_nothing, incoming
 
-    def heard(self) -> bytes:
+    def read_buffered(self) -> bytes:
         """Return the plaintext of all complete records that have been received."""
         read = self._session.read
-        heard = b""
+        plaintext = b""
         try:
-            heard = piece = read(RECORD_BYTES)
-            while piece and self._incoming.pending:
-                piece = read(RECORD_BYTES)
-                heard += piece
-            if not piece:  # close_notify; the TCP connection may still be open
-                self._heard_all = True
-                self._pass_over()
+            plaintext = chunk = read(RECORD_BYTES)
+            while chunk and self._incoming.pending:
+                chunk = read(RECORD_BYTES)
+                plaintext += chunk
+            if not chunk:  # close_notify; the TCP connection may still be open
+                self._received_close = True
+                self._stop_decrypting()
                 with suppress(OSError):
                     self._socket.shutdown(socket.SHUT_RD)
         except ssl.SSLWantReadError:
@@ -134,18 +149,18 @@ class TlsStream:
         finally:
             if self._outgoing.pending:  # a key update (RFC 8446 §4.6.3) or an alert
                 self._flush()
-        return heard
+        return plaintext
 
     # ----------------------------------------------------------------- sending
 
     def send(self, payload: bytes | bytearray | memoryview, _flags: int = 0) -> int:
         """Send as much as the kernel accepts; raises BlockingIOError if that is nothing."""
         size = len(payload)
-        if not 0 < size <= _TOGETHER_BYTES or self._unsent or self._kept_back:
-            return self._send_in_pieces(memoryview(payload))
-        write, take, send = self._saying
+        if not 0 < size <= _ENCRYPT_BYTES or self._unsent or self._byte_withheld:
+            return self._send_chunks(memoryview(payload))
+        write, read_encrypted, send = self._send_calls
         write(payload)
-        encrypted = take()
+        encrypted = read_encrypted()
         try:
             sent = send(encrypted)
         except BlockingIOError:
@@ -153,21 +168,21 @@ class TlsStream:
         if sent == len(encrypted):
             return size
         self._unsent = memoryview(encrypted)[sent:]
-        self._kept_back = True
+        self._byte_withheld = True
         return size - 1
 
-    def _send_in_pieces(self, payload: memoryview) -> int:
+    def _send_chunks(self, payload: memoryview) -> int:
         if self._unsent and not self._flush():
             raise BlockingIOError(errno.EWOULDBLOCK, os.strerror(errno.EWOULDBLOCK))
         size = len(payload)
-        taken = 1 if self._kept_back and size else 0
-        self._kept_back = False
-        while taken < size:
-            taken += self._session.write(payload[taken : taken + _TOGETHER_BYTES])
+        accepted = 1 if self._byte_withheld and size else 0
+        self._byte_withheld = False
+        while accepted < size:
+            accepted += self._session.write(payload[accepted : accepted + _ENCRYPT_BYTES])
             if not self._flush():
-                self._kept_back = True
-                return taken - 1
-        return taken
+                self._byte_withheld = True
+                return accepted - 1
+        return accepted
 
     def _flush(self) -> bool:
         """Send the buffered ciphertext; return whether the kernel accepted all of it."""
@@ -189,24 +204,24 @@ class TlsStream:
     def setsockopt(self, level: int, option: int, value: Any) -> None:  # noqa: ANN401 - as in socket.setsockopt
         self._socket.setsockopt(level, option, value)
         if (level, option) == (socket.SOL_SOCKET, socket.SO_LINGER):
-            self._resets = value == _RESETS
+            self._reset_on_close = value == _LINGER_RESET
 
     def shutdown(self, how: int) -> None:
         """Shut down one direction or both."""
         if how != socket.SHUT_RD:
-            self._say_goodbye()
+            self._send_close_notify()
         self._socket.shutdown(how)
 
     def close(self) -> None:
-        self._say_goodbye()
+        self._send_close_notify()
         self._socket.close()
 
-    def _say_goodbye(self) -> None:
+    def _send_close_notify(self) -> None:
         """Send ``close_notify``, unless data is still unsent or the connection will be reset."""
-        if self._said_all or self._resets or self._unsent:
+        if self._sent_close or self._reset_on_close or self._unsent:
             return
-        self._said_all = True
-        self._pass_over()
+        self._sent_close = True
+        self._stop_decrypting()
         with suppress(OSError):  # it would wait for the peer's close_notify
             self._session.unwrap()
         with suppress(OSError):

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-TOKEN_BEGINS = "anchor_"  # noqa: S105 - makes a leaked token recognizable
+TOKEN_PREFIX = "anchor_"  # noqa: S105 - makes a leaked token recognizable
 
 
-def token_in(authorization: bytes | None) -> bytes | None:
+def parse_authorization(authorization: bytes | None) -> bytes | None:
     """Return the token in an Authorization header, or b"" if the scheme is not Bearer."""
     if authorization is None:
         return None

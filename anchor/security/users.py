@@ -24,13 +24,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from anchor.frozen import frozen
-from anchor.security.passwords import LOGIN_BEGINS, is_login
-from anchor.security.permissions import NO_RIGHTS, Rights, rights_of
+from anchor.security.passwords import LOGIN_PREFIX, is_login_token
+from anchor.security.permissions import NO_PERMISSIONS, Permissions, combine_permissions
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.fsm import Span
+    from anchor.fsm import KeyRange
 
 USER, ROLE, TOKEN, ENTERED, OPEN = b"user/", b"role/", b"token/", b"entered/", b"~open/"
 LOGINS = b"~logins"
@@ -44,12 +44,12 @@ TOKEN_ID_DIGITS = 12
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@-]{0,63}")
 
 
-def is_name(text: str) -> bool:
+def is_valid_name(text: str) -> bool:
     """Return whether this is a valid user or role name."""
     return _NAME.fullmatch(text) is not None
 
 
-def hash_of_token(token: bytes) -> bytes:
+def hash_token(token: bytes) -> bytes:
     """Return the hash under which a token is stored. A token has 256 random bits, so no salt."""
     return hashlib.sha256(token).digest()
 
@@ -58,13 +58,15 @@ def hash_of_token(token: bytes) -> bytes:
 class User:
     """A user. ``grants`` are stored as given, and combined with those of the roles when used."""
 
-    grants: Rights = NO_RIGHTS
+    grants: Permissions = NO_PERMISSIONS
     roles: tuple[str, ...] = ()
     password: str = ""  # the password hash, or "" if there is no password
 
     def encode(self) -> bytes:
         """Encode the record."""
-        return _encode({**_fields_of(self.grants), "roles": self.roles, "password": self.password})
+        return _encode(
+            {**_permission_fields(self.grants), "roles": self.roles, "password": self.password}
+        )
 
 
 @frozen
@@ -79,9 +81,9 @@ class Token:
         return _encode({"user": self.user, "created": self.created})
 
 
-def encode_role(grants: Rights) -> bytes:
+def encode_role(grants: Permissions) -> bytes:
     """Encode a role's record."""
-    return _encode(_fields_of(grants))
+    return _encode(_permission_fields(grants))
 
 
 @frozen
@@ -91,7 +93,7 @@ class LoginKeys:
     keys: tuple[bytes, ...] = ()
     since: int = 0  # in seconds since 1970
 
-    def renewed(self, key: bytes, now: float) -> LoginKeys:
+    def rotated(self, key: bytes, now: float) -> LoginKeys:
         """Return the keys after rotating in a new one."""
         return LoginKeys((key, *self.keys[:1]), int(now))
 
@@ -106,10 +108,12 @@ class Accounts:
 
     version: int = 0
     users: dict[str, User] = field(default_factory=dict)
-    roles: dict[str, Rights] = field(default_factory=dict)
+    roles: dict[str, Permissions] = field(default_factory=dict)
     tokens: dict[bytes, Token] = field(default_factory=dict)  # by hash
-    entered: frozenset[bytes] = frozenset()  # hashes of the administrator tokens registered so far
-    open_nodes: frozenset[str] = frozenset()
+    registered_admin_hashes: frozenset[bytes] = (
+        frozenset()
+    )  # hashes of the administrator tokens registered so far
+    permissive_nodes: frozenset[str] = frozenset()
     logins: LoginKeys = field(default_factory=LoginKeys)
     records: Mapping[bytes, bytes] = field(default_factory=dict, repr=False, compare=False)
 
@@ -120,83 +124,87 @@ class Accounts:
     @classmethod
     def load(cls, version: int, records: Mapping[bytes, bytes]) -> Accounts:
         """Decode the records, skipping those that cannot be read."""
-        found = cls(version)
-        entered: set[bytes] = set()
-        open_nodes: set[str] = set()
+        accounts = cls(version)
+        registered_admin_hashes: set[bytes] = set()
+        permissive_nodes: set[str] = set()
         logins = LoginKeys()
         for name, record in records.items():
             if not record:
                 continue
             kind, _, rest = name.partition(b"/")
-            called = rest.decode(errors="replace")
+            subject = rest.decode(errors="replace")
             try:
                 if kind == b"user":
-                    found.users[called] = _user_of(_fields_in(record, _OF_USERS))
+                    accounts.users[subject] = _decode_user(_decode(record, _USER_FIELDS))
                 elif kind == b"role":
-                    found.roles[called] = _rights_of(_fields_in(record, _OF_ROLES))
+                    accounts.roles[subject] = _decode_permissions(_decode(record, _ROLE_FIELDS))
                 elif kind == b"token":
-                    found.tokens[bytes.fromhex(called)] = Token(**_fields_in(record, _OF_TOKENS))
+                    accounts.tokens[bytes.fromhex(subject)] = Token(
+                        **_decode(record, _TOKEN_FIELDS)
+                    )
                 elif kind == b"entered":
-                    entered.add(bytes.fromhex(called))
+                    registered_admin_hashes.add(bytes.fromhex(subject))
                 elif kind == b"~open":
-                    open_nodes.add(called)
+                    permissive_nodes.add(subject)
                 elif name == LOGINS:
-                    kept = _fields_in(record, _OF_LOGINS)
-                    logins = LoginKeys(tuple(map(bytes.fromhex, kept["keys"])), kept["since"])
+                    stored = _decode(record, _LOGIN_FIELDS)
+                    logins = LoginKeys(tuple(map(bytes.fromhex, stored["keys"])), stored["since"])
             except (AttributeError, KeyError, RecursionError, TypeError, ValueError):
                 continue
         return cls(
             version,
-            found.users,
-            found.roles,
-            found.tokens,
-            frozenset(entered),
-            frozenset(open_nodes),
+            accounts.users,
+            accounts.roles,
+            accounts.tokens,
+            frozenset(registered_admin_hashes),
+            frozenset(permissive_nodes),
             logins,
             records,
         )
 
-    def rights_of(self, name: str) -> Rights | None:
+    def permissions_of(self, name: str) -> Permissions | None:
         """Return a user's effective permissions, or None if the user does not exist."""
         user = self.users.get(name)
         if user is None:
             return None
         roles = [self.roles[role] for role in user.roles if role in self.roles]
-        return rights_of([user.grants, *roles])
+        return combine_permissions([user.grants, *roles])
 
-    def who_logged_in(self, token: bytes) -> str:
+    def login_user(self, token: bytes) -> str:
         """Return the user of a valid login token, or ""."""
-        name = token.removeprefix(LOGIN_BEGINS).partition(b":")[0].decode(errors="replace")
+        name = token.removeprefix(LOGIN_PREFIX).partition(b":")[0].decode(errors="replace")
         user = self.users.get(name)
-        if user is None or not is_login(token, name, user.password, self.logins.keys):
+        if user is None or not is_login_token(token, name, user.password, self.logins.keys):
             return ""
         return name
 
     def with_login_key(self) -> dict[bytes, bytes]:
         """Return the record that rotates in a new login key."""
-        return {LOGINS: self.logins.renewed(secrets.token_bytes(32), time.time()).encode()}
+        return {LOGINS: self.logins.rotated(secrets.token_bytes(32), time.time()).encode()}
 
     def tokens_of(self, name: str) -> dict[bytes, Token]:
         """Return a user's tokens by hash."""
-        return {hashed: token for hashed, token in self.tokens.items() if token.user == name}
+        return {
+            token_hash: token for token_hash, token in self.tokens.items() if token.user == name
+        }
 
 
-def token_name(hashed: bytes) -> bytes:
+def token_record_name(token_hash: bytes) -> bytes:
     """Return the name of a token's record."""
-    return TOKEN + hashed.hex().encode()
+    return TOKEN + token_hash.hex().encode()
 
 
-def token_id(hashed: bytes) -> str:
+def token_id(token_hash: bytes) -> str:
     """Return a token's public id, which cannot be used to authenticate."""
-    return hashed.hex()[:TOKEN_ID_DIGITS]
+    return token_hash.hex()[:TOKEN_ID_DIGITS]
 
 
 def _encode(fields: Mapping[str, object]) -> bytes:
-    kept = {name: value for name, value in fields.items() if value or name == "user"}
-    return json.dumps(kept, sort_keys=True, separators=(",", ":")).encode()
+    stored = {name: value for name, value in fields.items() if value or name == "user"}
+    return json.dumps(stored, sort_keys=True, separators=(",", ":")).encode()
 
 
-def _fields_in(record: bytes, types: Mapping[str, type]) -> dict[str, Any]:
+def _decode(record: bytes, types: Mapping[str, type]) -> dict[str, Any]:
     """Decode a record. An unknown field raises TypeError, because it might restrict access."""
     fields: dict[str, Any] = json.loads(record)
     if any(type(value) is not types.get(name) for name, value in fields.items()):
@@ -204,40 +212,42 @@ def _fields_in(record: bytes, types: Mapping[str, type]) -> dict[str, Any]:
     return fields
 
 
-_OF_ROLES = {"reads": list, "writes": list, "sees_state": bool, "administers": bool}
-_OF_USERS = {**_OF_ROLES, "roles": list, "password": str}
-_OF_TOKENS = {"user": str, "created": int}
-_OF_LOGINS = {"keys": list, "since": int}
+_ROLE_FIELDS = {"reads": list, "writes": list, "sees_state": bool, "administers": bool}
+_USER_FIELDS = {**_ROLE_FIELDS, "roles": list, "password": str}
+_TOKEN_FIELDS = {"user": str, "created": int}
+_LOGIN_FIELDS = {"keys": list, "since": int}
 
 
-def _fields_of(rights: Rights) -> dict[str, object]:
+def _permission_fields(permissions: Permissions) -> dict[str, object]:
     return {
-        "reads": [_texts_of(span) for span in rights.reads],
-        "writes": [_texts_of(span) for span in rights.writes],
-        "sees_state": rights.sees_state,
-        "administers": rights.administers,
+        "reads": [_encode_range(key_range) for key_range in permissions.reads],
+        "writes": [_encode_range(key_range) for key_range in permissions.writes],
+        "sees_state": permissions.sees_state,
+        "administers": permissions.administers,
     }
 
 
-def _texts_of(span: Span) -> list[str | None]:
+def _encode_range(key_range: KeyRange) -> list[str | None]:
     """Encode a key range as Latin-1 text, one character per byte."""
-    start, end = span
+    start, end = key_range
     return [start.decode("latin-1"), None if end is None else end.decode("latin-1")]
 
 
-def _user_of(fields: dict[str, Any]) -> User:
+def _decode_user(fields: dict[str, Any]) -> User:
     roles, password = fields.pop("roles", []), fields.pop("password", "")
     if not all(isinstance(role, str) for role in roles):
         raise TypeError("a role without a name")
-    return User(_rights_of(fields), tuple(roles), password)
+    return User(_decode_permissions(fields), tuple(roles), password)
 
 
-def _rights_of(fields: dict[str, Any]) -> Rights:
-    reads, writes = (tuple(map(_span_of, fields.pop(name, []))) for name in ("reads", "writes"))
-    return Rights(reads, writes, **fields)
+def _decode_permissions(fields: dict[str, Any]) -> Permissions:
+    reads, writes = (
+        tuple(map(_decode_range, fields.pop(name, []))) for name in ("reads", "writes")
+    )
+    return Permissions(reads, writes, **fields)
 
 
-def _span_of(texts: list[str | None]) -> Span:
+def _decode_range(texts: list[str | None]) -> KeyRange:
     start, end = texts
     if start is None or not isinstance(texts, list):
         raise ValueError("a key range has no start")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import StateMachine, without_past
+from anchor.fsm import StateMachine, records_without_history
 from anchor.raft import Configuration
 from anchor.storage import rocks
 from anchor.storage.backup_format import BackupHeader, encode_backup
@@ -92,7 +92,9 @@ class Backup:
             created=created,
             version=version,
         )
-        self._pieces: Iterator[bytes] | None = encode_backup(self.header, without_past(self._view))
+        self._pieces: Iterator[bytes] | None = encode_backup(
+            self.header, records_without_history(self._view)
+        )
 
     def read(self) -> bytes:
         """Give the next piece, some 64 KiB or one record; nothing at the end."""

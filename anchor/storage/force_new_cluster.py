@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.fsm import Leap, encode_batch, encode_command, revision_by_clock
+from anchor.fsm import BumpRevision, encode_batch, encode_command, revision_by_clock
 from anchor.raft import Entry, EntryKind
 from anchor.settings import HISTORY_PROTOCOL
 
@@ -24,7 +24,7 @@ def entries_to_go_on(last_index: int, term: int, configuration: Configuration) -
     """
     commands = []
     if configuration.protocol_version >= HISTORY_PROTOCOL:
-        commands = [encode_command(Leap(revision_by_clock(time.time())))]
+        commands = [encode_command(BumpRevision(revision_by_clock(time.time())))]
     batch = encode_batch(_ORIGIN, last_index + 2, commands)
     return [
         Entry(last_index + 1, term, EntryKind.CONFIGURATION, configuration.encode()),

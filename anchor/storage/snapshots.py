@@ -27,7 +27,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING
 
 from anchor.frozen import frozen
-from anchor.fsm import position_of
+from anchor.fsm import read_position
 from anchor.raft import Configuration, SnapshotMetadata
 from anchor.storage.errors import (
     CorruptionError,
@@ -355,7 +355,7 @@ def _read_metadata(path: Path) -> SnapshotMetadata:
 
 def metadata_of(state: RocksState) -> SnapshotMetadata:
     """Give what a snapshot of a state as it is now would stand for. Hub-safe."""
-    index, term, encoded, configuration_index = position_of(state)
+    index, term, encoded, configuration_index = read_position(state)
     try:
         configuration = Configuration() if encoded is None else Configuration.decode(encoded)
     except ValueError as error:

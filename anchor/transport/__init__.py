@@ -135,14 +135,14 @@ Modules
 
 from __future__ import annotations
 
-from anchor.transport.admin_requests import OrderRequest, OrderResponse, TargetMember
+from anchor.transport.admin_requests import AdminRequest, AdminResponse, TargetMember
 from anchor.transport.errors import (
     BindFailed,
-    CallRefused,
+    CallRejected,
     CallTimeout,
     ForwardClosed,
     PortInUse,
-    SnapshotRefused,
+    SnapshotRejected,
     TransportError,
     Unreachable,
 )
@@ -170,8 +170,10 @@ from anchor.transport.snapshots import (
 from anchor.transport.transport import ForwardStream, Transport
 
 __all__ = [
+    "AdminRequest",
+    "AdminResponse",
     "BindFailed",
-    "CallRefused",
+    "CallRejected",
     "CallTimeout",
     "Claim",
     "CompareDigest",
@@ -183,8 +185,6 @@ __all__ = [
     "JoinRequest",
     "JoinResponse",
     "LocalMember",
-    "OrderRequest",
-    "OrderResponse",
     "PortInUse",
     "RemoveRequest",
     "RemoveResponse",
@@ -192,7 +192,7 @@ __all__ = [
     "SnapshotManifest",
     "SnapshotPosition",
     "SnapshotReceiver",
-    "SnapshotRefused",
+    "SnapshotRejected",
     "SnapshotSink",
     "SnapshotSource",
     "TargetMember",

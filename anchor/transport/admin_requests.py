@@ -54,19 +54,19 @@ class Move:
     http_address: str
 
 
-Order = Promote | Transfer | Replace | Move
+AdminOperation = Promote | Transfer | Replace | Move
 
 
 @frozen
-class OrderRequest:
+class AdminRequest:
     """An operation for the leader to execute. See ``JoinRequest`` for ``forwarded``."""
 
-    order: Order
+    operation: AdminOperation
     forwarded: bool = False
 
 
 @frozen
-class OrderResponse:
+class AdminResponse:
     """The result of an admin request. ``error_code`` is empty on success."""
 
     error_code: str = ""

@@ -15,9 +15,9 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.raft.entry import first_that_fit, size_of
+from anchor.raft.entry import limit_size, size_of
 from anchor.raft.messages import AppendEntries
-from anchor.transport.chunk_size import WORTH_MEASURING_BYTES, Portions
+from anchor.transport.chunk_size import MIN_SAMPLE_BYTES, ChunkSizer
 from anchor.transport.outbox import Outbox
 
 if TYPE_CHECKING:
@@ -26,12 +26,12 @@ if TYPE_CHECKING:
     from anchor.transport.options import TransportOptions
 
 
-class Appends(Outbox[AppendEntries]):
+class AppendOutbox(Outbox[AppendEntries]):
     """The outbox of one AppendEntries stream."""
 
     def __init__(self, options: TransportOptions) -> None:
         super().__init__(options.max_queued_messages, options.max_queued_bytes)
-        self._portions = Portions(options.max_merged_append_bytes, options.round_seconds)
+        self._sizer = ChunkSizer(options.max_merged_append_bytes, options.poll_interval_seconds)
         self._newest: AppendEntries | None = None  # the last message with new entries in its epoch
         self._is_new = True
 
@@ -42,51 +42,54 @@ class Appends(Outbox[AppendEntries]):
             self.clear()  # the queued messages belong to an old epoch
             self._newest = message
         elif message.entries:
-            said = newest.entries
-            if said and newest.prev_log_index <= message.prev_log_index < said[-1].index:
+            queued_entries = newest.entries
+            if (
+                queued_entries
+                and newest.prev_log_index <= message.prev_log_index < queued_entries[-1].index
+            ):
                 message = _without_entries_of(newest, message)
             if message.entries:
                 self._newest = message
         size_bytes = append_size_bytes(message)
-        is_small = size_bytes < WORTH_MEASURING_BYTES and not self._portions.under_way_bytes
-        if is_small and not self._items and not self.closed and self.send_at_once(message):
+        is_small = size_bytes < MIN_SAMPLE_BYTES and not self._sizer.in_flight_bytes
+        if is_small and not self._items and not self.closed and self.try_send(message):
             self._is_new = False
             return True
         return self.put(message, size_bytes)
 
     def pop(self) -> AppendEntries | None:
         """Return the next message, or None. Call this only after the previous one was sent."""
-        portions, items = self._portions, self._items
-        if portions.under_way_bytes:
-            portions.ended()
+        sizer, items = self._sizer, self._items
+        if sizer.in_flight_bytes:
+            sizer.on_send_end()
         if not items:
             return None
         message, size_bytes = items[0]
         if self._is_new:
             self._is_new = False
-            if size_bytes >= WORTH_MEASURING_BYTES:
+            if size_bytes >= MIN_SAMPLE_BYTES:
                 return replace(message, entries=())
         items.popleft()
         self._bytes -= size_bytes
-        if size_bytes > portions.size_bytes:
-            message, size_bytes = self._cut(message, size_bytes)
-        while items and size_bytes + items[0][1] <= portions.size_bytes:
-            joined = join_appends(message, items[0][0])
-            if joined is None:
+        if size_bytes > sizer.size_bytes:
+            message, size_bytes = self._split(message, size_bytes)
+        while items and size_bytes + items[0][1] <= sizer.size_bytes:
+            merged = merge_appends(message, items[0][0])
+            if merged is None:
                 break
-            message, added_bytes = joined, items.popleft()[1]
+            message, added_bytes = merged, items.popleft()[1]
             size_bytes += added_bytes
             self._bytes -= added_bytes
-        if size_bytes >= WORTH_MEASURING_BYTES:
-            portions.begins(size_bytes)
+        if size_bytes >= MIN_SAMPLE_BYTES:
+            sizer.on_send_start(size_bytes)
         return message
 
-    def _cut(self, message: AppendEntries, size_bytes: int) -> tuple[AppendEntries, int]:
+    def _split(self, message: AppendEntries, size_bytes: int) -> tuple[AppendEntries, int]:
         """Return the part that fits one chunk (at least one entry), and requeue the rest."""
-        entries = tuple(first_that_fit(message.entries, self._portions.size_bytes))
+        entries = tuple(limit_size(message.entries, self._sizer.size_bytes))
         if len(entries) == len(message.entries):
             return message, size_bytes
-        rest = _from(entries[-1], message, message.entries[len(entries) :])
+        rest = _with_entries(entries[-1], message, message.entries[len(entries) :])
         rest_bytes = append_size_bytes(rest)
         self._items.appendleft((rest, rest_bytes))
         self._bytes += rest_bytes
@@ -98,7 +101,7 @@ def append_size_bytes(message: AppendEntries) -> int:
     return 64 + size_of(message.entries) + 4 * len(message.entries)
 
 
-def join_appends(older: AppendEntries, newer: AppendEntries) -> AppendEntries | None:
+def merge_appends(older: AppendEntries, newer: AppendEntries) -> AppendEntries | None:
     """Merge two appends, or return None unless the newer continues where the older ends.
 
     The merged message has the same effect on a follower, and its response acknowledges both. A
@@ -125,8 +128,8 @@ def join_appends(older: AppendEntries, newer: AppendEntries) -> AppendEntries | 
     )
 
 
-def overtaking(
-    heartbeat: AppendEntries, last_answer: AppendEntriesResponse | None
+def out_of_band_heartbeat(
+    heartbeat: AppendEntries, last_response: AppendEntriesResponse | None
 ) -> AppendEntries | None:
     """Return a heartbeat that is safe to deliver ahead of the stream, or None.
 
@@ -135,24 +138,26 @@ def overtaking(
     index.
     """
     if (
-        last_answer is None
-        or not last_answer.success
-        or (last_answer.term, last_answer.epoch) != (heartbeat.term, heartbeat.epoch)
+        last_response is None
+        or not last_response.success
+        or (last_response.term, last_response.epoch) != (heartbeat.term, heartbeat.epoch)
     ):
         return None
     return replace(heartbeat, prev_log_index=0, prev_log_term=0)
 
 
-def _end_of(message: AppendEntries) -> int:
+def _last_index(message: AppendEntries) -> int:
     """Return the last index that the message covers."""
     return message.prev_log_index + len(message.entries)
 
 
 def _without_entries_of(older: AppendEntries, newer: AppendEntries) -> AppendEntries:
     """Remove the entries of the older message from the newer one."""
-    return _from(older.entries[-1], newer, newer.entries[_end_of(older) - newer.prev_log_index :])
+    return _with_entries(
+        older.entries[-1], newer, newer.entries[_last_index(older) - newer.prev_log_index :]
+    )
 
 
-def _from(last: Entry, message: AppendEntries, entries: tuple[Entry, ...]) -> AppendEntries:
+def _with_entries(last: Entry, message: AppendEntries, entries: tuple[Entry, ...]) -> AppendEntries:
     """Return a copy of the message with ``entries``, which follow the entry ``last``."""
     return replace(message, prev_log_index=last.index, prev_log_term=last.term, entries=entries)

@@ -10,15 +10,15 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 import gevent
 from gevent.event import AsyncResult, Event
 
-from anchor.transport.errors import CallRefused, CallTimeout, TransportError, Unreachable
-from anchor.transport.rpc import CallFailed, ClientCall, Connection, Sending, Status
-from anchor.transport.rpc.client import ask
-from anchor.transport.rpc.status import closed
+from anchor.transport.errors import CallRejected, CallTimeout, TransportError, Unreachable
+from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, Status
+from anchor.transport.rpc.client import call_unary
+from anchor.transport.rpc.status import channel_closed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.transport.mtls import Encryption
+    from anchor.transport.mtls import PeerTls
     from anchor.transport.outbox import Outbox
 
 T = TypeVar("T")
@@ -32,7 +32,7 @@ REQUEST_VOTE = f"/{PEER}/RequestVote"
 TIMEOUT_NOW = f"/{PEER}/TimeoutNow"
 JOIN = f"/{PEER}/Join"
 REMOVE = f"/{PEER}/Remove"
-ORDER = f"/{PEER}/Order"
+ADMIN = f"/{PEER}/Order"
 IDENTIFY = f"/{PEER}/Identify"
 COMPARE_DIGEST = f"/{PEER}/CompareDigest"
 INSTALL_SNAPSHOT = f"/{PEER}/InstallSnapshot"
@@ -47,7 +47,7 @@ class Stream(Generic[T]):
 
     def __init__(
         self,
-        connection: Connection,
+        connector: Connector,
         path: str,
         outbox: Outbox[T],
         encode: Callable[[T], bytes],
@@ -55,70 +55,70 @@ class Stream(Generic[T]):
     ) -> None:
         self._outbox = outbox
         self._on_message = on_message
-        self._end: AsyncResult[None] = AsyncResult()
-        self._call = ClientCall(connection, path, self._hear, self._ended)
-        self._sending = Sending(self._call, outbox, encode, self._finish)
-        self._sending.wake()
+        self._result: AsyncResult[None] = AsyncResult()
+        self._call = ClientCall(connector, path, self._on_response, self._on_end)
+        self._sender = OutboxSender(self._call, outbox, encode, self._close_sending)
+        self._sender.drain()
 
     @property
-    def is_clear(self) -> bool:
+    def is_writable(self) -> bool:
         """Whether all messages have been written to the socket."""
-        return self._call.is_clear
+        return self._call.is_writable
 
     def wait(self) -> None:
         """Block until the stream ends. Raises CallFailed, or what ``on_message`` raised."""
-        self._end.get()
+        self._result.get()
 
     def cancel(self) -> None:
         """Cancel the stream. This is idempotent."""
         self._call.cancel()
 
-    def _hear(self, wire: bytes) -> None:
-        if self._end.ready():
+    def _on_response(self, wire: bytes) -> None:
+        if self._result.ready():
             return
         try:
             self._on_message(wire)
         except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - ``wait`` raises it
-            self._end.set_exception(error)
+            self._result.set_exception(error)
             self._call.cancel()
 
-    def _finish(self) -> None:
+    def _close_sending(self) -> None:
         """Half-close the stream, because the outbox is closed and empty."""
         self._call.close_sending()
 
-    def _ended(self, failure: CallFailed | None) -> None:
-        if self._end.ready():
+    def _on_end(self, error: CallFailed | None) -> None:
+        if self._result.ready():
             return
-        if failure is None:
-            self._end.set()
+        if error is None:
+            self._result.set()
         else:
-            self._end.set_exception(failure)
+            self._result.set_exception(error)
 
 
 class Upload:
     """A client-streaming call with one response. Producing a request may block."""
 
-    def __init__(self, connection: Connection, path: str, requests: Iterator[bytes]) -> None:
+    def __init__(self, connector: Connector, path: str, requests: Iterator[bytes]) -> None:
         self._requests = requests
-        self._answer: bytes | None = None
-        self._end: AsyncResult[CallFailed | None] = AsyncResult()
-        self._call = ClientCall(connection, path, self._hear, self._ended)
-        self._clear = Event()
-        self._call.on_clear = self._clear.set
+        self._response: bytes | None = None
+        self._result: AsyncResult[CallFailed | None] = AsyncResult()
+        self._call = ClientCall(connector, path, self._on_response, self._on_end)
+        self._writable = Event()
+        self._call.on_writable = self._writable.set
         self._sender = gevent.spawn(self._send_all)
 
     def result(self) -> bytes:
         """Wait for the response. Raises CallFailed, or what the request iterator raised."""
         try:
-            failure = self._end.get()
+            error = self._result.get()
         finally:
             self._sender.kill(block=False)  # it may be blocked in the request iterator
             self._call.cancel()
-        if failure is not None:
-            raise failure
-        if self._answer is None:
+        if error is not None:
+            raise error
+        if self._response is None:
             raise CallFailed(Status.UNKNOWN, "the call ended without a response")
-        return self._answer
+        return self._response
 
     def cancel(self) -> None:
         """Cancel the call. This is idempotent."""
@@ -128,23 +128,23 @@ class Upload:
         try:
             for wire in self._requests:
                 self._call.send(wire)
-                while not (self._call.is_clear or self._call.over):
-                    self._clear.clear()
-                    self._clear.wait()
-                if self._call.over:
+                while not (self._call.is_writable or self._call.is_closed):
+                    self._writable.clear()
+                    self._writable.wait()
+                if self._call.is_closed:
                     return
         except Exception as error:  # noqa: BLE001 - ``result`` raises it
-            self._end.set_exception(error)
+            self._result.set_exception(error)
             self._call.cancel()
         else:
             self._call.close_sending()
 
-    def _ended(self, failure: CallFailed | None) -> None:
-        if not self._end.ready():
-            self._end.set(failure)
+    def _on_end(self, error: CallFailed | None) -> None:
+        if not self._result.ready():
+            self._result.set(error)
 
-    def _hear(self, wire: bytes) -> None:
-        self._answer = wire
+    def _on_response(self, wire: bytes) -> None:
+        self._response = wire
 
 
 class Channel:
@@ -157,34 +157,34 @@ class Channel:
         self,
         address: str,
         max_message_bytes: int,
-        encryption: Encryption | None = None,
-        expected: str = "",
-        met_at: Callable[[], str] = str,
+        tls: PeerTls | None = None,
+        expected_id: str = "",
+        last_seen_host: Callable[[], str] = str,
     ) -> None:
         self.address = address
-        self._connection = Connection(address, max_message_bytes, encryption, expected, met_at)
+        self._connector = Connector(address, max_message_bytes, tls, expected_id, last_seen_host)
 
     def call(self, path: str, wire: bytes, timeout_seconds: float) -> bytes:
         """Make a unary call and wait for the response. Raises CallFailed."""
-        outcome: AsyncResult[bytes | CallFailed] = AsyncResult()
-        self.call_later(path, wire, timeout_seconds, outcome.set)
-        answer = outcome.get()
-        if isinstance(answer, bytes):
-            return answer
-        raise answer or closed()
+        result: AsyncResult[bytes | CallFailed] = AsyncResult()
+        self.call_async(path, wire, timeout_seconds, result.set)
+        response = result.get()
+        if isinstance(response, bytes):
+            return response
+        raise response or channel_closed()
 
-    def call_later(
+    def call_async(
         self,
         path: str,
         wire: bytes,
         timeout_seconds: float,
-        done: Callable[[bytes | CallFailed], None],
+        callback: Callable[[bytes | CallFailed], None],
     ) -> None:
         """Start a unary call; ``callback`` gets the response or the error, on the hub.
 
         Raises CallFailed if the channel is closed.
         """
-        ask(self._connection, path, wire, timeout_seconds, done)
+        call_unary(self._connector, path, wire, timeout_seconds, callback)
 
     def stream(
         self,
@@ -194,30 +194,30 @@ class Channel:
         on_message: Callable[[bytes], None],
     ) -> Stream[T]:
         """Open a stream. Raises CallFailed if closed; ``wait`` reports connection errors."""
-        return Stream(self._connection, path, outbox, encode, on_message)
+        return Stream(self._connector, path, outbox, encode, on_message)
 
     def upload(self, path: str, requests: Iterator[bytes]) -> Upload:
         """Stream ``requests`` from a new greenlet. Raises CallFailed if the channel is closed."""
-        return Upload(self._connection, path, requests)
+        return Upload(self._connector, path, requests)
 
     @property
     def is_idle(self) -> bool:
         """Whether no call is in progress."""
-        return self._connection.is_idle
+        return self._connector.is_idle
 
-    def last_sign_of_life(self, now: float) -> float:
+    def last_activity(self, now: float) -> float:
         """Return when the peer last showed activity. The caller must poll this regularly."""
-        return self._connection.last_sign_of_life(now)
+        return self._connector.last_activity(now)
 
     def close(self) -> None:
         """Close the channel and fail all its calls."""
-        self._connection.close()
+        self._connector.close()
 
 
-def translated(error: CallFailed, address: str) -> TransportError:
+def to_transport_error(error: CallFailed, address: str) -> TransportError:
     """Convert an RPC error to the exception that callers of this package expect."""
     if error.status is Status.UNAVAILABLE:
-        return Unreachable(f"{address}: {error.why}")
+        return Unreachable(f"{address}: {error.reason}")
     if error.status in {Status.DEADLINE_EXCEEDED, Status.CANCELLED}:
         return CallTimeout(f"{address}: timed out")
-    return CallRefused(error.status.name.lower(), error.detail)
+    return CallRejected(error.status.name.lower(), error.detail)

@@ -9,20 +9,20 @@ from anchor.frozen import frozen
 if TYPE_CHECKING:
     import random
 
-    from anchor.transport.greenlets import Greenlets
+    from anchor.transport.greenlets import GreenletGroup
     from anchor.transport.handler import TransportHandler
-    from anchor.transport.mtls import Encryption
+    from anchor.transport.mtls import PeerTls
     from anchor.transport.options import TransportOptions
-    from anchor.transport.peer_auth import Admission
+    from anchor.transport.peer_auth import PeerAuthenticator
 
 
 @frozen
-class Parts:
+class TransportDependencies:
     """Constructor arguments that the transport passes to each of its components."""
 
-    admission: Admission
+    authenticator: PeerAuthenticator
     handler: TransportHandler
     options: TransportOptions
-    greenlets: Greenlets
+    greenlets: GreenletGroup
     rng: random.Random
-    encryption: Encryption | None = None
+    tls: PeerTls | None = None

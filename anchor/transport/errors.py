@@ -23,7 +23,7 @@ class CallTimeout(TransportError):  # noqa: N818 - reads as a condition
     """No response arrived in time. The request may or may not have been received."""
 
 
-class CallRefused(TransportError):  # noqa: N818 - reads as a condition
+class CallRejected(TransportError):  # noqa: N818 - reads as a condition
     """The peer responded with an error. ``code`` is the gRPC status name in lower case."""
 
     def __init__(self, code: str, detail: str) -> None:
@@ -36,5 +36,5 @@ class ForwardClosed(TransportError):  # noqa: N818 - reads as a condition
     """The forwarding stream is closed or its queue is full. Nothing was sent."""
 
 
-class SnapshotRefused(TransportError):  # noqa: N818 - reads as a condition
+class SnapshotRejected(TransportError):  # noqa: N818 - reads as a condition
     """The receiver rejected the snapshot. The message gives the reason."""

@@ -7,10 +7,10 @@ from typing import TYPE_CHECKING
 
 from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.chunk_size import WORTH_MEASURING_BYTES
+from anchor.transport.chunk_size import MIN_SAMPLE_BYTES
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import ForwardClosed
-from anchor.transport.link import Lane
+from anchor.transport.link import TrafficClass
 from anchor.transport.outbox import Outbox
 from anchor.transport.rpc import CallFailed
 
@@ -18,26 +18,26 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from anchor.transport.channel import Stream
-    from anchor.transport.dependencies import Parts
+    from anchor.transport.dependencies import TransportDependencies
     from anchor.transport.peer import Peer
 
 _LOGGER = logging.getLogger("anchor.transport")
-_GREETING = 0  # marks the request that only identifies the sender; its response is ignored
+_HELLO_REQUEST_ID = 0  # marks the request that only identifies the sender; its response is ignored
 
 
 class ForwardStream:
     """A stream of requests to one leader. The caller assigns increasing request IDs from 1."""
 
-    def __init__(self, peer: Peer, parts: Parts) -> None:
+    def __init__(self, peer: Peer, dependencies: TransportDependencies) -> None:
         self.leader_id = peer.id
         self._peer = peer
-        self._handler = parts.handler
-        options = parts.options
+        self._handler = dependencies.handler
+        options = dependencies.options
         self._header = peer.link.header()
         self._outbox: Outbox[bytes] = Outbox(options.max_queued_messages, options.max_queued_bytes)
         self._is_new = True
         self._done = False  # closed, or reported as broken: no more callbacks
-        self._cut_off = False
+        self._is_cancelled = False
         self._call: Stream[bytes] | None = None
 
     @property
@@ -45,24 +45,26 @@ class ForwardStream:
         """Whether the stream broke or was closed."""
         return self._done
 
-    def propose(self, number: int, batches: Sequence[bytes], judged_by: int = 0) -> None:
+    def propose(self, request_id: int, batches: Sequence[bytes], auth_version: int = 0) -> None:
         """Propose the batches in order, each as one log entry. Never blocks; raises ForwardClosed.
 
         ``auth_version`` is the version of the auth records under which the writes were authorized.
         The leader responds only if it rejects the proposal.
         """
-        self._put(codec.encode_proposal(self._header, number, batches, judged_by))
+        self._enqueue(codec.encode_proposal(self._header, request_id, batches, auth_version))
 
-    def renew(self, number: int, batch: bytes, judged_by: int) -> None:
+    def renew(self, request_id: int, batch: bytes, auth_version: int) -> None:
         """Like ``propose``, for a batch of session renewals. The leader always responds."""
-        self._put(codec.encode_proposal(self._header, number, [batch], judged_by, renewals=True))
+        self._enqueue(
+            codec.encode_proposal(self._header, request_id, [batch], auth_version, renewals=True)
+        )
 
-    def read_index(self, number: int, *, lease: bool = False) -> None:
+    def read_index(self, request_id: int, *, lease: bool = False) -> None:
         """Request a read index, which always gets a response.
 
         Never blocks; raises ForwardClosed.
         """
-        self._put(codec.encode_read_index(self._header, number, lease=lease))
+        self._enqueue(codec.encode_read_index(self._header, request_id, lease=lease))
 
     def close(self) -> None:
         """Close the stream without calling ``on_forward_broken``. This is idempotent."""
@@ -71,11 +73,11 @@ class ForwardStream:
     def run(self) -> None:
         """Open the stream and wait until it ends. Run this in its own greenlet."""
         on_lost = self._peer.link.on_lost
-        on_lost.append(self._cut)
+        on_lost.append(self._cancel)
         try:
-            if not self._done and not self._cut_off:
-                self._call = self._peer.link.channel(Lane.LOG).stream(
-                    channels.FORWARD_STREAM, self._outbox, bytes, self._hear
+            if not self._done and not self._is_cancelled:
+                self._call = self._peer.link.channel(TrafficClass.LOG).stream(
+                    channels.FORWARD_STREAM, self._outbox, bytes, self._on_response
                 )
                 self._call.wait()
         except (CallFailed, Malformed):
@@ -83,35 +85,35 @@ class ForwardStream:
         except Exception:
             _LOGGER.exception("failed to handle a response from %s", self.leader_id)
         finally:
-            on_lost.remove(self._cut)
+            on_lost.remove(self._cancel)
             if self._finish():
                 self._handler.on_forward_broken(self.leader_id)
 
-    def _hear(self, wire: bytes) -> None:
+    def _on_response(self, wire: bytes) -> None:
         header, response = codec.decode_forward_response(wire)
         if header.sender != self.leader_id:
             raise Malformed("the response is not from the leader")
-        if not self._done and response.number != _GREETING:
+        if not self._done and response.request_id != _HELLO_REQUEST_ID:
             self._handler.on_forward_response(self.leader_id, response)
 
-    def _cut(self) -> None:
+    def _cancel(self) -> None:
         """Cancel the call because the leader is lost.
 
         The node may be on the call stack, so only ``run`` notifies the handler.
         """
-        self._cut_off = True
+        self._is_cancelled = True
         self._outbox.close(discard=True)
         if self._call is not None:
             self._call.cancel()
 
-    def _put(self, wire: bytes) -> None:
-        gone = self._done or self._peer.link.is_closed
-        if self._is_new and len(wire) >= WORTH_MEASURING_BYTES:
+    def _enqueue(self, wire: bytes) -> None:
+        is_closed = self._done or self._peer.link.is_closed
+        if self._is_new and len(wire) >= MIN_SAMPLE_BYTES:
             # Send a small request first: the leader closes streams that do not identify their
             # sender in time.
-            self._outbox.offer(codec.encode_read_index(self._header, _GREETING, lease=True))
+            self._outbox.offer(codec.encode_read_index(self._header, _HELLO_REQUEST_ID, lease=True))
         self._is_new = False
-        if gone or not self._outbox.offer(wire, len(wire)):
+        if is_closed or not self._outbox.offer(wire, len(wire)):
             raise ForwardClosed(f"the stream to {self.leader_id} is closed or full")
 
     def _finish(self) -> bool:

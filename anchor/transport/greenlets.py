@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from gevent import Greenlet
 
 
-class Greenlets:
+class GreenletGroup:
     """Spawns named greenlets and waits for them to exit."""
 
     def __init__(self) -> None:

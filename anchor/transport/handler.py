@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.raft.messages import Message
-    from anchor.transport.admin_requests import OrderRequest, OrderResponse
+    from anchor.transport.admin_requests import AdminRequest, AdminResponse
     from anchor.transport.requests import (
         CompareDigest,
         ForwardRequest,
@@ -49,11 +49,11 @@ class TransportHandler(Protocol):
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
         """Remove a member. May block until the timeout, when the caller gives up."""
 
-    def on_order(self, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
+    def on_admin_request(self, request: AdminRequest, timeout_seconds: float) -> AdminResponse:
         """Execute the request or forward it to the leader. May block until the timeout."""
 
     def on_identify(self, incarnation: int) -> Identification:
         """Describe this node and what it remembers of the caller, which has this incarnation."""
 
-    def on_compare_digest(self, question: CompareDigest) -> bytes | None:
+    def on_compare_digest(self, request: CompareDigest) -> bytes | None:
         """Return the state digest at the index, or None if that is not applied or too old."""

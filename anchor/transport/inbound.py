@@ -12,10 +12,10 @@ from anchor.raft.errors import InvalidMessage
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, RequestVoteResponse
 from anchor.transport import codec
 from anchor.transport.codec import Malformed
-from anchor.transport.outbox import Outbox, join_append_responses
-from anchor.transport.peer_auth import Admission, Rejection, check_certificate
+from anchor.transport.outbox import Outbox, merge_append_responses
+from anchor.transport.peer_auth import PeerAuthenticator, Rejection, check_certificate
 from anchor.transport.requests import ForwardResponse
-from anchor.transport.rpc import Sending, Status
+from anchor.transport.rpc import OutboxSender, Status
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -45,48 +45,48 @@ class InboundStream(Generic[R]):
     ``on_message`` handles the messages in order. An exception from it ends the stream.
     """
 
-    is_of_a_leader = False
+    is_from_leader = False
 
     def __init__(
         self,
-        admission: Admission,
+        authenticator: PeerAuthenticator,
         call: ServerCall,
-        on_wire: Callable[[bytes], None],
+        on_message: Callable[[bytes], None],
         on_ended: Callable[[Rejection | None], None],
     ) -> None:
         self.sender = ""
         self.rejection: Rejection | None = None
         self.outbox: Outbox[R] = self._new_outbox()
-        self._admission = admission
+        self._authenticator = authenticator
         self._call = call
-        self._on_wire = on_wire
+        self._on_message = on_message
         self._on_ended = on_ended
         self._ended = False
-        self._accepted: codec.Header | None = None
+        self._authenticated_header: codec.Header | None = None
         self._generation = -1
         self._header = codec.Header()  # for responses; set once the sender is authenticated
-        self._sending: Sending[R] = Sending(call, self.outbox, self._encoded, self._finish)
-        call.on_gone = self.end
+        self._sender: OutboxSender[R] = OutboxSender(call, self.outbox, self._encode, self._finish)
+        call.on_cancelled = self.end
 
     def start(self) -> None:
-        self._call.greet()
-        self._call.receive(self._hear)
+        self._call.send_response_headers()
+        self._call.receive(self._on_request)
 
     @property
-    def arriving_seconds(self) -> float:
+    def transfer_allowance_seconds(self) -> float:
         """The time allowed for the part of a message that has arrived so far."""
-        return self._call.arriving_seconds
+        return self._call.transfer_allowance_seconds
 
-    def _hear(self, wire: bytes | None) -> None:
+    def _on_request(self, wire: bytes | None) -> None:
         if self._ended:
             return
         if wire is None:
             self.outbox.close()  # queued responses are still sent
-            self._end()
+            self._notify_ended()
             return
-        self._call.receive(self._hear)
+        self._call.receive(self._on_request)
         try:
-            self._on_wire(wire)
+            self._on_message(wire)
         except (Malformed, InvalidMessage) as error:
             self.end(malformed(error))
         except Rejection as rejection:
@@ -98,23 +98,26 @@ class InboundStream(Generic[R]):
     def _new_outbox(self) -> Outbox[R]:
         return Outbox(_MAX_RESPONSES, 64 << 20)
 
-    def admit(self, header: codec.Header) -> bool:
+    def authenticate(self, header: codec.Header) -> bool:
         """Check a message's header and return whether it is the stream's first.
 
         Raises Rejection.
         """
-        if header == self._accepted and self._generation == self._admission.generation:
+        if (
+            header == self._authenticated_header
+            and self._generation == self._authenticator.generation
+        ):
             return False
         check_certificate(self._call.nodes, header.sender)
         envelope = codec.envelope(header)
-        self._admission.check(envelope, leads=self.is_of_a_leader)
-        first = not self.sender
-        if not first and envelope.sender != self.sender:
+        self._authenticator.check(envelope, is_leader=self.is_from_leader)
+        is_first = not self.sender
+        if not is_first and envelope.sender != self.sender:
             raise malformed(ValueError("the sender changed within a stream"))
         self.sender = envelope.sender
-        self._accepted = header
-        self._generation = self._admission.generation
-        local = self._admission
+        self._authenticated_header = header
+        self._generation = self._authenticator.generation
+        local = self._authenticator
         self._header = codec.header(
             local.cluster_id,
             local.member_id,
@@ -122,7 +125,7 @@ class InboundStream(Generic[R]):
             envelope.sender,
             envelope.sender_incarnation,
         )
-        return first
+        return is_first
 
     def end(self, rejection: Rejection | None = None) -> None:
         """End the call, with an error status if there is a rejection. This is idempotent."""
@@ -131,9 +134,9 @@ class InboundStream(Generic[R]):
             self.rejection = rejection
             self._call.is_ending()
             self.outbox.close(discard=True)
-            self._end()
+            self._notify_ended()
 
-    def _end(self) -> None:
+    def _notify_ended(self) -> None:
         self._ended = True
         self._on_ended(self.rejection)
 
@@ -143,19 +146,19 @@ class InboundStream(Generic[R]):
         else:
             self._call.finish(self.rejection.status, self.rejection.detail)
 
-    def _encoded(self, response: R) -> bytes:
+    def _encode(self, response: R) -> bytes:
         raise NotImplementedError
 
 
 class InboundAppends(InboundStream[AppendEntriesResponse]):
     """A leader's stream of AppendEntries."""
 
-    is_of_a_leader = True
+    is_from_leader = True
 
     def _new_outbox(self) -> Outbox[AppendEntriesResponse]:
-        return Outbox(_MAX_RESPONSES, 64 << 20, join_append_responses)
+        return Outbox(_MAX_RESPONSES, 64 << 20, merge_append_responses)
 
-    def _encoded(self, response: AppendEntriesResponse) -> bytes:
+    def _encode(self, response: AppendEntriesResponse) -> bytes:
         return codec.encode_append_response(self._header, response)
 
 
@@ -166,19 +169,19 @@ class InboundForward(InboundStream[ForwardResponse]):
         """Queue a response, unless the stream has ended."""
         self.outbox.put(response, 64)
 
-    def _encoded(self, response: ForwardResponse) -> bytes:
+    def _encode(self, response: ForwardResponse) -> bytes:
         return codec.encode_forward_response(self._header, response)
 
 
-class _Ballot:
+class _PendingVote:
     """A RequestVote RPC that waits for the core's response."""
 
     def __init__(self, request: RequestVote) -> None:
         self.request = request
-        self.decided: AsyncResult[RequestVoteResponse | None] = AsyncResult()
+        self.result: AsyncResult[RequestVoteResponse | None] = AsyncResult()
 
 
-class Ballots:
+class PendingVotes:
     """Matches the core's vote responses to the RequestVote RPCs that wait for them.
 
     A response matches the request with the same candidate, kind (vote or pre-vote) and term. A
@@ -191,41 +194,41 @@ class Ballots:
 
     def __init__(self, handler: TransportHandler) -> None:
         self._handler = handler
-        self._open: dict[tuple[str, bool], list[_Ballot]] = {}
+        self._pending: dict[tuple[str, bool], list[_PendingVote]] = {}
 
-    def ask(self, request: RequestVote, timeout: float) -> RequestVoteResponse | None:
+    def request_vote(self, request: RequestVote, timeout: float) -> RequestVoteResponse | None:
         """Pass the request to the core and wait for its response. Return None on timeout."""
         key = (request.sender, request.pre_vote)
-        if len(self._open) >= self._MAX_CANDIDATES and key not in self._open:
+        if len(self._pending) >= self._MAX_CANDIDATES and key not in self._pending:
             raise too_many("candidates at once")
-        ballot = _Ballot(request)
-        ballots = self._open.setdefault(key, [])
-        ballots.append(ballot)
-        if len(ballots) > self._MAX_PER_CANDIDATE:
-            ballots.pop(0).decided.set(None)
+        vote = _PendingVote(request)
+        votes = self._pending.setdefault(key, [])
+        votes.append(vote)
+        if len(votes) > self._MAX_PER_CANDIDATE:
+            votes.pop(0).result.set(None)
         try:
             self._handler.on_message(request)
-            return ballot.decided.get(timeout=timeout)
+            return vote.result.get(timeout=timeout)
         except gevent.Timeout:
             return None
         finally:
-            if ballot in ballots:
-                ballots.remove(ballot)
-            if not ballots and self._open.get(key) is ballots:
-                del self._open[key]
+            if vote in votes:
+                votes.remove(vote)
+            if not votes and self._pending.get(key) is votes:
+                del self._pending[key]
 
-    def answer(self, response: RequestVoteResponse) -> None:
+    def respond(self, response: RequestVoteResponse) -> None:
         """Complete the RPC that waits for this response, if there still is one."""
-        ballots = self._open.get((response.recipient, response.pre_vote))
-        if not ballots:
+        votes = self._pending.get((response.recipient, response.pre_vote))
+        if not votes:
             return
-        exact = [b for b in ballots if b.request.term == response.term]
-        ballot = (exact or ballots)[0]
-        ballots.remove(ballot)
-        ballot.decided.set(response)
+        exact = [b for b in votes if b.request.term == response.term]
+        vote = (exact or votes)[0]
+        votes.remove(vote)
+        vote.result.set(response)
 
     def close(self) -> None:
         """Wake all waiting RPCs without a response."""
-        for ballots in self._open.values():
-            for ballot in ballots:
-                ballot.decided.set(None)
+        for votes in self._pending.values():
+            for vote in votes:
+                vote.result.set(None)

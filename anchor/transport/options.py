@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
-    from anchor.transport.mtls import Encryption
+    from anchor.transport.mtls import PeerTls
 
 
 @frozen
@@ -17,7 +17,7 @@ class LocalMember:
     member_id: str
     incarnation: int
     cluster_id: str = ""
-    encryption: Encryption | None = None
+    tls: PeerTls | None = None
 
 
 @frozen
@@ -37,6 +37,6 @@ class TransportOptions:
     backoff_max_ms: int = 2000
 
     @property
-    def round_seconds(self) -> float:
+    def poll_interval_seconds(self) -> float:
         """The interval of the failure detector: a fifth of the silence timeout."""
         return self.silence_timeout_ms / 5_000

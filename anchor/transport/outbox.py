@@ -30,18 +30,18 @@ class Outbox(Generic[T]):
         self,
         max_items: int,
         max_bytes: int,
-        join: Callable[[T, T], T | None] | None = None,
-        max_joined_bytes: int = 0,
+        merge: Callable[[T, T], T | None] | None = None,
+        max_merged_bytes: int = 0,
     ) -> None:
         self._items: deque[tuple[T, int]] = deque()
         self._bytes = 0
         self._max_items = max_items
         self._max_bytes = max_bytes
-        self._join = join
-        self._max_joined_bytes = max_joined_bytes
-        self._something = Event()
-        self.listener: Callable[[], None] = self._something.set
-        self.send_at_once: Callable[[T], bool] = _nobody_takes
+        self._merge = merge
+        self._max_merged_bytes = max_merged_bytes
+        self._changed = Event()
+        self.listener: Callable[[], None] = self._changed.set
+        self.try_send: Callable[[T], bool] = _never_send
         self.closed = False
         self.dropped = 0
 
@@ -62,9 +62,9 @@ class Outbox(Generic[T]):
         self.listener()
         return True
 
-    def pass_on(self, item: T, size_bytes: int = 0) -> bool:
+    def send_or_put(self, item: T, size_bytes: int = 0) -> bool:
         """Send the item now if the queue is empty and the stream is writable, or else ``put`` it."""
-        if not self._items and not self.closed and self.send_at_once(item):
+        if not self._items and not self.closed and self.try_send(item):
             return True
         return self.put(item, size_bytes)
 
@@ -81,13 +81,13 @@ class Outbox(Generic[T]):
             return None
         item, size_bytes = items.popleft()
         self._bytes -= size_bytes
-        if self._join is None:
+        if self._merge is None:
             return item
-        while items and size_bytes + items[0][1] <= self._max_joined_bytes:
-            joined = self._join(item, items[0][0])
-            if joined is None:
+        while items and size_bytes + items[0][1] <= self._max_merged_bytes:
+            merged = self._merge(item, items[0][0])
+            if merged is None:
                 break
-            item, added_bytes = joined, items.popleft()[1]
+            item, added_bytes = merged, items.popleft()[1]
             size_bytes += added_bytes
             self._bytes -= added_bytes
         return item
@@ -97,8 +97,8 @@ class Outbox(Generic[T]):
         while not self._items:
             if self.closed:
                 return False
-            self._something.clear()
-            self._something.wait()
+            self._changed.clear()
+            self._changed.wait()
         return True
 
     def take(self) -> T | None:
@@ -118,11 +118,11 @@ class Outbox(Generic[T]):
         self._bytes = 0
 
 
-def _nobody_takes(_item: object) -> bool:
+def _never_send(_item: object) -> bool:
     return False
 
 
-def join_append_responses(
+def merge_append_responses(
     older: AppendEntriesResponse, newer: AppendEntriesResponse
 ) -> AppendEntriesResponse | None:
     """Merge two successes of one epoch, keeping the highest match index and read round."""

@@ -29,9 +29,9 @@ from typing import TYPE_CHECKING
 from anchor.raft.errors import InvalidMessage
 from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.appends import Appends, overtaking
+from anchor.transport.appends import AppendOutbox, out_of_band_heartbeat
 from anchor.transport.codec import Malformed
-from anchor.transport.link import Lane, Link
+from anchor.transport.link import Link, TrafficClass
 from anchor.transport.rpc import CallFailed, Status
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ if TYPE_CHECKING:
         TimeoutNow,
     )
     from anchor.transport.channel import Stream
-    from anchor.transport.dependencies import Parts
+    from anchor.transport.dependencies import TransportDependencies
 
 _LOGGER = logging.getLogger("anchor.transport")
 _IDLE_SECONDS = 10.0  # a stream without appends is closed: this node is no longer the leader
@@ -55,26 +55,28 @@ class Peer:
     def __init__(
         self,
         member: Member,
-        parts: Parts,
+        dependencies: TransportDependencies,
     ) -> None:
         self.id = member.id
         self.member = member
-        self.link = Link(member, parts)
-        self._handler = parts.handler
-        self._options = parts.options
+        self.link = Link(member, dependencies)
+        self._handler = dependencies.handler
+        self._options = dependencies.options
         self._closed = False
-        self._outbox = Appends(self._options)
+        self._outbox = AppendOutbox(self._options)
         self._stream: Stream[AppendEntries] | None = None
         self._stream_since = 0.0
-        self._cut_off = False  # this node cancelled the stream, so its end is not a new failure
+        self._is_cancelled = (
+            False  # this node cancelled the stream, so its end is not a new failure
+        )
         # the validated header of this stream's responses
-        self._accepted: codec.Header | None = None
-        self._answer: AppendEntriesResponse | None = None
-        self._answered_at = 0.0  # excludes responses to out-of-band heartbeats
-        self._late_seconds = parts.options.silence_timeout_ms / 3000
-        self._takes_heartbeats = True  # the member supports the Heartbeat RPC
+        self._validated_header: codec.Header | None = None
+        self._last_response: AppendEntriesResponse | None = None
+        self._acknowledged_at = 0.0  # excludes responses to out-of-band heartbeats
+        self._out_of_band_after_seconds = dependencies.options.silence_timeout_ms / 3000
+        self._supports_heartbeat_rpc = True  # the member supports the Heartbeat RPC
         self._last_append = time.monotonic()
-        self.link.on_lost.append(self._cut)
+        self.link.on_lost.append(self._cancel_stream)
 
     # --- Sending ---
 
@@ -82,42 +84,47 @@ class Peer:
         """Queue an append. The runner opens a stream if there is none."""
         self._last_append = time.monotonic()
         if not self._outbox.append(message):  # the stream is closing: use the next one
-            self._replace(self._outbox).append(message)
-        if not message.entries and self._last_append - self._answered_at > self._late_seconds:
-            self._overtake(message)
+            self._replace_outbox(self._outbox).append(message)
+        if (
+            not message.entries
+            and self._last_append - self._acknowledged_at > self._out_of_band_after_seconds
+        ):
+            self._send_out_of_band(message)
 
-    def _overtake(self, heartbeat: AppendEntries) -> None:
+    def _send_out_of_band(self, heartbeat: AppendEntries) -> None:
         """Send a heartbeat outside the stream, if it is safe to deliver it early."""
-        message = overtaking(heartbeat, self._answer)
-        if message is not None and self._takes_heartbeats:
+        message = out_of_band_heartbeat(heartbeat, self._last_response)
+        if message is not None and self._supports_heartbeat_rpc:
             wire = codec.encode_append(self.link.header(), message)
             timeout = self._options.vote_timeout_ms / 1000
             with suppress(CallFailed):  # the channel was just closed
-                self.link.channel().call_later(channels.HEARTBEAT, wire, timeout, self._overtook)
+                self.link.channel().call_async(
+                    channels.HEARTBEAT, wire, timeout, self._on_heartbeat_result
+                )
 
-    def _overtook(self, outcome: bytes | CallFailed) -> None:
-        if isinstance(outcome, CallFailed) and outcome.status is Status.UNIMPLEMENTED:
-            self._takes_heartbeats = False  # an older version
+    def _on_heartbeat_result(self, result: bytes | CallFailed) -> None:
+        if isinstance(result, CallFailed) and result.status is Status.UNIMPLEMENTED:
+            self._supports_heartbeat_rpc = False  # an older version
 
-    def vote(self, message: RequestVote) -> None:
+    def request_vote(self, message: RequestVote) -> None:
         """Request a vote. The response goes to the handler."""
         wire = codec.encode_vote(self.link.header(), message)
-        timeout = self._options.vote_timeout_ms / 1000 + self.link.distance_seconds
-        self.link.channel().call_later(channels.REQUEST_VOTE, wire, timeout, self._voted)
+        timeout = self._options.vote_timeout_ms / 1000 + self.link.min_rtt_seconds
+        self.link.channel().call_async(channels.REQUEST_VOTE, wire, timeout, self._on_vote_result)
 
     def timeout_now(self, message: TimeoutNow) -> None:
         """Tell the member to start an election."""
         wire = codec.encode_timeout_now(self.link.header(), message)
         timeout = self._options.vote_timeout_ms / 1000
-        self.link.channel().call_later(channels.TIMEOUT_NOW, wire, timeout, lambda _outcome: None)
+        self.link.channel().call_async(channels.TIMEOUT_NOW, wire, timeout, lambda _result: None)
 
-    def _voted(self, outcome: bytes | CallFailed) -> None:
-        if isinstance(outcome, CallFailed) or self._closed:
+    def _on_vote_result(self, result: bytes | CallFailed) -> None:
+        if isinstance(result, CallFailed) or self._closed:
             return
         try:
-            header, message = codec.decode_vote_response(outcome)
-            if self.link.is_from_it(header):
-                self.link.answered()
+            header, message = codec.decode_vote_response(result)
+            if self.link.is_from_member(header):
+                self.link.on_response()
                 self._handler.on_message(message)
         except (Malformed, InvalidMessage) as error:
             _LOGGER.warning("invalid vote response from %s: %s", self.id, error)
@@ -130,7 +137,7 @@ class Peer:
         while not self._is_closed():
             outbox = self._outbox
             if not outbox.wait():
-                self._replace(outbox)
+                self._replace_outbox(outbox)
                 continue
             self._run_stream(outbox)
             if not self._is_closed():
@@ -140,103 +147,110 @@ class Peer:
     def _is_closed(self) -> bool:
         return self._closed
 
-    def _run_stream(self, outbox: Appends) -> None:
+    def _run_stream(self, outbox: AppendOutbox) -> None:
         """Open a stream and wait until it ends."""
         self.link.retry.clear()
-        self._cut_off = False
+        self._is_cancelled = False
         self._stream_since = time.monotonic()
-        self._accepted = self._answer = None
-        self._takes_heartbeats = True
+        self._validated_header = self._last_response = None
+        self._supports_heartbeat_rpc = True
         try:
             encode = partial(codec.encode_append, self.link.header())
-            channel = self.link.channel(Lane.LOG)
-            self._stream = channel.stream(channels.APPEND_ENTRIES, outbox, encode, self._hear)
-            self._wait_for_its_end(self._stream, outbox)
+            channel = self.link.channel(TrafficClass.LOG)
+            self._stream = channel.stream(
+                channels.APPEND_ENTRIES, outbox, encode, self._on_response
+            )
+            self._wait_for_stream(self._stream, outbox)
         except CallFailed as error:  # the channel was just closed
-            self.link.failed(error.why)
+            self.link.on_failure(error.reason)
         finally:
             self._stream = None
-            self._replace(outbox)
+            self._replace_outbox(outbox)
 
-    def _wait_for_its_end(self, stream: Stream[AppendEntries], outbox: Appends) -> None:
+    def _wait_for_stream(self, stream: Stream[AppendEntries], outbox: AppendOutbox) -> None:
         try:
             stream.wait()
         except CallFailed as error:
-            if not self._cut_off:
-                self.link.refused = not error.is_breakdown
-                self.link.failed(
-                    f"stream rejected: {error.why}" if self.link.refused else error.why
+            if not self._is_cancelled:
+                self.link.is_rejected = not error.is_connection_error
+                self.link.on_failure(
+                    f"stream rejected: {error.reason}" if self.link.is_rejected else error.reason
                 )
         except (Malformed, InvalidMessage) as error:
-            self.link.failed(f"invalid response: {error}")
+            self.link.on_failure(f"invalid response: {error}")
         except Exception:  # the handler failed; the next stream must still be opened
             _LOGGER.exception("failed to handle a response from %s", self.id)
-            self.link.failed("its response could not be handled")
+            self.link.on_failure("its response could not be handled")
         else:
             if not outbox.closed:
-                self.link.failed("it closed the stream")
+                self.link.on_failure("it closed the stream")
 
-    def _hear(self, wire: bytes) -> None:
+    def _on_response(self, wire: bytes) -> None:
         """Validate a response from the stream and pass it to the handler."""
         header, message = codec.decode_append_response(wire)
-        if header != self._accepted:
-            if not self.link.is_from_it(header):
+        if header != self._validated_header:
+            if not self.link.is_from_member(header):
                 raise Malformed("the response has the wrong sender or recipient")
-            self._accepted = header
-            self.link.refused = False
+            self._validated_header = header
+            self.link.is_rejected = False
         if not self._closed:
-            self.link.answered()
-            self._answer = message
+            self.link.on_response()
+            self._last_response = message
             if message.match_index or not message.success:
-                self._answered_at = self.link.last_answer
+                self._acknowledged_at = self.link.last_response_at
             self._handler.on_message(message)
 
-    def _replace(self, outbox: Appends) -> Appends:
+    def _replace_outbox(self, outbox: AppendOutbox) -> AppendOutbox:
         """Discard this outbox, replace it if it is the current one, and return the current one."""
         outbox.close(discard=True)
         if self._outbox is outbox and not self._closed:
-            self._outbox = Appends(self._options)
+            self._outbox = AppendOutbox(self._options)
         return self._outbox
 
     @property
-    def is_held_up(self) -> bool:
+    def is_congested(self) -> bool:
         """Whether the stream is blocked by flow control or a full socket."""
-        return self._stream is not None and not self._stream.is_clear
+        return self._stream is not None and not self._stream.is_writable
 
     # --- Failure detection ---
 
     def check(self, now: float) -> None:
         """Ping the member if it is silent, and mark it as lost if it stays so."""
-        self.link.survey(now)
+        self.link.probe_rtt(now)
         if self._stream is not None:
             self._check_stream(now)
         else:
             self._check_idle(now)
 
     def _check_stream(self, now: float) -> None:
-        silence, distance = self._options.silence_timeout_ms / 1000, self.link.distance_seconds
-        quiet = now - max(self.link.last_answer, self._stream_since)
-        if quiet >= silence + 2 * distance:  # one round trip for the append and one for the ping
-            self.link.failed(f"no response for {quiet:.1f} s")
+        timeout_seconds, rtt_seconds = (
+            self._options.silence_timeout_ms / 1000,
+            self.link.min_rtt_seconds,
+        )
+        silent_seconds = now - max(self.link.last_response_at, self._stream_since)
+        if (
+            silent_seconds >= timeout_seconds + 2 * rtt_seconds
+        ):  # one round trip for the append and one for the ping
+            self.link.on_failure(f"no response for {silent_seconds:.1f} s")
         elif now - self._last_append > _IDLE_SECONDS:
             self._outbox.close()
-        elif quiet >= silence / 3 + distance:
-            self.link.ping(now, silence * 2 / 3 + distance)
+        elif silent_seconds >= timeout_seconds / 3 + rtt_seconds:
+            self.link.ping(now, timeout_seconds * 2 / 3 + rtt_seconds)
 
     def _check_idle(self, now: float) -> None:
-        silence = self._options.silence_timeout_ms / 1000 + self.link.distance_seconds
+        timeout_seconds = self._options.silence_timeout_ms / 1000 + self.link.min_rtt_seconds
         interval = self._options.ping_interval_ms / 1000
-        quiet = now - self.link.last_heard
-        if self.link.connected and quiet >= interval + silence:
-            self.link.failed(f"no response for {quiet:.1f} s")
-        if quiet >= interval or not self.link.connected:
-            self.link.ping(now, silence)
+        silent_seconds = now - self.link.last_activity_at
+        if self.link.connected and silent_seconds >= interval + timeout_seconds:
+            self.link.on_failure(f"no response for {silent_seconds:.1f} s")
+        if silent_seconds >= interval or not self.link.connected:
+            self.link.ping(now, timeout_seconds)
 
-    def _cut(self) -> None:
+    def _cancel_stream(self) -> None:
         """Cancel the stream, because the member is lost or the transport is stopping."""
         stream = self._stream
         if stream is not None:
-            self._cut_off = True
+            self._is_cancelled = True
             stream.cancel()
 
     def retire(self) -> None:

@@ -6,7 +6,7 @@ import logging
 import time
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.security.names import holds_for
+from anchor.security.names import covers_node
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport.rpc import Status
 
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from anchor.transport.options import LocalMember
 
 _LOGGER = logging.getLogger("anchor.transport")
-_QUIET_SECONDS = 10.0
-_MAX_REMEMBERED = 256
+_LOG_INTERVAL_SECONDS = 10.0
+_MAX_TRACKED_CALLERS = 256
 
 NO_CLUSTER = "not in a cluster yet"
 JOIN_SECONDS = 5.0  # a joining node may normally report NO_CLUSTER for this long
@@ -38,12 +38,12 @@ class Rejection(Exception):  # noqa: N818 - reads as a result
 
 def check_certificate(nodes: frozenset[str] | None, sender: str) -> None:
     """Raise Rejection if the connection has a certificate that does not cover the sender."""
-    if nodes is not None and not holds_for(nodes, sender):
-        shown = ", ".join(sorted(nodes))[:200]
+    if nodes is not None and not covers_node(nodes, sender):
+        names = ", ".join(sorted(nodes))[:200]
         raise Rejection(
             Status.PERMISSION_DENIED,
             "certificate",
-            f"the certificate is for {shown}, but the sender claims to be {sender[:64]!r}",
+            f"the certificate is for {names}, but the sender claims to be {sender[:64]!r}",
         )
 
 
@@ -57,10 +57,10 @@ class Claim(NamedTuple):
     cluster_id: str
     sender: str
     incarnation: int
-    at: float
+    received_at: float
 
 
-class Admission:
+class PeerAuthenticator:
     """Checks message headers against this node's identity and the list of members.
 
     ``generation`` increases with every change, so that streams can cache a successful check.
@@ -86,7 +86,7 @@ class Admission:
         self.members = {member.id: member for member in members if member.id != self.member_id}
         self.generation += 1
 
-    def check(self, envelope: Envelope, *, leads: bool = False) -> None:
+    def check(self, envelope: Envelope, *, is_leader: bool = False) -> None:
         """Raise Rejection unless the message is acceptable.
 
         ``is_leader`` means that the sender is a leader or candidate. Its configuration may be newer
@@ -96,13 +96,13 @@ class Admission:
         try:
             self.check_own_cluster(envelope)
             self._check_recipient(envelope)
-            self._check_sender(envelope, leads=leads)
+            self._check_sender(envelope, is_leader=is_leader)
         except Rejection as rejection:
             rejection.sender = envelope.sender if envelope.sender in self.members else ""
-            self._note_claim(envelope)
+            self._record_claim(envelope)
             raise
 
-    def _note_claim(self, envelope: Envelope) -> None:
+    def _record_claim(self, envelope: Envelope) -> None:
         """Record a message from another cluster that names this node as its recipient."""
         cluster_id = envelope.cluster_id
         if cluster_id not in {"", self.cluster_id} and envelope.recipient == self.member_id:
@@ -148,18 +148,18 @@ class Admission:
                 f"meant for another incarnation of {self.member_id!r}",
             )
 
-    def _check_sender(self, envelope: Envelope, *, leads: bool) -> None:
+    def _check_sender(self, envelope: Envelope, *, is_leader: bool) -> None:
         # This node's configuration may be outdated, or empty while it joins. A sender that knows
         # this node's incarnation got it from a configuration of this cluster.
-        names_us = envelope.recipient_incarnation == self.incarnation
+        knows_incarnation = envelope.recipient_incarnation == self.incarnation
         if envelope.sender not in self.members:
-            if not envelope.sender or envelope.sender == self.member_id or not names_us:
+            if not envelope.sender or envelope.sender == self.member_id or not knows_incarnation:
                 raise Rejection(
                     Status.PERMISSION_DENIED,
                     "sender",
                     f"{envelope.sender[:64]!r} is not a member",
                 )
-        elif not (leads and names_us) and not self.is_member(
+        elif not (is_leader and knows_incarnation) and not self.is_member(
             envelope.sender, envelope.sender_incarnation
         ):
             raise Rejection(
@@ -175,7 +175,7 @@ class Admission:
         return known is not None and known.incarnation in {0, incarnation}
 
 
-class RefusalLog:
+class RejectionLog:
     """Logs at most one line per caller and reason in 10 seconds.
 
     A caller is identified by its member ID, or else by its host, because anyone can invent IDs.
@@ -185,46 +185,46 @@ class RefusalLog:
     def __init__(
         self,
         clock: Callable[[], float] = time.monotonic,
-        say: Callable[[str], None] = _LOGGER.warning,
+        warn: Callable[[str], None] = _LOGGER.warning,
     ) -> None:
         self._clock = clock
-        self._say = say
+        self._warn = warn
         self._last: dict[tuple[str, str], tuple[float, int]] = {}
         self._joining_since = 0.0
-        self._joining_last = -_QUIET_SECONDS
-        self._joining_said = False
+        self._joining_last = -_LOG_INTERVAL_SECONDS
+        self._joining_warned = False
 
-    def refused(self, who: str, reason: str, detail: str) -> None:
+    def rejected(self, caller: str, reason: str, detail: str) -> None:
         """Record that this node rejected a caller."""
         if reason == "no_cluster":
-            self._joining(self._clock(), who, detail)
+            self._log_joining(self._clock(), caller, detail)
         else:
-            self._note(who, reason, f"rejected {who[:64]!r}: {detail}")
+            self._log_limited(caller, reason, f"rejected {caller[:64]!r}: {detail}")
 
-    def refused_by(self, who: str, detail: str) -> None:
+    def rejected_by(self, caller: str, detail: str) -> None:
         """Record that a peer dialed this node and then rejected it."""
-        self._note(who, "refused by", f"{who[:64]!r} rejected this node: {detail}")
+        self._log_limited(caller, "refused by", f"{caller[:64]!r} rejected this node: {detail}")
 
-    def _note(self, who: str, reason: str, line: str) -> None:
+    def _log_limited(self, caller: str, reason: str, line: str) -> None:
         now = self._clock()
-        key = (who[:64], reason)
-        last, silent = self._last.pop(key, (now - _QUIET_SECONDS, 0))
-        if now - last < _QUIET_SECONDS:
-            self._last[key] = (last, silent + 1)
+        key = (caller[:64], reason)
+        last, suppressed = self._last.pop(key, (now - _LOG_INTERVAL_SECONDS, 0))
+        if now - last < _LOG_INTERVAL_SECONDS:
+            self._last[key] = (last, suppressed + 1)
             return
-        more = f" ({silent} similar messages suppressed)" if silent else ""
-        self._say(f"{line}{more}")
+        suffix = f" ({suppressed} similar messages suppressed)" if suppressed else ""
+        self._warn(f"{line}{suffix}")
         self._last[key] = (now, 0)
-        if len(self._last) > _MAX_REMEMBERED:
+        if len(self._last) > _MAX_TRACKED_CALLERS:
             del self._last[next(iter(self._last))]
 
-    def _joining(self, now: float, who: str, detail: str) -> None:
+    def _log_joining(self, now: float, caller: str, detail: str) -> None:
         """Record a rejection because this node is not in a cluster yet."""
-        if now - self._joining_last >= _QUIET_SECONDS:  # this is a new attempt to join
-            self._joining_since, self._joining_said = now, False
-            _LOGGER.debug("rejected %r: %s", who[:64], detail)
+        if now - self._joining_last >= _LOG_INTERVAL_SECONDS:  # this is a new attempt to join
+            self._joining_since, self._joining_warned = now, False
+            _LOGGER.debug("rejected %r: %s", caller[:64], detail)
         self._joining_last = now
-        if now - self._joining_since > JOIN_SECONDS and not self._joining_said:
-            self._joining_said = True
+        if now - self._joining_since > JOIN_SECONDS and not self._joining_warned:
+            self._joining_warned = True
             seconds = now - self._joining_since
-            _LOGGER.warning("rejected %r for %.0f s: %s", who[:64], seconds, detail)
+            _LOGGER.warning("rejected %r for %.0f s: %s", caller[:64], seconds, detail)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from anchor.frozen import frozen
-from anchor.raft.peer_acks import NOTHING, Remembered
+from anchor.raft.peer_acks import NO_ACKS, AckedState
 
 
 @frozen
@@ -25,11 +25,11 @@ class Identification:
     configuration: bytes = b""
     configuration_index: int = 0
     configuration_committed: bool = False
-    founders: tuple[str, ...] = ()  # before bootstrap: its intended initial members
-    remembered: Remembered = NOTHING  # what the node remembers of the caller's log
+    bootstrap_members: tuple[str, ...] = ()  # before bootstrap: its intended initial members
+    remembered: AckedState = NO_ACKS  # what the node remembers of the caller's log
     election_timeout_ms: int = 0  # 0 if not reported
     # (member ID, ms since the last contact) since the node started; older versions omit this.
-    heard: tuple[tuple[str, int], ...] = ()
+    last_contacts: tuple[tuple[str, int], ...] = ()
 
 
 @frozen
@@ -100,9 +100,9 @@ class ForwardRequest:
     """A follower's request to the leader: batches to propose, or a ReadIndex request."""
 
     sender: str
-    number: int
+    request_id: int
     batches: tuple[bytes, ...] = ()
-    judged_by: int = 0  # the sender's version of the auth records
+    auth_version: int = 0  # the sender's version of the auth records
     read_index: bool = False
     lease: bool = False  # with read_index: use the leader lease instead of a heartbeat round
     renewals: bool = False  # with one batch of KeepAlive commands: respond with their TTLs
@@ -112,7 +112,7 @@ class ForwardRequest:
 class ForwardResponse:
     """The leader's response. With an ``error_code``, nothing was proposed and there is no index."""
 
-    number: int
+    request_id: int
     error_code: str = ""
     leader_id: str = ""
     term: int = 0

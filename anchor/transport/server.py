@@ -15,20 +15,20 @@ import gevent
 from anchor.raft.errors import InvalidMessage
 from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.admin_requests import OrderRequest
+from anchor.transport.admin_requests import AdminRequest
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import BindFailed, PortInUse
 from anchor.transport.inbound import (
-    Ballots,
     InboundAppends,
     InboundForward,
+    PendingVotes,
     malformed,
     too_many,
 )
-from anchor.transport.peer_auth import RefusalLog, Rejection, check_certificate
+from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate
 from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
 from anchor.transport.rpc.status import STOPPING
-from anchor.transport.snapshot_receiving import SnapshotReceiving
+from anchor.transport.snapshot_receiving import SnapshotService
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -38,46 +38,46 @@ if TYPE_CHECKING:
         InstallSnapshotResponse,
         RequestVoteResponse,
     )
-    from anchor.transport.dependencies import Parts
+    from anchor.transport.dependencies import TransportDependencies
     from anchor.transport.snapshots import SnapshotReceiver
 
 _LOGGER = logging.getLogger("anchor.transport")
-_MAX_STRANGERS = 16  # per kind: unidentified streams, non-member streams, membership calls
-_LONGEST_CALL_SECONDS = 60.0
+_MAX_UNTRUSTED = 16  # per kind: unidentified streams, non-member streams, membership calls
+_MAX_CALL_SECONDS = 60.0
 # Join errors that are logged here too, because the operator has to inspect both nodes.
-_NOT_WHO_IT_SAYS = frozenset({"incarnation_conflict", "membership_conflict", "wrong_node"})
+_IDENTITY_ERRORS = frozenset({"incarnation_conflict", "membership_conflict", "wrong_node"})
 
 S = TypeVar("S", InboundAppends, InboundForward)
-Unary = Callable[[bytes, ServerCall], bytes]
+UnaryHandler = Callable[[bytes, ServerCall], bytes]
 
 
-class Server:
+class PeerServer:
     """Serves the peer RPCs and keeps each member's newest stream of each kind."""
 
     def __init__(
         self,
         bind_address: str,
-        parts: Parts,
-        on_spoke: Callable[..., None],
+        dependencies: TransportDependencies,
+        on_contact: Callable[..., None],
         receiver: SnapshotReceiver | None,
     ) -> None:
         self._bind_address = bind_address
-        self._admission = parts.admission
-        self._handler = parts.handler
-        self._options = parts.options
-        self._on_spoke = on_spoke
-        self._refusals = RefusalLog()
-        self._encryption = parts.encryption
-        if parts.encryption is not None:
-            self._refusals = RefusalLog(say=parts.encryption.say)
-            parts.encryption.on_refused = self._refused_to_meet
-            parts.encryption.on_refusal = self._refusals.refused_by
-        self._ballots = Ballots(parts.handler)
-        self._snapshots = SnapshotReceiving(parts, receiver) if receiver is not None else None
+        self._authenticator = dependencies.authenticator
+        self._handler = dependencies.handler
+        self._options = dependencies.options
+        self._on_contact = on_contact
+        self._rejections = RejectionLog()
+        self._tls = dependencies.tls
+        if dependencies.tls is not None:
+            self._rejections = RejectionLog(warn=dependencies.tls.warn)
+            dependencies.tls.on_rejected = self._on_handshake_rejected
+            dependencies.tls.on_rejected_by_peer = self._rejections.rejected_by
+        self._votes = PendingVotes(dependencies.handler)
+        self._snapshots = SnapshotService(dependencies, receiver) if receiver is not None else None
         self._appends: dict[str, InboundAppends] = {}
         self._forwards: dict[str, InboundForward] = {}
-        self._nameless: dict[InboundAppends | InboundForward, float] = {}
-        self._strangers = 0
+        self._unidentified: dict[InboundAppends | InboundForward, float] = {}
+        self._membership_calls = 0
         self._server: RpcServer | None = None
         self.port = 0
 
@@ -89,7 +89,7 @@ class Server:
             self._methods(),
             self._options.max_message_bytes,
             self._options.max_concurrent_calls,
-            self._encryption,
+            self._tls,
         )
         try:
             server.listen(self._bind_address)
@@ -102,11 +102,11 @@ class Server:
         """Reject new calls, end the streams, and give unary calls the grace period."""
         if self._server is None:
             return
-        self._server.refuse_new()  # first, or peers would reconnect as soon as their streams end
-        gone = Rejection(Status.UNAVAILABLE, "stopping", STOPPING)
-        for stream in [*self._appends.values(), *self._forwards.values(), *self._nameless]:
-            stream.end(gone)
-        self._ballots.close()
+        self._server.stop_accepting()  # first, or peers would reconnect as soon as their streams end
+        stopping = Rejection(Status.UNAVAILABLE, "stopping", STOPPING)
+        for stream in [*self._appends.values(), *self._forwards.values(), *self._unidentified]:
+            stream.end(stopping)
+        self._votes.close()
         if self._snapshots is not None:
             self._snapshots.close()
         self._server.stop(grace_seconds)
@@ -115,34 +115,34 @@ class Server:
         """End streams that are silent for too long. The monitor calls this."""
         if self._snapshots is not None:
             self._snapshots.check(now)
-        patience = self._options.first_message_timeout_ms / 1000
-        for stream, since in list(self._nameless.items()):
-            if now - since > patience + stream.arriving_seconds:
+        timeout_seconds = self._options.first_message_timeout_ms / 1000
+        for stream, since in list(self._unidentified.items()):
+            if now - since > timeout_seconds + stream.transfer_allowance_seconds:
                 stream.end(Rejection(Status.DEADLINE_EXCEEDED, "silent", "no message in time"))
         if self._server is not None:
-            self._server.check(now, patience)
+            self._server.check(now, timeout_seconds)
 
     # --- Responses from the node ---
 
-    def answer_append(self, response: AppendEntriesResponse) -> None:
+    def send_append_response(self, response: AppendEntriesResponse) -> None:
         """Send the response on the leader's newest stream, if there is one."""
         stream = self._appends.get(response.recipient)
         if stream is not None:
-            stream.outbox.pass_on(response, 64)
+            stream.outbox.send_or_put(response, 64)
 
-    def answer_vote(self, response: RequestVoteResponse) -> None:
+    def send_vote_response(self, response: RequestVoteResponse) -> None:
         """Complete the RequestVote RPC that waits for this response."""
-        self._ballots.answer(response)
+        self._votes.respond(response)
 
-    def answer_snapshot(self, response: InstallSnapshotResponse) -> None:
+    def send_snapshot_response(self, response: InstallSnapshotResponse) -> None:
         """Complete the InstallSnapshot RPC that waits for this response."""
         if self._snapshots is not None:
-            self._snapshots.answer(response)
+            self._snapshots.respond(response)
 
-    def refuse(self, member_id: str, reason: str) -> None:
+    def reject(self, member_id: str, reason: str) -> None:
         """End a member's streams because the core found one of its messages invalid."""
         rejection = malformed(ValueError(reason))
-        self._refusals.refused(member_id, rejection.reason, rejection.detail)
+        self._rejections.rejected(member_id, rejection.reason, rejection.detail)
         for stream in (self._appends.get(member_id), self._forwards.get(member_id)):
             if stream is not None:
                 stream.end(rejection)
@@ -150,145 +150,145 @@ class Server:
     # --- Streams ---
 
     def _append_entries(self, call: ServerCall) -> None:
-        def on_wire(wire: bytes) -> None:
+        def on_message(wire: bytes) -> None:
             header, message = codec.decode_append(wire)
-            if stream.admit(header):
-                self._adopt(self._appends, stream, header, call.host)
+            if stream.authenticate(header):
+                self._register(self._appends, stream, header, call.host)
             self._handler.on_message(message)  # first, because a commit may be waiting for it
-            self._on_spoke(stream.sender, header.sender_incarnation)
+            self._on_contact(stream.sender, header.sender_incarnation)
 
         stream = InboundAppends(
-            self._admission,
+            self._authenticator,
             call,
-            on_wire,
-            lambda why: self._ended(self._appends, stream, call, why),
+            on_message,
+            lambda rejection: self._on_stream_ended(self._appends, stream, call, rejection),
         )
-        self._begin(stream)
+        self._start_stream(stream)
 
     def _forward(self, call: ServerCall) -> None:
-        def on_wire(wire: bytes) -> None:
+        def on_message(wire: bytes) -> None:
             header, request = codec.decode_forward(wire)
-            if stream.admit(header):
-                self._adopt(self._forwards, stream, header, call.host)
+            if stream.authenticate(header):
+                self._register(self._forwards, stream, header, call.host)
             self._handler.on_forward(request, stream.reply)
 
         stream = InboundForward(
-            self._admission,
+            self._authenticator,
             call,
-            on_wire,
-            lambda why: self._ended(self._forwards, stream, call, why),
+            on_message,
+            lambda rejection: self._on_stream_ended(self._forwards, stream, call, rejection),
         )
-        self._begin(stream)
+        self._start_stream(stream)
 
-    def _begin(self, stream: InboundAppends | InboundForward) -> None:
-        if len(self._nameless) >= _MAX_STRANGERS:
+    def _start_stream(self, stream: InboundAppends | InboundForward) -> None:
+        if len(self._unidentified) >= _MAX_UNTRUSTED:
             stream.end(too_many("unidentified streams"))
             return
-        self._nameless[stream] = time.monotonic()
+        self._unidentified[stream] = time.monotonic()
         stream.start()
 
-    def _ended(
-        self, table: dict[str, S], stream: S, call: ServerCall, why: Rejection | None
+    def _on_stream_ended(
+        self, streams: dict[str, S], stream: S, call: ServerCall, rejection: Rejection | None
     ) -> None:
-        self._nameless.pop(stream, None)
-        if table.get(stream.sender) is stream:
-            del table[stream.sender]
-        if why is not None:
-            self._rejected(call.host, why, stream.sender)
+        self._unidentified.pop(stream, None)
+        if streams.get(stream.sender) is stream:
+            del streams[stream.sender]
+        if rejection is not None:
+            self._log_rejection(call.host, rejection, stream.sender)
 
-    def _adopt(self, table: dict[str, S], stream: S, header: codec.Header, host: str) -> None:
+    def _register(self, streams: dict[str, S], stream: S, header: codec.Header, host: str) -> None:
         """Register a newly authenticated stream, replacing the member's older one."""
-        older = table.get(stream.sender)
-        if older is None and self._is_crowded(table, stream.sender):
+        older = streams.get(stream.sender)
+        if older is None and self._exceeds_non_member_limit(streams, stream.sender):
             raise too_many("streams from non-members")
-        self._nameless.pop(stream, None)
-        table[stream.sender] = stream
+        self._unidentified.pop(stream, None)
+        streams[stream.sender] = stream
         if older is not None:
             older.end(Rejection(Status.ABORTED, "replaced", "a newer stream replaced it"))
-        self._on_spoke(stream.sender, header.sender_incarnation, host)
+        self._on_contact(stream.sender, header.sender_incarnation, host)
 
-    def _is_crowded(self, table: dict[str, S], newcomer: str) -> bool:
-        members = self._admission.members
-        strangers = sum(1 for sender in table if sender not in members)
-        return newcomer not in members and strangers >= _MAX_STRANGERS
+    def _exceeds_non_member_limit(self, streams: dict[str, S], new_sender: str) -> bool:
+        members = self._authenticator.members
+        non_members = sum(1 for sender in streams if sender not in members)
+        return new_sender not in members and non_members >= _MAX_UNTRUSTED
 
     # --- Unary calls ---
 
     def _heartbeat(self, wire: bytes, call: ServerCall) -> bytes:
         """Handle an out-of-band heartbeat. Its Raft response returns on the leader's stream."""
         header, message = codec.decode_append(wire)
-        envelope = envelope_of(header, call)
-        self._admission.check(envelope, leads=True)
+        envelope = verified_envelope(header, call)
+        self._authenticator.check(envelope, is_leader=True)
         if message.entries:
             raise Malformed("a heartbeat with entries")
-        self._on_spoke(envelope.sender, envelope.sender_incarnation, call.host)
+        self._on_contact(envelope.sender, envelope.sender_incarnation, call.host)
         self._handler.on_message(message)
         return b""
 
     def _request_vote(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_vote(wire)
-        envelope = envelope_of(header, call)
-        self._admission.check(envelope, leads=True)
-        self._on_spoke(envelope.sender, envelope.sender_incarnation, call.host)
+        envelope = verified_envelope(header, call)
+        self._authenticator.check(envelope, is_leader=True)
+        self._on_contact(envelope.sender, envelope.sender_incarnation, call.host)
         timeout = min(_time_left(call), self._options.vote_timeout_ms / 1000)
-        response = self._ballots.ask(message, timeout)
+        response = self._votes.request_vote(message, timeout)
         if response is None:
             raise Rejection(Status.DEADLINE_EXCEEDED, "", "timed out")
         return codec.encode_vote_response(self._header_to(envelope), response)
 
     def _timeout_now(self, wire: bytes, call: ServerCall) -> bytes:
         header, message = codec.decode_timeout_now(wire)
-        self._admission.check(envelope_of(header, call))
+        self._authenticator.check(verified_envelope(header, call))
         self._handler.on_message(message)
         return b""
 
     def _identify(self, wire: bytes, call: ServerCall) -> bytes:
         envelope = codec.decode_identify(wire)
         check_certificate(call.nodes, envelope.sender)
-        if self._admission.is_member(envelope.sender, envelope.sender_incarnation):
-            self._on_spoke(envelope.sender, envelope.sender_incarnation, call.host)
+        if self._authenticator.is_member(envelope.sender, envelope.sender_incarnation):
+            self._on_contact(envelope.sender, envelope.sender_incarnation, call.host)
         return codec.encode_identification(self._handler.on_identify(envelope.sender_incarnation))
 
     def _compare_digest(self, wire: bytes, call: ServerCall) -> bytes:
-        header, question = codec.decode_compare_digest(wire)
-        envelope = envelope_of(header, call)
-        self._admission.check(envelope)
-        digest = self._handler.on_compare_digest(question)
+        header, request = codec.decode_compare_digest(wire)
+        envelope = verified_envelope(header, call)
+        self._authenticator.check(envelope)
+        digest = self._handler.on_compare_digest(request)
         return codec.encode_digest(self._header_to(envelope), digest)
 
     def _join(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_join(wire)
-        self._admission.check_protocol(envelope_of(header, call))
-        if isinstance(request, OrderRequest):  # from an older version
-            return self._carry_out(request, call)
-        with self._stranger():
+        self._authenticator.check_protocol(verified_envelope(header, call))
+        if isinstance(request, AdminRequest):  # from an older version
+            return self._execute_admin_request(request, call)
+        with self._membership_slot():
             response = self._handler.on_join(request, _time_left(call))
-        if response.error_code in _NOT_WHO_IT_SAYS:
-            who, why = request.member_id, response.error_detail
-            self._refusals.refused(who, response.error_code, f"join denied: {why}")
+        if response.error_code in _IDENTITY_ERRORS:
+            caller, detail = request.member_id, response.error_detail
+            self._rejections.rejected(caller, response.error_code, f"join denied: {detail}")
         return codec.encode_join_response(response)
 
     def _remove(self, wire: bytes, call: ServerCall) -> bytes:
         header, request = codec.decode_remove(wire)
-        self._admission.check_own_cluster(envelope_of(header, call))
-        with self._stranger():
+        self._authenticator.check_own_cluster(verified_envelope(header, call))
+        with self._membership_slot():
             response = self._handler.on_remove(request, _time_left(call))
         return codec.encode_remove_response(response)
 
-    def _order(self, wire: bytes, call: ServerCall) -> bytes:
-        header, request = codec.decode_order(wire)
-        self._admission.check_protocol(envelope_of(header, call))
-        return self._carry_out(request, call)
+    def _admin(self, wire: bytes, call: ServerCall) -> bytes:
+        header, request = codec.decode_admin_request(wire)
+        self._authenticator.check_protocol(verified_envelope(header, call))
+        return self._execute_admin_request(request, call)
 
-    def _carry_out(self, request: OrderRequest, call: ServerCall) -> bytes:
-        with self._stranger():
-            response = self._handler.on_order(request, _time_left(call))
-        return codec.encode_order_response(response)
+    def _execute_admin_request(self, request: AdminRequest, call: ServerCall) -> bytes:
+        with self._membership_slot():
+            response = self._handler.on_admin_request(request, _time_left(call))
+        return codec.encode_admin_response(response)
 
     # --- Dispatch and error handling ---
 
     def _methods(self) -> dict[str, Method]:
-        unary: dict[str, Unary] = {
+        unary: dict[str, UnaryHandler] = {
             channels.HEARTBEAT: self._heartbeat,
             channels.REQUEST_VOTE: self._request_vote,
             channels.TIMEOUT_NOW: self._timeout_now,
@@ -296,31 +296,31 @@ class Server:
             channels.COMPARE_DIGEST: self._compare_digest,
             channels.JOIN: self._join,
             channels.REMOVE: self._remove,
-            channels.ORDER: self._order,
+            channels.ADMIN: self._admin,
         }
         methods = {
             channels.APPEND_ENTRIES: Method(self._append_entries),
             channels.FORWARD_STREAM: Method(self._forward),
         }
-        for path, behaviour in unary.items():
-            methods[path] = Method(partial(self._serve_unary, behaviour), waits=True)
+        for path, handler in unary.items():
+            methods[path] = Method(partial(self._serve_unary, handler), blocks=True)
         if self._snapshots is not None:
             methods[channels.INSTALL_SNAPSHOT] = Method(
-                partial(self._guarded, self._snapshots.install), waits=True
+                partial(self._respond, self._snapshots.install), blocks=True
             )
         return methods
 
-    def _serve_unary(self, behaviour: Unary, call: ServerCall) -> None:
+    def _serve_unary(self, handler: UnaryHandler, call: ServerCall) -> None:
         wire = next(call.messages(), None)
         if wire is None:
             call.finish(Status.INVALID_ARGUMENT, "a call without a message")
         else:
-            self._guarded(partial(behaviour, wire), call)
+            self._respond(partial(handler, wire), call)
 
-    def _guarded(self, behaviour: Callable[[ServerCall], bytes], call: ServerCall) -> None:
+    def _respond(self, handler: Callable[[ServerCall], bytes], call: ServerCall) -> None:
         """Send the handler's response, or log its error and send that as a gRPC status."""
         try:
-            answer = behaviour(call)
+            response = handler(call)
         except Rejection as error:
             rejection = error
         except (Malformed, InvalidMessage) as error:
@@ -329,34 +329,34 @@ class Server:
             _LOGGER.exception("failed to handle a peer RPC")
             rejection = Rejection(Status.INTERNAL, "", "internal error")
         else:
-            call.answer(answer)
+            call.respond(response)
             return
-        if not call.gone:
-            self._rejected(call.host, rejection)
+        if not call.is_cancelled:
+            self._log_rejection(call.host, rejection)
             call.finish(rejection.status, rejection.detail)
 
-    def _refused_to_meet(self, host: str, why: str) -> None:
-        self._refusals.refused(host, "encryption", why)
+    def _on_handshake_rejected(self, host: str, rejection: str) -> None:
+        self._rejections.rejected(host, "encryption", rejection)
 
-    def _rejected(self, host: str, rejection: Rejection, sender: str = "") -> None:
+    def _log_rejection(self, host: str, rejection: Rejection, sender: str = "") -> None:
         """Log a rejection of a caller at ``host``, unless it is routine."""
         if rejection.reason not in {"", "replaced", "stopping"}:
-            who = sender or rejection.sender or host
-            self._refusals.refused(who, rejection.reason, rejection.detail)
+            caller = sender or rejection.sender or host
+            self._rejections.rejected(caller, rejection.reason, rejection.detail)
 
     @contextmanager
-    def _stranger(self) -> Iterator[None]:
+    def _membership_slot(self) -> Iterator[None]:
         """Hold one of the slots for membership calls, which non-members may make too."""
-        if self._strangers >= _MAX_STRANGERS:
+        if self._membership_calls >= _MAX_UNTRUSTED:
             raise too_many("calls at once")
-        self._strangers += 1
+        self._membership_calls += 1
         try:
             yield
         finally:
-            self._strangers -= 1
+            self._membership_calls -= 1
 
     def _header_to(self, envelope: codec.Envelope) -> codec.Header:
-        local = self._admission
+        local = self._authenticator
         return codec.header(
             local.cluster_id,
             local.member_id,
@@ -366,7 +366,7 @@ class Server:
         )
 
 
-def envelope_of(header: codec.Header, call: ServerCall) -> codec.Envelope:
+def verified_envelope(header: codec.Header, call: ServerCall) -> codec.Envelope:
     """Decode a header. Raises Rejection if the connection's certificate is not the sender's."""
     check_certificate(call.nodes, header.sender)
     return codec.envelope(header)
@@ -375,7 +375,7 @@ def envelope_of(header: codec.Header, call: ServerCall) -> codec.Envelope:
 def _time_left(call: ServerCall) -> float:
     """Return the seconds until the caller's deadline, up to a maximum."""
     left = call.seconds_left
-    return _LONGEST_CALL_SECONDS if left is None else min(left, _LONGEST_CALL_SECONDS)
+    return _MAX_CALL_SECONDS if left is None else min(left, _MAX_CALL_SECONDS)
 
 
 def _bind_error(address: str, error: OSError | ValueError) -> BindFailed:

@@ -14,8 +14,8 @@ from gevent.event import AsyncResult
 from gevent.lock import BoundedSemaphore
 
 from anchor.transport import codec
-from anchor.transport.codec import Malformed, SnapshotAnswer
-from anchor.transport.errors import SnapshotRefused
+from anchor.transport.codec import Malformed, SnapshotResult
+from anchor.transport.errors import SnapshotRejected
 from anchor.transport.inbound import malformed, too_many
 from anchor.transport.peer_auth import Rejection, check_certificate
 from anchor.transport.rpc import Status
@@ -25,13 +25,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.raft.messages import InstallSnapshot, InstallSnapshotResponse
-    from anchor.transport.dependencies import Parts
+    from anchor.transport.dependencies import TransportDependencies
     from anchor.transport.rpc import ServerCall
     from anchor.transport.snapshots import SnapshotManifest, SnapshotReceiver, SnapshotSink
 
 _SILENCE_SECONDS = 30.0  # between two chunks; the sender's disk may be slow
 _TAKEOVER_SECONDS = 5.0  # for a cancelled transfer to release the sink
-_CORE_SECONDS = 60.0  # for the core to accept and install the snapshot
+_INSTALL_SECONDS = 60.0  # for the core to accept and install the snapshot
 
 
 class _Transfer:
@@ -39,47 +39,47 @@ class _Transfer:
 
     def __init__(self, call: ServerCall) -> None:
         self._call = call
-        self.heard_at = time.monotonic()
+        self.received_at = time.monotonic()
         self.replaced = False
 
-    def quiet_seconds(self, now: float) -> float:
+    def silent_seconds(self, now: float) -> float:
         """Return the time since the last chunk, less the allowance for a partly received one."""
-        return now - self.heard_at - self._call.arriving_seconds
+        return now - self.received_at - self._call.transfer_allowance_seconds
 
     def cancel(self) -> None:
         """Cancel the call. Any greenlet may do this."""
         self._call.cancel()
 
 
-class SnapshotReceiving:
+class SnapshotService:
     """The server side of the InstallSnapshot RPC."""
 
-    def __init__(self, parts: Parts, receiver: SnapshotReceiver) -> None:
-        self._admission = parts.admission
-        self._handler = parts.handler
+    def __init__(self, dependencies: TransportDependencies, receiver: SnapshotReceiver) -> None:
+        self._authenticator = dependencies.authenticator
+        self._handler = dependencies.handler
         self._receiver = receiver
-        self._present: _Transfer | None = None
-        self._free = BoundedSemaphore(1)
+        self._current: _Transfer | None = None
+        self._lock = BoundedSemaphore(1)
         self._waiting: dict[tuple[str, int], AsyncResult[InstallSnapshotResponse | None]] = {}
         self._closed = False
 
     def install(self, call: ServerCall) -> bytes:
         """Serve one call; raises Rejection, Malformed, or whatever ``on_message`` raises."""
         requests = call.messages()
-        header, message, manifest = codec.decode_snapshot_manifest(_next(requests))
+        header, message, manifest = codec.decode_snapshot_manifest(_first_message(requests))
         check_certificate(call.nodes, header.sender)
         envelope = codec.envelope(header)
-        self._admission.check(envelope, leads=True)
+        self._authenticator.check(envelope, is_leader=True)
         transfer = _Transfer(call)
         self._take_over(transfer)
         try:
-            answer = self._receive(transfer, message, manifest, requests)
-        except SnapshotRefused as error:
+            result = self._receive(transfer, message, manifest, requests)
+        except SnapshotRejected as error:
             raise Rejection(Status.FAILED_PRECONDITION, "snapshot", str(error)[:300]) from None
         finally:
-            self._free.release()
-        local = self._admission
-        return codec.encode_snapshot_answer(
+            self._lock.release()
+        local = self._authenticator
+        return codec.encode_snapshot_result(
             codec.header(
                 local.cluster_id,
                 local.member_id,
@@ -87,10 +87,10 @@ class SnapshotReceiving:
                 envelope.sender,
                 envelope.sender_incarnation,
             ),
-            answer,
+            result,
         )
 
-    def answer(self, response: InstallSnapshotResponse) -> None:
+    def respond(self, response: InstallSnapshotResponse) -> None:
         """Complete the call that waits for this response."""
         waiting = self._waiting.get((response.recipient, response.epoch))
         if waiting is not None:
@@ -98,8 +98,8 @@ class SnapshotReceiving:
 
     def check(self, now: float) -> None:
         """Cancel a transfer whose sender is silent. The monitor calls this."""
-        transfer = self._present
-        if transfer is not None and transfer.quiet_seconds(now) > _SILENCE_SECONDS:
+        transfer = self._current
+        if transfer is not None and transfer.silent_seconds(now) > _SILENCE_SECONDS:
             transfer.cancel()
 
     def close(self) -> None:
@@ -107,18 +107,18 @@ class SnapshotReceiving:
         self._closed = True
         for waiting in self._waiting.values():
             waiting.set(None)
-        transfer = self._present
+        transfer = self._current
         if transfer is not None:
             transfer.cancel()
 
     # --- Mutual exclusion ---
 
     def _take_over(self, transfer: _Transfer) -> None:
-        older, self._present = self._present, transfer
+        older, self._current = self._current, transfer
         if older is not None:
             older.replaced = True
             older.cancel()
-        if not self._free.acquire(timeout=_TAKEOVER_SECONDS):
+        if not self._lock.acquire(timeout=_TAKEOVER_SECONDS):
             raise too_many("snapshots at once")
 
     # --- The transfer ---
@@ -129,21 +129,21 @@ class SnapshotReceiving:
         message: InstallSnapshot,
         manifest: SnapshotManifest,
         requests: Iterator[bytes],
-    ) -> SnapshotAnswer:
+    ) -> SnapshotResult:
         sink = self._receiver.receive(message, manifest)
         try:
-            position = self._fill(transfer, sink, manifest, requests)
+            position = self._write_chunks(transfer, sink, manifest, requests)
             if not manifest.is_complete(position):
                 sink.suspend()
-                return SnapshotAnswer(None, position)
+                return SnapshotResult(None, position)
         except BaseException:
             sink.suspend()
             raise
         sink.finish()
-        transfer.heard_at = time.monotonic() + _CORE_SECONDS
-        return SnapshotAnswer(self._judgement(message), position)
+        transfer.received_at = time.monotonic() + _INSTALL_SECONDS
+        return SnapshotResult(self._wait_for_core(message), position)
 
-    def _fill(
+    def _write_chunks(
         self,
         transfer: _Transfer,
         sink: SnapshotSink,
@@ -151,31 +151,33 @@ class SnapshotReceiving:
         requests: Iterator[bytes],
     ) -> SnapshotPosition:
         """Write the chunks, starting at the sink's position, and return the final position."""
-        position = manifest.settled(sink.position)
+        position = manifest.normalize(sink.position)
         for wire in requests:
             if transfer.replaced:
                 raise Rejection(Status.ABORTED, "replaced", "a newer snapshot replaced this one")
-            transfer.heard_at = time.monotonic()
-            where, content = codec.decode_snapshot_chunk(wire)
-            if manifest.is_complete(position) or where != position:
-                raise Malformed(f"a chunk of file {where.file} at {where.offset} is out of order")
+            transfer.received_at = time.monotonic()
+            chunk_position, content = codec.decode_snapshot_chunk(wire)
+            if manifest.is_complete(position) or chunk_position != position:
+                raise Malformed(
+                    f"a chunk of file {chunk_position.file} at {chunk_position.offset} is out of order"
+                )
             end = position.offset + len(content)
             if end > manifest.files[position.file].size_bytes:
                 raise Malformed(f"file {position.file} is longer than its manifest says")
             sink.write(position, content)
-            position = manifest.settled(SnapshotPosition(position.file, end))
+            position = manifest.normalize(SnapshotPosition(position.file, end))
         if transfer.replaced or self._closed:  # a cancelled call looks like a complete one here
             raise Rejection(Status.ABORTED, "replaced", "the transfer was cancelled")
         return position
 
-    def _judgement(self, message: InstallSnapshot) -> InstallSnapshotResponse:
+    def _wait_for_core(self, message: InstallSnapshot) -> InstallSnapshotResponse:
         """Pass the message to the core and wait for its response."""
         key = (message.sender, message.epoch)
-        answer: AsyncResult[InstallSnapshotResponse | None] = AsyncResult()
-        self._waiting[key] = answer
+        result: AsyncResult[InstallSnapshotResponse | None] = AsyncResult()
+        self._waiting[key] = result
         try:
             self._handler.on_message(message)
-            response = None if self._closed else answer.get(timeout=_CORE_SECONDS)
+            response = None if self._closed else result.get(timeout=_INSTALL_SECONDS)
         except gevent.Timeout:
             response = None
         finally:
@@ -185,7 +187,7 @@ class SnapshotReceiving:
         return response
 
 
-def _next(requests: Iterator[bytes]) -> bytes:
+def _first_message(requests: Iterator[bytes]) -> bytes:
     for wire in requests:
         return wire
     raise malformed(ValueError("a snapshot without a manifest"))

@@ -42,7 +42,7 @@ class SnapshotManifest:
     format_version: int
     files: tuple[SnapshotFile, ...]
 
-    def settled(self, position: SnapshotPosition) -> SnapshotPosition:
+    def normalize(self, position: SnapshotPosition) -> SnapshotPosition:
         """Advance a position past complete files, including empty ones."""
         file, offset = position.file, position.offset
         while file < len(self.files) and offset >= self.files[file].size_bytes:
@@ -51,7 +51,7 @@ class SnapshotManifest:
 
     def is_complete(self, position: SnapshotPosition) -> bool:
         """Return whether the position is at the end of the last file."""
-        return self.settled(position).file >= len(self.files)
+        return self.normalize(position).file >= len(self.files)
 
 
 class SnapshotSource(Protocol):

@@ -23,25 +23,25 @@ from anchor.raft.messages import (
 from anchor.system import aligned_timers
 from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.channel import Channel, translated
+from anchor.transport.channel import Channel, to_transport_error
 from anchor.transport.codec import Malformed
-from anchor.transport.dependencies import Parts
-from anchor.transport.errors import CallRefused, Unreachable
+from anchor.transport.dependencies import TransportDependencies
+from anchor.transport.errors import CallRejected, Unreachable
 from anchor.transport.forwarding import ForwardStream
-from anchor.transport.greenlets import Greenlets
+from anchor.transport.greenlets import GreenletGroup
 from anchor.transport.options import LocalMember, TransportOptions
 from anchor.transport.peer import Peer
-from anchor.transport.peer_auth import Admission
+from anchor.transport.peer_auth import PeerAuthenticator
 from anchor.transport.rpc import CallFailed
-from anchor.transport.server import Server
-from anchor.transport.snapshot_sending import SnapshotSending
+from anchor.transport.server import PeerServer
+from anchor.transport.snapshot_sending import SnapshotSender
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
     from anchor.raft.configuration import Member
     from anchor.raft.messages import InstallSnapshot
-    from anchor.transport.admin_requests import OrderRequest, OrderResponse
+    from anchor.transport.admin_requests import AdminRequest, AdminResponse
     from anchor.transport.handler import TransportHandler
     from anchor.transport.peer_auth import Claim
     from anchor.transport.requests import (
@@ -69,23 +69,25 @@ class Transport:
         options: TransportOptions | None = None,
         snapshot_receiver: SnapshotReceiver | None = None,
     ) -> None:
-        self._admission = Admission(local)
+        self._authenticator = PeerAuthenticator(local)
         self._options = options or TransportOptions()
-        self._greenlets = Greenlets()
-        self._parts = Parts(
-            self._admission,
+        self._greenlets = GreenletGroup()
+        self._dependencies = TransportDependencies(
+            self._authenticator,
             handler,
             self._options,
             self._greenlets,
             random.Random(),  # noqa: S311 - only for jitter
-            local.encryption,
+            local.tls,
         )
-        self._server = Server(bind_address, self._parts, self._spoke, snapshot_receiver)
+        self._server = PeerServer(
+            bind_address, self._dependencies, self._on_contact, snapshot_receiver
+        )
         self._peers: dict[str, Peer] = {}
         self._forwards: dict[str, ForwardStream] = {}
-        self._sendings: set[SnapshotSending] = set()
+        self._snapshot_senders: set[SnapshotSender] = set()
         self._stopped = False
-        self._monitoring: gevent.Greenlet[..., None] | None = None
+        self._monitor_greenlet: gevent.Greenlet[..., None] | None = None
 
     @property
     def port(self) -> int:
@@ -95,51 +97,51 @@ class Transport:
     def start(self) -> None:
         """Bind and serve. Raises PortInUse or BindFailed."""
         self._server.start()
-        self._monitoring = self._greenlets.spawn("monitor", self._monitor)
+        self._monitor_greenlet = self._greenlets.spawn("monitor", self._monitor)
 
     def stop(self, grace_seconds: float = 1.0) -> None:
         """Shut down, giving calls in progress the grace period. This is idempotent."""
         if self._stopped:
             return
         self._stopped = True
-        if self._monitoring is not None:
-            self._monitoring.kill(block=False)
-        until = time.monotonic() + grace_seconds
+        if self._monitor_greenlet is not None:
+            self._monitor_greenlet.kill(block=False)
+        deadline = time.monotonic() + grace_seconds
         for peer in self._peers.values():  # retire all first, so that none is logged as lost
             peer.retire()
         for stream in list(self._forwards.values()):
             stream.close()
-        for sending in list(self._sendings):
-            sending.close()
+        for sender in list(self._snapshot_senders):
+            sender.close()
         for peer in self._peers.values():
             peer.close()
         self._server.stop(grace_seconds)
-        self._greenlets.join(max(0.1, until - time.monotonic()))
+        self._greenlets.join(max(0.1, deadline - time.monotonic()))
 
     # --- Membership and link state ---
 
     def set_cluster_id(self, cluster_id: str) -> None:
         """Use this cluster ID in outgoing messages and require it in incoming ones."""
-        self._admission.set_cluster_id(cluster_id)
+        self._authenticator.set_cluster_id(cluster_id)
 
     @property
     def claim(self) -> Claim | None:
         """The last message from another cluster that was addressed to this node."""
-        return self._admission.claim
+        return self._authenticator.claim
 
     def set_members(self, members: Iterable[Member]) -> None:
         """Replace the list of members, which may include this node. Cheap, and never yields."""
-        wanted = {m.id: m for m in members if m.id != self._admission.member_id}
-        if wanted == self._admission.members or self._stopped:
+        new_members = {m.id: m for m in members if m.id != self._authenticator.member_id}
+        if new_members == self._authenticator.members or self._stopped:
             return
-        self._admission.set_members(wanted.values())
+        self._authenticator.set_members(new_members.values())
         for member_id, peer in list(self._peers.items()):
-            if not _same_place(peer.member, wanted.get(member_id)):
+            if not _is_same_endpoint(peer.member, new_members.get(member_id)):
                 del self._peers[member_id]
                 peer.close()
-        for member_id, member in wanted.items():
+        for member_id, member in new_members.items():
             if member_id not in self._peers and member.address:
-                peer = Peer(member, self._parts)
+                peer = Peer(member, self._dependencies)
                 self._peers[member_id] = peer
                 self._greenlets.spawn(f"peer-{member_id}", peer.run)
 
@@ -148,26 +150,26 @@ class Transport:
         peer = self._peers.get(member_id)
         return peer is not None and peer.link.connected
 
-    def is_held_up(self, member_id: str) -> bool:
+    def is_congested(self, member_id: str) -> bool:
         """Return whether appends to this member are waiting for a slow link."""
         peer = self._peers.get(member_id)
-        return peer is not None and peer.is_held_up
+        return peer is not None and peer.is_congested
 
-    def quiet_seconds(self, member_id: str) -> float | None:
+    def silent_seconds(self, member_id: str) -> float | None:
         """Return the time since any activity on the member's link, or None if it had none."""
         peer = self._peers.get(member_id)
-        return None if peer is None else peer.link.quiet_seconds()
+        return None if peer is None else peer.link.silent_seconds()
 
-    def unmet_seconds(self, member_id: str) -> float | None:
+    def seconds_since_contact(self, member_id: str) -> float | None:
         """Return the time since the last authenticated contact, or None if there was none.
 
         Another node at the member's address, or one with its ID and another incarnation, does not
         count.
         """
         peer = self._peers.get(member_id)
-        if peer is None or peer.link.last_met is None:
+        if peer is None or peer.link.last_contact_at is None:
             return None
-        return time.monotonic() - peer.link.last_met
+        return time.monotonic() - peer.link.last_contact_at
 
     def round_trip_seconds(self, member_id: str) -> float | None:
         """Return the round-trip time of the last ping, or None if there is no recent one.
@@ -177,24 +179,24 @@ class Transport:
         peer = self._peers.get(member_id)
         return None if peer is None else peer.link.round_trip_seconds()
 
-    def distance_seconds(self, member_id: str) -> float:
+    def min_rtt_seconds(self, member_id: str) -> float:
         """Return the smallest recent round-trip time, or 0 if there are too few samples."""
         peer = self._peers.get(member_id)
-        return peer.link.distance_seconds if peer is not None and peer.link.is_surveyed else 0.0
+        return peer.link.min_rtt_seconds if peer is not None and peer.link.has_rtt_estimate else 0.0
 
     def election_timeout_ms(self, member_id: str) -> int:
         """Return the member's election timeout, or 0 if it has not reported one."""
         peer = self._peers.get(member_id)
         return 0 if peer is None else peer.link.election_timeout_ms
 
-    def refuse(self, member_id: str, reason: str) -> None:
+    def reject(self, member_id: str, reason: str) -> None:
         """End a member's streams and log the reason. Call this if it sent an invalid message."""
-        self._server.refuse(member_id, reason)
+        self._server.reject(member_id, reason)
 
-    def _spoke(self, member_id: str, incarnation: int, host: str = "") -> None:
+    def _on_contact(self, member_id: str, incarnation: int, host: str = "") -> None:
         peer = self._peers.get(member_id)
         if peer is not None and peer.member.incarnation in {0, incarnation}:
-            peer.link.spoke(host)
+            peer.link.on_request(host)
 
     # --- Raft messages ---
 
@@ -207,35 +209,35 @@ class Transport:
                 if peer is not None:
                     peer.append(message)  # type: ignore[arg-type]
             elif kind is AppendEntriesResponse:
-                self._server.answer_append(message)  # type: ignore[arg-type]
+                self._server.send_append_response(message)  # type: ignore[arg-type]
             elif isinstance(message, RequestVote | TimeoutNow):
-                self._ask(message)
+                self._send_unary(message)
             elif isinstance(message, RequestVoteResponse):
-                self._server.answer_vote(message)
+                self._server.send_vote_response(message)
             elif isinstance(message, InstallSnapshotResponse):
-                self._server.answer_snapshot(message)
+                self._server.send_snapshot_response(message)
             else:
                 _LOGGER.error("cannot send a message of type %s", kind.__name__)
 
-    def _ask(self, message: RequestVote | TimeoutNow) -> None:
+    def _send_unary(self, message: RequestVote | TimeoutNow) -> None:
         """Start the unary RPC for a vote request or a leadership transfer."""
         peer = self._peers.get(message.recipient)
         if peer is None:
             return
         with suppress(CallFailed):  # the channel was just closed
             if isinstance(message, RequestVote):
-                peer.vote(message)
+                peer.request_vote(message)
             else:
                 peer.timeout_now(message)
 
     def _monitor(self) -> None:
         """Run the failure detectors until killed. Sleeping is cheaper than a timed wait."""
         while True:
-            gevent.sleep(aligned_timers.until(self._options.round_seconds))
+            gevent.sleep(aligned_timers.until(self._options.poll_interval_seconds))
             now = time.monotonic()
             self._server.check(now)
             for peer in list(self._peers.values()):
-                peer.link.look_round(now)
+                peer.link.poll(now)
                 try:
                     peer.check(now)
                 except Exception:  # an error in one check must not skip the other peers
@@ -252,16 +254,16 @@ class Transport:
         peer = self._peers.get(message.recipient)
         if peer is None or self._stopped:
             raise Unreachable(f"{message.recipient} is not a known member")
-        sending = SnapshotSending(peer.link, message, source)
-        self._sendings.add(sending)
+        sender = SnapshotSender(peer.link, message, source)
+        self._snapshot_senders.add(sender)
         try:
-            response = sending.run()
+            response = sender.run()
         finally:
-            self._sendings.discard(sending)
+            self._snapshot_senders.discard(sender)
         try:
-            self._parts.handler.on_message(response)
+            self._dependencies.handler.on_message(response)
         except InvalidMessage as error:
-            raise CallRefused("malformed", f"{message.recipient}: {error}") from None
+            raise CallRejected("malformed", f"{message.recipient}: {error}") from None
 
     # --- Forwarding ---
 
@@ -277,7 +279,7 @@ class Transport:
         older = self._forwards.get(leader_id)
         if older is not None:
             older.close()
-        stream = ForwardStream(peer, self._parts)
+        stream = ForwardStream(peer, self._dependencies)
         self._forwards[leader_id] = stream
         self._greenlets.spawn(f"forward-{leader_id}", stream.run)
         return stream
@@ -286,37 +288,41 @@ class Transport:
 
     def identify(self, address: str, timeout_seconds: float) -> Identification:
         """Identify the node at ``host:port``. The timeout is at least the silence timeout."""
-        local = self._admission
+        local = self._authenticator
         wire = codec.encode_identify(local.cluster_id, local.member_id, local.incarnation)
-        answer = self._call(address, channels.IDENTIFY, wire, self._at_least(timeout_seconds))
-        return _read(codec.decode_identification, answer, address)
+        response = self._call(
+            address, channels.IDENTIFY, wire, self._effective_timeout(timeout_seconds)
+        )
+        return _decode_response(codec.decode_identification, response, address)
 
     def join(self, address: str, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         """Ask the node at ``host:port`` to add a member."""
-        wire = codec.encode_join(self._header_to_anybody(), request)
-        answer = self._call(address, channels.JOIN, wire, timeout_seconds)
-        return _read(codec.decode_join_response, answer, address)
+        wire = codec.encode_join(self._header_without_recipient(), request)
+        response = self._call(address, channels.JOIN, wire, timeout_seconds)
+        return _decode_response(codec.decode_join_response, response, address)
 
     def remove(
         self, address: str, request: RemoveRequest, timeout_seconds: float
     ) -> RemoveResponse:
         """Ask the node at ``host:port`` to remove a member."""
-        wire = codec.encode_remove(self._header_to_anybody(), request)
-        answer = self._call(address, channels.REMOVE, wire, timeout_seconds)
-        return _read(codec.decode_remove_response, answer, address)
+        wire = codec.encode_remove(self._header_without_recipient(), request)
+        response = self._call(address, channels.REMOVE, wire, timeout_seconds)
+        return _decode_response(codec.decode_remove_response, response, address)
 
-    def order(self, address: str, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
+    def admin_request(
+        self, address: str, request: AdminRequest, timeout_seconds: float
+    ) -> AdminResponse:
         """Ask the node at ``host:port`` to execute the request or forward it to the leader."""
-        header = self._header_to_anybody()
-        wire = codec.encode_order(header, request)
+        header = self._header_without_recipient()
+        wire = codec.encode_admin_request(header, request)
         try:
-            answer = self._call(address, channels.ORDER, wire, timeout_seconds)
-        except CallRefused as error:
+            response = self._call(address, channels.ADMIN, wire, timeout_seconds)
+        except CallRejected as error:
             if error.code != "unimplemented":
                 raise
-            wire = codec.encode_order_as_join(header, request)  # an older version
-            answer = self._call(address, channels.JOIN, wire, timeout_seconds)
-        return _read(codec.decode_order_response, answer, address)
+            wire = codec.encode_admin_request_as_join(header, request)  # an older version
+            response = self._call(address, channels.JOIN, wire, timeout_seconds)
+        return _decode_response(codec.decode_admin_response, response, address)
 
     def compare_digest(
         self,
@@ -342,46 +348,50 @@ class Transport:
             channel = peer.link.channel()
         except CallFailed:  # the link was just closed
             raise Unreachable(f"{member_id} was removed, or this node is stopping") from None
-        answer = _ask(channel, channels.COMPARE_DIGEST, wire, self._at_least(timeout_seconds))
-        return _read(codec.decode_digest, answer, address)[1]
+        response = _call_channel(
+            channel, channels.COMPARE_DIGEST, wire, self._effective_timeout(timeout_seconds)
+        )
+        return _decode_response(codec.decode_digest, response, address)[1]
 
-    def _at_least(self, timeout_seconds: float) -> float:
+    def _effective_timeout(self, timeout_seconds: float) -> float:
         """Raise a timeout to the silence timeout, which is longer on high-latency networks."""
         return max(timeout_seconds, self._options.silence_timeout_ms / 1000)
 
-    def _header_to_anybody(self) -> codec.Header:
-        local = self._admission
+    def _header_without_recipient(self) -> codec.Header:
+        local = self._authenticator
         return codec.header(local.cluster_id, local.member_id, local.incarnation, "", 0)
 
     def _call(self, address: str, path: str, wire: bytes, timeout_seconds: float) -> bytes:
         try:
-            encryption = self._parts.encryption
-            channel = Channel(address, self._options.max_message_bytes, encryption)
+            tls = self._dependencies.tls
+            channel = Channel(address, self._options.max_message_bytes, tls)
         except ValueError as error:
             raise Unreachable(f"{address!a}: invalid address ({error})") from None
         try:
-            return _ask(channel, path, wire, timeout_seconds)
+            return _call_channel(channel, path, wire, timeout_seconds)
         finally:
             channel.close()
 
 
-def _ask(channel: Channel, path: str, wire: bytes, timeout_seconds: float) -> bytes:
+def _call_channel(channel: Channel, path: str, wire: bytes, timeout_seconds: float) -> bytes:
     try:
         return channel.call(path, wire, timeout_seconds)
     except CallFailed as error:
-        raise translated(error, channel.address) from None
+        raise to_transport_error(error, channel.address) from None
 
 
-def _read(decode: Callable[[bytes], T], wire: bytes, address: str) -> T:
+def _decode_response(decode: Callable[[bytes], T], wire: bytes, address: str) -> T:
     try:
         return decode(wire)
     except Malformed as error:
-        raise CallRefused("malformed", f"{address}: {error}") from None
+        raise CallRejected("malformed", f"{address}: {error}") from None
 
 
-def _same_place(one: Member, other: Member | None) -> bool:
+def _is_same_endpoint(member: Member, other: Member | None) -> bool:
     return (
-        other is not None and one.address == other.address and one.incarnation == other.incarnation
+        other is not None
+        and member.address == other.address
+        and member.incarnation == other.incarnation
     )
 
 

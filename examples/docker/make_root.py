@@ -15,7 +15,7 @@ import sysconfig
 from pathlib import Path
 
 USER = 65532  # must match the Dockerfile
-OR_ELSE = "or let Docker build it: docker build -t anchor -f examples/docker/Dockerfile ."
+DOCKER_BUILD_HINT = "or let Docker build it: docker build -t anchor -f examples/docker/Dockerfile ."
 
 # Omit developer tools, and modules that would pull in system libraries that anchor does not use.
 UNWANTED = shutil.ignore_patterns(
@@ -71,7 +71,9 @@ def find_file() -> Path:
     if build.exists():
         run(sys.executable, build, "--output", file)
     if not file.exists():
-        sys.exit(f"examples/docker has no anchor.pyz: run `python3 build_zipapp.py`, {OR_ELSE}")
+        sys.exit(
+            f"examples/docker has no anchor.pyz: run `python3 build_zipapp.py`, {DOCKER_BUILD_HINT}"
+        )
     return file
 
 
@@ -81,7 +83,9 @@ def unpack(file: Path, packages: Path) -> None:
     command: list[str | Path] = [sys.executable, file, "--version"]
     environment = {**os.environ, "SHIV_ROOT": str(cache)}
     if subprocess.run(command, env=environment, check=False).returncode:  # noqa: S603 - ours
-        sys.exit(f"select the file's Python version with --build-arg PYTHON=3.N, {OR_ELSE}")
+        sys.exit(
+            f"select the file's Python version with --build-arg PYTHON=3.N, {DOCKER_BUILD_HINT}"
+        )
     (unpacked,) = cache.glob("*/site-packages")
     shutil.copytree(unpacked, packages)
 
@@ -94,8 +98,8 @@ def copy_python(root: Path) -> None:
     library = Path(sysconfig.get_path("stdlib"))
     copied = root / library.relative_to("/")
     shutil.copytree(library, copied, ignore=UNWANTED, symlinks=True)
-    how = ("-q", "--invalidation-mode", "unchecked-hash", "-s", root, "-p", "/")
-    run(sys.executable, "-m", "compileall", *how, copied)
+    options = ("-q", "--invalidation-mode", "unchecked-hash", "-s", root, "-p", "/")
+    run(sys.executable, "-m", "compileall", *options, copied)
 
 
 def copy_libraries(root: Path) -> None:

@@ -8,25 +8,25 @@ from typing import TYPE_CHECKING
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.auth.authorized_store import judged
+from anchor.api.auth.authorized_store import with_authorization
 from anchor.api.limits import Limits
 from anchor.fsm import SetAccess, encode_command
-from anchor.security.access_policy import NOBODY, Policy, current
-from anchor.security.permissions import Rights, span_of_key, span_of_prefix
-from anchor.security.users import USER, Token, User, hash_of_token, token_id, token_name
+from anchor.security.access_policy import NO_CALLER, Policy, current_caller
+from anchor.security.permissions import Permissions, prefix_range, single_key_range
+from anchor.security.users import USER, Token, User, hash_token, token_id, token_record_name
 from tests.api.fakes import FakeStore
 
 if TYPE_CHECKING:
     from falcon.testing import Result
 
 USERS = {
-    "reader": Rights((span_of_prefix(b"app/"),)),
-    "stranger": Rights((span_of_prefix(b"other/"),), (span_of_prefix(b"other/"),)),
-    "writer": Rights((span_of_prefix(b"app/"),), (span_of_prefix(b"app/"),)),
-    "one": Rights((span_of_key(b"app/k"),)),
-    "sender": Rights((), (span_of_prefix(b"app/"),)),
-    "monitor": Rights(sees_state=True),
-    "admin": Rights(administers=True),
+    "reader": Permissions((prefix_range(b"app/"),)),
+    "stranger": Permissions((prefix_range(b"other/"),), (prefix_range(b"other/"),)),
+    "writer": Permissions((prefix_range(b"app/"),), (prefix_range(b"app/"),)),
+    "one": Permissions((single_key_range(b"app/k"),)),
+    "sender": Permissions((), (prefix_range(b"app/"),)),
+    "monitor": Permissions(sees_state=True),
+    "admin": Permissions(administers=True),
 }
 
 
@@ -38,27 +38,27 @@ class Door:
         self.store.write(b"\x0a\x0a\x0a\x05app/k\x12\x01v", b"app/k", 1)
         for name, rights in USERS.items():
             self.let_in(name, rights)
-        self.judged = judged(self.store, policy or Policy(), 1.0)
+        self.judged = with_authorization(self.store, policy or Policy(), 1.0)
         self.client = TestClient(create_app(self.judged, Limits(request_timeout=1.0)))
-        self.judge, self.registrar = self.judged.judge, self.judged.registrar
+        self.judge, self.registrar = self.judged.authorizer, self.judged.user_admin
 
     def set_access(self, name: bytes, record: bytes) -> None:
         """Change a record."""
         command = SetAccess(self.store.machine.access_version, ((name, record),))
         self.store.write(encode_command(command), None, 1)
 
-    def let_in(self, name: str, rights: Rights) -> None:
+    def let_in(self, name: str, rights: Permissions) -> None:
         """Let there be a user with these rights, and a token."""
         self.grant(name, rights)
-        self.set_access(token_name(hash_of_token(name.encode())), Token(name).encode())
+        self.set_access(token_record_name(hash_token(name.encode())), Token(name).encode())
 
-    def grant(self, name: str, rights: Rights) -> None:
+    def grant(self, name: str, rights: Permissions) -> None:
         """Let a user have these rights, and no others."""
         self.set_access(USER + name.encode(), User(rights).encode())
 
     def ask(self, user: str | None, method: str, path: str, body: str = "", **more: str) -> Result:
         """Ask as somebody; None: without a token."""
-        current.set(NOBODY)
+        current_caller.set(NO_CALLER)
         headers = {"Authorization": f"Bearer {user}"} if user is not None else {}
         headers |= {name.replace("_", "-"): value for name, value in more.items()}
         return self.client.simulate_request(
@@ -125,7 +125,7 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/users/reader", "{}", {}, {*ADMINS}),
     ("DELETE", "/users/one", "", {}, {*ADMINS}),
     ("POST", "/users/new/tokens", "", {}, {*ADMINS}),
-    ("DELETE", f"/tokens/{token_id(hash_of_token(b'one'))}", "", {}, {*ADMINS}),
+    ("DELETE", f"/tokens/{token_id(hash_token(b'one'))}", "", {}, {*ADMINS}),
     ("GET", "/livez", "", {}, {*EVERYBODY}),
     ("GET", "/readyz", "", {}, {*EVERYBODY}),
     ("GET", "/health", "", {}, {*EVERYBODY}),

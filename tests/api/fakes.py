@@ -8,29 +8,29 @@ from typing import TYPE_CHECKING
 from anchor.fsm import (
     KEY_PREFIX,
     EntryKind,
-    Past,
-    PastKeys,
+    HistoryReader,
+    KeysAtRevision,
     Result,
     StateMachine,
     Status,
     clock_suffix,
     encode_batch,
-    entries_below,
+    export_entries,
     list_keys,
     list_locks,
     revisions_suffix,
 )
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
-from anchor.node.monitoring.histograms import Durations
+from anchor.node.monitoring.histograms import Histogram
 from anchor.node.monitoring.metrics import Family, counter, gauge, histogram
-from anchor.node.reads.listing import Moment, page_of, page_of_locks
+from anchor.node.reads.listing import ReadPosition, page_of, page_of_locks
 from anchor.node.reads.snapshot import read_at_once
-from anchor.node.watch.fan_out import Watches
+from anchor.node.watch.fan_out import WatchHub
 from anchor.raft import Configuration
 from anchor.raft.entry import Entry
 from anchor.raft.entry import EntryKind as LogEntryKind
-from anchor.replica.errors import Compacted, FutureRevision, NotAllDone, Overloaded
+from anchor.replica.errors import Compacted, FutureRevision, Overloaded, PartialBatchError
 from anchor.storage import StorageError
 from anchor.storage.backup_format import BackupHeader
 from tests.fsm.stores import DictStore
@@ -38,7 +38,7 @@ from tests.fsm.stores import DictStore
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from anchor.fsm import Ending, KeyRange, KeyValue, KnownSession, SessionResult, Span
+    from anchor.fsm import Expiry, KeyRange, KeyValue, ListQuery, SessionInfo, SessionResult
     from anchor.node.consistency import Consistency
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.listing import KeyPage, LockPage
@@ -81,11 +81,11 @@ class FakeEntries:
     """One at a time; the key ``break`` is never read."""
 
     def __init__(
-        self, store: FakeStore, entries: Iterator[tuple[bytes, bytes]], moment: Moment
+        self, store: FakeStore, entries: Iterator[tuple[bytes, bytes]], moment: ReadPosition
     ) -> None:
         self._store = store
         self._entries = entries
-        self.moment = moment
+        self.position = moment
         store.open_backups += 1
 
     def __iter__(self) -> Iterator[list[tuple[bytes, bytes]]]:
@@ -115,7 +115,7 @@ class FakeStore:
         self.election_timeout_seconds = 1.0
         self.speaks_sessions = True
         self.speaks_history = True
-        self.watches = Watches(self.machine)
+        self.watches = WatchHub(self.machine)
         self.access_records = self.machine
         self.when_rights_change: list[Callable[[], None]] = []
         self.leader_id: str | None = "node1"
@@ -158,8 +158,8 @@ class FakeStore:
         self._enter("write_all", len(commands), timeout_seconds)
         results = self._apply(EntryKind.COMMAND, encode_batch(0, 0, commands))
         for place, result in enumerate(results):
-            if result.status is Status.IMPOSSIBLE and isinstance(result, Result):
-                raise NotAllDone(place, result.version)
+            if result.status is Status.ABORTED and isinstance(result, Result):
+                raise PartialBatchError(place, result.version)
         return self.revision
 
     def content(self) -> dict[bytes, bytes]:
@@ -211,17 +211,17 @@ class FakeStore:
 
     def deleted_before(self, key: bytes, revision: int) -> int | None:
         """Give when a key was deleted last."""
-        return self.machine.deleted_before(key, revision)
+        return self.machine.last_deletion(key, revision)
 
-    def seconds_left(self, ending: Ending) -> float:
+    def seconds_left(self, ending: Expiry) -> float:
         """Go by the clock that each write brings."""
-        return ((self.machine.ends_at_ms(ending) or 0) - self.clock_ms) / 1000
+        return ((self.machine.expires_at_ms(ending) or 0) - self.clock_ms) / 1000
 
-    def session(self, number: int) -> KnownSession | None:
+    def session(self, number: int) -> SessionInfo | None:
         """Look for it."""
         return self.machine.session(number)
 
-    def sessions(self) -> list[KnownSession]:
+    def sessions(self) -> list[SessionInfo]:
         """Give all."""
         return self.machine.sessions()
 
@@ -234,11 +234,11 @@ class FakeStore:
         return self.machine.get_first(prefix)
 
     def between(
-        self, span: Span, revision: int, context: ReadContext
+        self, key_range: KeyRange, revision: int, context: ReadContext
     ) -> Iterable[tuple[bytes, bytes]]:
         """Give what there was of a range, which is small."""
         context.read_bytes = 0  # There are no scans here.
-        return read_at_once(self.machine, span, revision, context) or []
+        return read_at_once(self.machine, key_range, revision, context) or []
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         """Say what a change has replaced."""
@@ -246,7 +246,7 @@ class FakeStore:
 
     def remembers(self, revision: int) -> bool:
         """Whether that can be read."""
-        return self.machine.remembers(revision)
+        return self.machine.can_read(revision)
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
         """Look up what it was."""
@@ -258,36 +258,38 @@ class FakeStore:
         if 0 < revision < self.compacted:
             raise Compacted(self.compacted)
 
-    def _moment(self, revision: int) -> Moment:
-        return Moment(self.applied_index, self.revision, revision)
+    def _moment(self, revision: int) -> ReadPosition:
+        return ReadPosition(self.applied_index, self.revision, revision)
 
-    def _keys_as_of(self, revision: int, prefix: bytes) -> DictStore | PastKeys:
+    def _keys_as_of(self, revision: int, prefix: bytes) -> DictStore | KeysAtRevision:
         self._check(revision)
         if not revision:
             return self.records
-        keys = PastKeys(self.records, Past(self.records), revision, KEY_PREFIX + prefix)
-        deque(keys.look_back())
+        keys = KeysAtRevision(
+            self.records, HistoryReader(self.records), revision, KEY_PREFIX + prefix
+        )
+        deque(keys.scan_changes())
         return keys
 
     def keys(
         self,
-        asked: KeyRange,
+        key_range: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
         """List them."""
-        self._enter("keys", asked, limit, consistency, timeout_seconds)
-        keys = self._keys_as_of(revision, asked.prefix)
-        return page_of(list_keys(keys, asked), limit, self._moment(revision))
+        self._enter("keys", key_range, limit, consistency, timeout_seconds)
+        keys = self._keys_as_of(revision, key_range.prefix)
+        return page_of(list_keys(keys, key_range), limit, self._moment(revision))
 
     def locks(
-        self, asked: KeyRange, limit: int, consistency: Consistency, timeout_seconds: float
+        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         """List them."""
-        self._enter("locks", asked, limit, consistency, timeout_seconds)
-        return page_of_locks(list_locks(self.records, asked), limit, self._moment(0))
+        self._enter("locks", key_range, limit, consistency, timeout_seconds)
+        return page_of_locks(list_locks(self.records, key_range), limit, self._moment(0))
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
@@ -295,7 +297,7 @@ class FakeStore:
         """Read them."""
         self._enter("entries", prefix, consistency, timeout_seconds)
         keys = self._keys_as_of(revision, prefix)
-        return FakeEntries(self, entries_below(keys, prefix), self._moment(revision))
+        return FakeEntries(self, export_entries(keys, prefix), self._moment(revision))
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> FakeBackup:
         """Begin one."""
@@ -314,7 +316,7 @@ class FakeStore:
 
     def figures(self) -> list[Family]:
         """One of each kind."""
-        durations = Durations()
+        durations = Histogram()
         durations.add(0.0005)
         return [
             gauge("server_term", "The current term.", self.term),
@@ -356,7 +358,7 @@ class FakeStore:
         """Remember the question."""
         self._enter("transfer", member_id, timeout_seconds)
 
-    def admit(
+    def add_member(
         self,
         member_id: str,
         address: str,
@@ -368,7 +370,7 @@ class FakeStore:
         """Remember the question."""
         self._enter("join", member_id, address, http_address, voter, timeout_seconds)
 
-    def expel(self, member_id: str, timeout_seconds: float) -> None:
+    def remove_member(self, member_id: str, timeout_seconds: float) -> None:
         """Remember the question."""
         self._enter("remove", member_id, timeout_seconds)
 

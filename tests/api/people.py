@@ -5,11 +5,11 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.authorized_store import judged
+from anchor.api.auth.authorized_store import with_authorization
 from anchor.fsm import SetAccess, encode_command
 from anchor.security.access_policy import Policy
-from anchor.security.permissions import Rights, span_of_prefix
-from anchor.security.users import USER, Token, User, hash_of_token, token_name
+from anchor.security.permissions import Permissions, prefix_range
+from anchor.security.users import USER, Token, User, hash_token, token_record_name
 
 if TYPE_CHECKING:
     from anchor.api.store import Store
@@ -22,9 +22,9 @@ def set_access(store: FakeStore, *changes: tuple[bytes, bytes]) -> None:
     store.write(encode_command(command), None, 1)
 
 
-def meet(store: FakeStore, name: str, rights: Rights) -> None:
+def meet(store: FakeStore, name: str, rights: Permissions) -> None:
     """Let a user be known, and a token of its name."""
-    token = token_name(hash_of_token(name.encode())), Token(name).encode()
+    token = token_record_name(hash_token(name.encode())), Token(name).encode()
     set_access(store, (USER + name.encode(), User(rights).encode()), token)
 
 
@@ -38,8 +38,8 @@ def with_people(store: FakeStore) -> Store:
     if "TEST_USERS" not in os.environ:
         return store
     for name in filter(None, os.environ["TEST_USERS"].split(",")):
-        own = span_of_prefix(name.encode()), span_of_prefix(b"expel-")
-        meet(store, name, Rights(own, own))
+        own = prefix_range(name.encode()), prefix_range(b"expel-")
+        meet(store, name, Permissions(own, own))
     if admin := os.environ.get("TEST_ADMIN"):
-        meet(store, admin, Rights(administers=True))
-    return judged(store, Policy(), 1.0)
+        meet(store, admin, Permissions(administers=True))
+    return with_authorization(store, Policy(), 1.0)

@@ -265,7 +265,7 @@ def _start_node() -> Store:
 def main() -> int:
     """Serve."""
     from anchor.api.limits import Limits  # noqa: PLC0415
-    from anchor.api.server.application import Guards, serve  # noqa: PLC0415
+    from anchor.api.server.application import ClientSecurity, serve  # noqa: PLC0415
 
     logging.basicConfig(format="%(levelname)s %(message)s", level="INFO")
     if open_files := os.environ.get("TEST_OPEN_FILES"):
@@ -276,18 +276,18 @@ def main() -> int:
     print(listener.getsockname()[1], flush=True)
     entrance = None
     if folder := os.environ.get("TEST_SECURE"):
-        from anchor.api.net.tls_accept import Entrance  # noqa: PLC0415
+        from anchor.api.net.tls_accept import TlsAcceptor  # noqa: PLC0415
         from anchor.security.credentials import Credentials  # noqa: PLC0415
         from tests.security.folders import files_in  # noqa: PLC0415
 
         credentials = Credentials(files_in(Path(folder)), "node1")
         is_permissive = "TEST_PERMISSIVE" in os.environ
-        entrance = Entrance(credentials, "a.example:1", is_permissive=is_permissive)
+        entrance = TlsAcceptor(credentials, "a.example:1", is_permissive=is_permissive)
     if detours.VARIABLE in os.environ:
         detours.have_all()
     limits = Limits(**json.loads(sys.argv[1]))
     fronts = int(os.environ.get("TEST_FRONTS", "0"))
-    return serve(limits, _start_node, listener, guards=Guards(entrance), fronts=fronts)
+    return serve(limits, _start_node, listener, security=ClientSecurity(entrance), frontends=fronts)
 
 
 if __name__ == "__main__":

@@ -7,16 +7,16 @@ from typing import TYPE_CHECKING, cast, get_args
 
 import pytest
 
-from anchor.api.app import WhileAllowed
-from anchor.api.http.fast_parser import recognise
+from anchor.api.app import AuthorizedStream
+from anchor.api.http.fast_parser import parse_head
 from anchor.api.kv.single_key import METHODS
 from anchor.etcd.gateway import PATHS
 from anchor.fsm import (
+    BumpRevision,
     CloseSession,
     Command,
     Compact,
     KeepAlive,
-    Leap,
     OpenSession,
     SetAccess,
     Transaction,
@@ -25,9 +25,17 @@ from anchor.fsm import (
 )
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Forbidden, WrongCluster
-from anchor.security.access_policy import CALL_NEEDS, NEEDS, NOBODY, Need, Policy, current, need_of
-from anchor.security.permissions import ALL_KEYS, Rights, span_of_prefix
-from anchor.security.users import OPEN, hash_of_token, token_name
+from anchor.security.access_policy import (
+    CALL_REQUIREMENTS,
+    NO_CALLER,
+    ROUTE_REQUIREMENTS,
+    Policy,
+    Requirement,
+    current_caller,
+    route_requirement,
+)
+from anchor.security.permissions import ALL_KEYS, Permissions, prefix_range
+from anchor.security.users import OPEN, hash_token, token_record_name
 from tests.api.callers import EVERYBODY, LINES, TABLE, USERS, Door, refused
 
 if TYPE_CHECKING:
@@ -40,7 +48,7 @@ if TYPE_CHECKING:
 def door() -> Iterator[Door]:
     """Give one that lets in nobody without a token."""
     yield Door()
-    current.set(NOBODY)
+    current_caller.set(NO_CALLER)
 
 
 def router_of(door: Door) -> RawRouter:
@@ -59,34 +67,34 @@ def routes(door: Door) -> dict[str, list[str]]:
 def test_each_route_says_what_it_needs(door: Door, monkeypatch: pytest.MonkeyPatch) -> None:
     """One that does not is refused, to the administrator too. None is said that is not there."""
     there = {(route, method) for route, methods in routes(door).items() for method in methods}
-    assert not [each for each in there if need_of(*each) is None]
-    said = {(route, method) for route, methods in NEEDS.items() for method in methods}
+    assert not [each for each in there if route_requirement(*each) is None]
+    said = {(route, method) for route, methods in ROUTE_REQUIREMENTS.items() for method in methods}
     assert not said - there
-    monkeypatch.delitem(cast("dict[str, Need]", NEEDS["/status"]), "GET")
+    monkeypatch.delitem(cast("dict[str, Requirement]", ROUTE_REQUIREMENTS["/status"]), "GET")
     assert door.ask("admin", "GET", "/status").status_code == 403
 
 
 def test_what_is_served_on_the_short_path_needs_a_name_and_no_more() -> None:
     """That is all it asks for there; the store judges the rest."""
-    assert set(NEEDS["/kv/{key}"].values()) == {Need.NAME}
+    assert set(ROUTE_REQUIREMENTS["/kv/{key}"].values()) == {Requirement.AUTHENTICATED}
     short = []
     for path, call in PATHS.items():
         head = f"POST /v3/{path} HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n".encode()
-        if recognise(head, 0) is not None:
+        if parse_head(head, 0) is not None:
             short.append(call.name)
     assert len(short) == 4
-    assert {CALL_NEEDS[name] for name in short} == {Need.NAME}
+    assert {CALL_REQUIREMENTS[name] for name in short} == {Requirement.AUTHENTICATED}
 
 
 def test_a_command_that_nobody_has_thought_of_is_for_administrators(door: Door) -> None:
     """Who may do everything with all keys may not have it done."""
     thought_of = {Write, Transaction, OpenSession, KeepAlive, CloseSession}
-    others = (Compact(1), Leap(1), SetAccess(0, ()))
+    others = (Compact(1), BumpRevision(1), SetAccess(0, ()))
     assert thought_of | {type(each) for each in others} == set(get_args(Command))
-    door.grant("writer", Rights((ALL_KEYS,), (ALL_KEYS,), sees_state=True))
+    door.grant("writer", Permissions((ALL_KEYS,), (ALL_KEYS,), sees_state=True))
     before = door.store.content()
     for command in others:
-        door.judge.admit(b"writer", "")
+        door.judge.authorize(b"writer", "")
         with pytest.raises(Forbidden):
             door.judged.write(encode_command(command), None, 1.0)
     assert door.store.content() == before
@@ -140,7 +148,7 @@ def test_each_caller_may_do_what_it_may_and_nothing_else(
 
 def test_nobody_learns_anything_from_not_being_known(door: Door) -> None:
     """No token, a wrong one, one that was taken back: the same answer, without names."""
-    door.set_access(token_name(hash_of_token(b"reader")), b"")
+    door.set_access(token_record_name(hash_token(b"reader")), b"")
     answers = [door.ask(user, "GET", "/kv/app/k") for user in (None, "wrong", "reader", "")]
     assert len({(each.status_code, each.text, str(each.headers)) for each in answers}) == 1
     assert answers[0].status_code == 401
@@ -205,7 +213,7 @@ def test_who_may_not_read_a_key_is_not_told_whether_it_was_there(door: Door) -> 
         told.append({"status": answer.status_code, "fields": sorted(answer.headers)})
     assert told[:2] == told[2:]
     for user, more in (("sender", b"app/"), ("writer", b"app/k")):
-        door.judge.admit(user.encode(), "")
+        door.judge.authorize(user.encode(), "")
         assert door.judged.get_first(b"app/") == more
         assert door.judged.get_first(b"app/none") is None
 
@@ -247,7 +255,7 @@ def test_nobody_ends_a_session_with_keys_that_it_may_not_delete(door: Door) -> N
 def test_a_right_that_is_taken_back_is_gone_with_the_next_request(door: Door) -> None:
     """And one that is given is there, also while a request waits for the newest state."""
     assert door.ask("reader", "GET", "/kv/app/k").status_code == 200
-    door.grant("reader", Rights())
+    door.grant("reader", Permissions())
     assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
 
     def grant(_key: bytes) -> None:
@@ -260,7 +268,7 @@ def test_a_right_that_is_taken_back_is_gone_with_the_next_request(door: Door) ->
     def take_back(key: bytes) -> None:
         if key == b"app/k":
             door.store.before = lambda _: None
-            door.grant("reader", Rights())
+            door.grant("reader", Permissions())
 
     door.store.before = take_back
     assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
@@ -271,8 +279,8 @@ def test_a_read_is_judged_anew_though_somebody_else_has_looked_up_the_caller(doo
 
     def take_back(_key: bytes) -> None:
         door.store.before = lambda _: None
-        door.grant("reader", Rights())
-        door.judge.gate.renew(current.get())
+        door.grant("reader", Permissions())
+        door.judge.access.refresh(current_caller.get())
 
     door.store.before = take_back
     assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
@@ -280,11 +288,11 @@ def test_a_read_is_judged_anew_though_somebody_else_has_looked_up_the_caller(doo
 
 def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(door: Door) -> None:
     """One right is taken back, and another one given, while the leader is asked."""
-    door.grant("writer", Rights((), (span_of_prefix(b"app/"),)))
+    door.grant("writer", Permissions((), (prefix_range(b"app/"),)))
 
     def change(_key: bytes) -> None:
         door.store.before = lambda _: None
-        door.grant("writer", Rights((), (span_of_prefix(b"other/"),)))
+        door.grant("writer", Permissions((), (prefix_range(b"other/"),)))
 
     door.store.before = change
     puts = [{"put": "app/k", "value": "w"}, {"put": "other/k", "value": "w"}]
@@ -294,10 +302,10 @@ def test_all_parts_of_a_transaction_are_judged_by_the_same_rights(door: Door) ->
 
 def test_who_follows_events_is_told_none_without_the_right_to(door: Door) -> None:
     """The answer ends; whoever asks again is told why."""
-    door.judge.admit(b"monitor", "")
-    told = iter(WhileAllowed(iter([b"1", b"2", b"3"]), door.judge, Need.STATE))
+    door.judge.authorize(b"monitor", "")
+    told = iter(AuthorizedStream(iter([b"1", b"2", b"3"]), door.judge, Requirement.STATE))
     assert next(told) == b"1"
-    door.grant("monitor", Rights())
+    door.grant("monitor", Permissions())
     assert list(told) == []
 
 

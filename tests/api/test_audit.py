@@ -9,16 +9,16 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app, etcd_service
-from anchor.api.auth.audit import GATHERED_SECONDS, MOST_KINDS, Audit
-from anchor.api.auth.authorized_store import judged
-from anchor.api.auth.certificate_monitor import Certificate
+from anchor.api.auth.audit import MAX_DENIAL_GROUPS, SUMMARY_INTERVAL_SECONDS, AuditLog
+from anchor.api.auth.authorized_store import with_authorization
+from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.api.limits import Limits
-from anchor.api.net.connections import place
+from anchor.api.net.connections import client_address
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
 from anchor.node.events import Events
 from anchor.replica.errors import Unauthenticated
-from anchor.security.access_policy import NOBODY, Policy, current
+from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from anchor.security.credentials import DAY_SECONDS, Credentials
 from tests.api.callers import Door
 from tests.api.fakes import FakeStore
@@ -34,10 +34,10 @@ TOKEN = "anchor_" + "s3cr3t-" * 6 + "x"
 @pytest.fixture
 def door() -> Iterator[Door]:
     """Give one that knows some users, who ask from one place."""
-    place.set("10.0.0.9")
+    client_address.set("10.0.0.9")
     yield Door()
-    place.set("")
-    current.set(NOBODY)
+    client_address.set("")
+    current_caller.set(NO_CALLER)
 
 
 def said(events: Events, kind: str) -> list[str]:
@@ -65,7 +65,7 @@ def test_each_act_of_an_administrator_is_said(door: Door) -> None:
 def test_what_etcds_calls_do_with_users_is_said_without_passwords(door: Door) -> None:
     """And who does not know one is refused as everybody is."""
     service: Any = etcd_service(door.judged, Limits(request_timeout=1.0))
-    door.judge.admit(b"admin", "")
+    door.judge.authorize(b"admin", "")
     service.user_add(pb.AuthUserAddRequest(name="bob", password="s3cr3t"))  # noqa: S106 - made up
     service.user_grant_role(pb.AuthUserGrantRoleRequest(user="bob", role="root"))
     service.user_delete(pb.AuthUserDeleteRequest(name="bob"))
@@ -122,20 +122,20 @@ def test_no_token_is_ever_said(door: Door) -> None:
 def test_nobody_fills_a_disk_with_refusals() -> None:
     """One who goes on is told of once a minute, and of many at once only some are."""
     events, alarms = Events(), list[tuple[float, "Callable[[], None]"]]()
-    audit = Audit(events, lambda *alarm: alarms.append(alarm))
+    audit = AuditLog(events, lambda *alarm: alarms.append(alarm))
     for _ in range(1000):
-        audit.refused("forbidden", "it", "ann")
+        audit.record_denial("forbidden", "it", "ann")
     assert len(said(events, "refusal")) == 1
     for minute in range(2, 4):
         seconds, sum_up = alarms.pop()
-        assert (seconds, alarms) == (GATHERED_SECONDS, [])
+        assert (seconds, alarms) == (SUMMARY_INTERVAL_SECONDS, [])
         sum_up()
         assert len(said(events, "refusal")) == minute
-        audit.refused("forbidden", "it", "ann")
+        audit.record_denial("forbidden", "it", "ann")
     assert "999 more in the last minute" in said(events, "refusal")[1]
     for number in range(1000):
-        audit.refused("forbidden", "it", f"user{number}")
-    assert len(said(events, "refusal")) == 3 + MOST_KINDS
+        audit.record_denial("forbidden", "it", f"user{number}")
+    assert len(said(events, "refusal")) == 3 + MAX_DENIAL_GROUPS
     alarms.pop()[1]()
     assert "refused others at others: forbidden: 968 more" in said(events, "refusal")[-1]
     alarms.pop()[1]()
@@ -153,12 +153,12 @@ class Ending:
 def test_a_certificate_that_ends_is_warned_of_a_month_before() -> None:
     """Once a day; before that not at all."""
     credentials, events = Ending(31.0), Events()
-    certificate = Certificate(cast("Credentials", credentials), events)
-    certificate.look()
+    certificate = CertificateMonitor(cast("Credentials", credentials), events)
+    certificate.poll()
     assert not said(events, "node")
     credentials.days_left = 29.6
-    certificate.look()
-    certificate.look()
+    certificate.poll()
+    certificate.poll()
     (warning,) = said(events, "node")
     assert "ends in 30 days; make a new one (anchor.pyz secure renew DIR)" in warning
 
@@ -167,9 +167,11 @@ def test_status_and_metrics_say_when_the_certificate_ends(tmp_path: Path) -> Non
     """And how many handshakes failed."""
     credentials = Credentials(files_in(made_in(tmp_path / "s", "node1") / "node1"), "node1")
     store = FakeStore()
-    certificate = Certificate(credentials, store.events)
+    certificate = CertificateMonitor(credentials, store.events)
     client = TestClient(
-        create_app(judged(store, Policy(is_permissive=True), 1.0, certificate), Limits())
+        create_app(
+            with_authorization(store, Policy(is_permissive=True), 1.0, certificate), Limits()
+        )
     )
     days = client.simulate_get("/status").json["certificate_days_left"]
     assert days == pytest.approx(825, abs=1)
@@ -182,7 +184,7 @@ def test_status_and_metrics_say_when_the_certificate_ends(tmp_path: Path) -> Non
 def test_a_user_whom_nobody_has_let_in_is_told_what_helps(door: Door) -> None:
     """Its certificate is good, so this gives nothing away."""
     with pytest.raises(Unauthenticated, match=r"anchor\.pyz user grant reports"):
-        door.judge.admit(None, "reports", what="GET /kv/k")
+        door.judge.authorize(None, "reports", action="GET /kv/k")
     place_and_what = "at 10.0.0.9: unauthenticated: GET /kv/k"
     assert said(door.store.events, "refusal") == [
         f"refused the unknown user reports {place_and_what}"

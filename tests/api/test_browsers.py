@@ -8,7 +8,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.http.origin_policy import Browsers
+from anchor.api.http.origin_policy import OriginPolicy
 from tests.api.asking import problem
 from tests.api.fakes import FakeStore
 
@@ -74,8 +74,8 @@ def store() -> FakeStore:
 
 def node(store: FakeStore) -> TestClient:
     """Return a client of a node that was told a name, and of one page that may ask."""
-    browsers = Browsers(["Node1.lan", "0.0.0.0"], [TOOLS], lambda: {"a.example", "*.svc.local"})  # noqa: S104
-    return TestClient(create_app(store, browsers=browsers))
+    browsers = OriginPolicy(["Node1.lan", "0.0.0.0"], [TOOLS], lambda: {"a.example", "*.svc.local"})  # noqa: S104
+    return TestClient(create_app(store, origin_policy=browsers))
 
 
 @pytest.mark.parametrize(

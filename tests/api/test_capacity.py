@@ -6,7 +6,7 @@ import gevent
 import pytest
 
 from anchor.api.http.responses import Problem
-from anchor.api.net.body_budget import Capacity
+from anchor.api.net.body_budget import BodyBudget
 
 
 class Clock:
@@ -19,23 +19,23 @@ class Clock:
         return self.now
 
 
-def take(capacity: Capacity, size: int, log: list[int]) -> None:
+def take(capacity: BodyBudget, size: int, log: list[int]) -> None:
     """Wait for capacity, and note who got it."""
-    capacity.take(size, 5)
+    capacity.acquire(size, 5)
     log.append(size)
 
 
 def test_who_finds_no_room_waits_in_line() -> None:
     """Nobody overtakes, not even where it would fit."""
-    capacity, log = Capacity(100, Clock()), list[int]()
-    capacity.take(60)
+    capacity, log = BodyBudget(100, Clock()), list[int]()
+    capacity.acquire(60)
     waiting = [gevent.spawn(take, capacity, size, log) for size in (50, 10, 41)]
     gevent.sleep(0)
     assert log == []
-    capacity.give_back(60)
+    capacity.release(60)
     gevent.joinall(waiting[:2])
     assert log == [50, 10]
-    capacity.give_back(10)
+    capacity.release(10)
     gevent.joinall(waiting)
     assert log == [50, 10, 41]
 
@@ -43,14 +43,14 @@ def test_who_finds_no_room_waits_in_line() -> None:
 def test_who_waits_too_long_is_refused() -> None:
     """And whoever has no patience, at once; those behind get their turn."""
     clock = Clock()
-    capacity = Capacity(100, clock)
-    capacity.take(60)
+    capacity = BodyBudget(100, clock)
+    capacity.acquire(60)
     with pytest.raises(Problem, match="too many large values"):
-        capacity.take(50)
-    waiting = gevent.spawn(capacity.take, 50, 5)
+        capacity.acquire(50)
+    waiting = gevent.spawn(capacity.acquire, 50, 5)
     gevent.sleep(0)
     clock.now = 3
-    behind = gevent.spawn(capacity.take, 40, 5)
+    behind = gevent.spawn(capacity.acquire, 40, 5)
     gevent.sleep(0)
     clock.now = 5
     capacity.expire()
@@ -62,9 +62,9 @@ def test_who_waits_too_long_is_refused() -> None:
 
 def test_what_is_larger_than_all_room_gets_it_alone() -> None:
     """Else it never would."""
-    capacity = Capacity(100, Clock())
-    capacity.take(300)
+    capacity = BodyBudget(100, Clock())
+    capacity.acquire(300)
     with pytest.raises(Problem):
-        capacity.take(1)
-    capacity.give_back(300)
-    capacity.take(100)
+        capacity.acquire(1)
+    capacity.release(300)
+    capacity.acquire(100)

@@ -8,9 +8,9 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.http.etags import TAGS_MAX
+from anchor.api.http.etags import MAX_TAGS
 from anchor.api.limits import Limits
-from anchor.fsm import ANSWERS_KEPT, KEPT_MS
+from anchor.fsm import IDEMPOTENCY_TTL_MS, MAX_CACHED_RESULTS
 from anchor.fsm.apply import idempotency
 from anchor.replica import errors
 from tests.api.asking import problem
@@ -131,7 +131,7 @@ def test_a_session_remembers_its_last_answers(
     client: TestClient, store: FakeStore, session: str
 ) -> None:
     """32 of them, acknowledged or not."""
-    for sequence in range(1, ANSWERS_KEPT + 2):
+    for sequence in range(1, MAX_CACHED_RESULTS + 2):
         write(client, "PUT", X_Session=session, X_Sequence=sequence)
     before = store.content()
     answer = write(client, "PUT", X_Session=session, X_Sequence=1)
@@ -215,7 +215,7 @@ BAD_CONDITIONS: list[tuple[dict[str, str], str]] = [
     ({"If_Match": "5"}, "bad_etag"),
     ({"If_Match": ""}, "bad_etag"),
     ({"If_Match": '"5'}, "bad_etag"),
-    ({"If_Match": ",".join(['"5"'] * (TAGS_MAX + 1))}, "bad_etag"),
+    ({"If_Match": ",".join(['"5"'] * (MAX_TAGS + 1))}, "bad_etag"),
     ({"If_None_Match": '"5"'}, "bad_etag"),
     ({"If_None_Match": ""}, "bad_etag"),
     ({"If_Match": '"5"', "If_None_Match": "*"}, "conflicting_conditions"),
@@ -284,18 +284,18 @@ def test_a_key_does_the_same_for_one_request(
 def test_a_key_is_remembered_for_ten_minutes(client: TestClient, store: FakeStore) -> None:
     """Of replicated time; after that it is a new request."""
     write(client, "PUT", Idempotency_Key="a")
-    store.clock_ms += KEPT_MS - 1
+    store.clock_ms += IDEMPOTENCY_TTL_MS - 1
     assert write(client, "PUT", Idempotency_Key="a").headers["x-replayed"] == "true"
     store.clock_ms += 1
     assert "x-replayed" not in write(client, "PUT", Idempotency_Key="a").headers
-    assert KEPT_MS == 10 * 60 * 1000
+    assert IDEMPOTENCY_TTL_MS == 10 * 60 * 1000
 
 
 def test_too_many_keys_are_not_remembered(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """503, to be tried again, and the write is not done either."""
-    monkeypatch.setattr(idempotency, "KEYS_MAX", 1)
+    monkeypatch.setattr(idempotency, "MAX_IDEMPOTENCY_KEYS", 1)
     write(client, "PUT", Idempotency_Key="a")
     before = store.content()
     answer = write(client, "PUT", b"w", Idempotency_Key="b")

@@ -14,19 +14,19 @@ from gevent import socket as green
 from anchor.api.http.responses import Problem
 from anchor.api.limits import Limits
 from anchor.api.net.connections import (
-    ENDED_A_TURN,
+    EXPIRY_BATCH_SIZE,
     LINGER_SECONDS,
     SWEEP_SECONDS,
     Connection,
     Connections,
-    TooSlow,
+    RequestTimeout,
 )
 
 
 @pytest.fixture
 def connections() -> Connections:
     """Return nobody yet."""
-    return Connections(Limits(send_timeout=2, min_bytes_per_second=1000, max_answers_bytes=100))
+    return Connections(Limits(send_timeout=2, min_bytes_per_second=1000, max_responses_bytes=100))
 
 
 def connect(connections: Connections) -> tuple[Connection, socket.socket]:
@@ -52,12 +52,12 @@ def test_a_wait_ends_when_its_time_is_up(connections: Connections) -> None:
     """With the name of what did not come; one answer can still be sent."""
     connection, client = connect(connections)
     connection.awaited = "the body"
-    connection.allow(1)
+    connection.set_timeout(1)
     let_pass(connections, 0.75)
     client.sendall(b"in time")
     assert connection.recv(100) == b"in time"
     let_pass(connections, 0.25)
-    with pytest.raises(TooSlow, match="the body did not arrive in time") as raised:
+    with pytest.raises(RequestTimeout, match="the body did not arrive in time") as raised:
         connection.recv(100)
     assert raised.value.status == 408
     connection.send(b"too late")
@@ -69,10 +69,10 @@ def test_a_wait_ends_when_its_time_is_up(connections: Connections) -> None:
 def test_what_arrives_after_the_deadline_does_not_count(connections: Connections) -> None:
     """Otherwise the answer would depend on when the sweep came by."""
     connection, client = connect(connections)
-    connection.allow(1)
+    connection.set_timeout(1)
     let_pass(connections, 1)
     client.sendall(b"late")
-    with pytest.raises(TooSlow):
+    with pytest.raises(RequestTimeout):
         connection.recv(100)
     client.close()
     connection.sock.close()
@@ -91,7 +91,7 @@ def test_no_deadline_no_end(connections: Connections) -> None:
 def test_a_send_that_nobody_reads_ends(connections: Connections) -> None:
     """Both ways at once: there is nothing left to say."""
     connection, client = connect(connections)
-    connection.allow_to_send(100)
+    connection.set_send_deadline(100)
     let_pass(connections, 2)
     with pytest.raises(BrokenPipeError):
         connection.sock.sendall(b"x")
@@ -103,7 +103,7 @@ def test_a_send_that_nobody_reads_ends(connections: Connections) -> None:
 def test_a_large_answer_may_take_longer(connections: Connections) -> None:
     """By its size at the lowest rate."""
     connection, client = connect(connections)
-    connection.allow_to_send(100_000)
+    connection.set_send_deadline(100_000)
     expired = []
     for seconds in (101, 1):
         let_pass(connections, seconds)
@@ -235,21 +235,21 @@ def test_an_answer_that_nobody_takes_ends(connections: Connections) -> None:
 
 def test_others_have_their_turns_while_many_end(connections: Connections) -> None:
     """And who is heard in one of them does not end."""
-    pairs = [connect(connections) for _ in range(3 * ENDED_A_TURN)]
+    pairs = [connect(connections) for _ in range(3 * EXPIRY_BATCH_SIZE)]
     for connection, _ in pairs:
-        connection.allow(1)
+        connection.set_timeout(1)
     seen = []
 
     def have_a_turn() -> None:
         waiting = [connection for connection, _ in pairs if not connection.expired]
         seen.extend(waiting)
         for connection in waiting:
-            connection.allow(1)
+            connection.set_timeout(1)
 
     gevent.idle()  # many sockets were closed: the hub may take two turns for what that left to do
     gevent.spawn(have_a_turn)
     let_pass(connections, 1)
-    assert len(seen) == 2 * ENDED_A_TURN
+    assert len(seen) == 2 * EXPIRY_BATCH_SIZE
     assert not any(connection.expired for connection in seen)
     for connection, client in pairs:
         client.close()
@@ -263,9 +263,9 @@ def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> N
         "anchor.api.net.connections.time", SimpleNamespace(monotonic=clock.__next__)
     )
     connections = Connections(Limits())
-    pairs = [connect(connections) for _ in range(4 * ENDED_A_TURN)]
+    pairs = [connect(connections) for _ in range(4 * EXPIRY_BATCH_SIZE)]
     for connection, _ in pairs:
-        connection.allow(1)
+        connection.set_timeout(1)
     let_pass(connections, 0.8)
     before = connections.now
     connections.sweep(SWEEP_SECONDS + 1e-6)
@@ -278,7 +278,7 @@ def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> N
 def test_a_pause_of_this_process_ages_nobody(connections: Connections) -> None:
     """It could not have heard them."""
     connection, client = connect(connections)
-    connection.allow(1)
+    connection.set_timeout(1)
     connections.sweep(3600)
     assert not connection.expired
     client.close()
@@ -288,13 +288,13 @@ def test_a_pause_of_this_process_ages_nobody(connections: Connections) -> None:
 def test_large_answers_that_nobody_takes_have_a_limit(connections: Connections) -> None:
     """The next one is refused before a byte of it is sent; small ones never are."""
     connection, client = connect(connections)
-    connections.answers.take(60)
+    connections.response_budget.acquire(60)
     with pytest.raises(Problem) as raised:
         connection.send(bytes(70_000))
     assert (raised.value.status, raised.value.code) == (503, "overloaded")
     connection.send(b"small")
     assert client.recv(100) == b"small"
-    connections.answers.give_back(60)
+    connections.response_budget.release(60)
     connection.send(bytes(70_000))
     client.close()
     connection.sock.close()

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.api.http.key_json import document_of, wants_json
+from anchor.api.http.key_json import encode_key_json, wants_json
 from anchor.fsm import KeyValue
 
 
@@ -57,7 +57,7 @@ def test_no_wish_is_an_error(accept: bytes) -> None:
 @given(st.binary(max_size=40) | st.text(max_size=20).map(lambda text: text.encode(errors="ignore")))
 def test_bytes_come_back_out_of_a_document(content: bytes) -> None:
     """As text where they are text, whatever it is; else in base 64."""
-    parsed = json.loads(document_of(content, KeyValue(content, 3, 7, 4, 3, 7)))
+    parsed = json.loads(encode_key_json(content, KeyValue(content, 3, 7, 4, 3, 7)))
     assert set(parsed) == {
         "key", "key_encoding", "value", "encoding", "create_index", "mod_index", "version",
         "create_revision", "mod_revision",
@@ -75,6 +75,6 @@ def test_bytes_come_back_out_of_a_document(content: bytes) -> None:
 
 def test_key_and_value_are_encoded_each_for_itself() -> None:
     """One may be text where the other is not; a surrogate in UTF-8's clothing is not."""
-    parsed = json.loads(document_of("é\0".encode(), KeyValue(b"\xed\xa0\x80", 1, 1, 1, 1, 1)))
+    parsed = json.loads(encode_key_json("é\0".encode(), KeyValue(b"\xed\xa0\x80", 1, 1, 1, 1, 1)))
     assert (parsed["key"], parsed["key_encoding"]) == ("é\0", "utf-8")
     assert (parsed["value"], parsed["encoding"]) == ("7aCA", "base64")

@@ -13,7 +13,7 @@ from anchor.api.app import create_app
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.limits import Limits
 from anchor.fsm.apply import expiry
-from anchor.fsm.encoding.session_records import Held
+from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.api.fakes import FakeStore
 from tests.api.test_two_paths import plain
 
@@ -219,7 +219,7 @@ def test_a_write_in_a_session_may_hold_a_key_with_it(client: TestClient) -> None
 
 def test_a_full_session_says_so(client: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
     """A key more than it may hold is refused."""
-    monkeypatch.setattr(expiry, "MOST_HELD", Held(0, 0))
+    monkeypatch.setattr(expiry, "MAX_ATTACHED", AttachedKeys(0, 0))
     session = opened(client)
     answer = put(client, f"session={session}")
     assert (answer.status_code, answer.json["code"]) == (409, "session_full")

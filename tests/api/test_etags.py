@@ -6,8 +6,14 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from anchor.api.http.etags import TAGS_MAX, ETags, condition_of, parse, read_conditions_of
-from anchor.api.http.request_headers import ConditionFields
+from anchor.api.http.etags import (
+    MAX_TAGS,
+    ETags,
+    parse_etags,
+    parse_read_conditions,
+    parse_write_condition,
+)
+from anchor.api.http.request_headers import ConditionHeaders
 from anchor.api.http.responses import Problem
 
 etag_characters = st.sampled_from([0x21, *range(0x23, 0x7F), *range(0x80, 0x100)])
@@ -18,7 +24,7 @@ blanks = st.sampled_from([b"", b" ", b"\t ", b"  "])
 def code_of(if_match: bytes | None, if_none_match: bytes | None) -> str:
     """Return the code with which a write on these conditions is refused."""
     with pytest.raises(Problem) as refused:
-        condition_of(if_match, if_none_match)
+        parse_write_condition(if_match, if_none_match)
     assert refused.value.status == 400
     return refused.value.code
 
@@ -31,10 +37,10 @@ def test_whatever_is_sent_is_tags_or_a_problem(value: bytes) -> None:
     """No other exception, and no time that grows with the square of its length."""
     refused: list[tuple[int, str]] = []
     for parsed in (
-        lambda: parse(value, "If-Match"),
-        lambda: condition_of(value, None),
-        lambda: condition_of(None, value),
-        lambda: read_conditions_of(ConditionFields(value, value)),
+        lambda: parse_etags(value, "If-Match"),
+        lambda: parse_write_condition(value, None),
+        lambda: parse_write_condition(None, value),
+        lambda: parse_read_conditions(ConditionHeaders(value, value)),
     ):
         try:
             parsed()
@@ -43,7 +49,7 @@ def test_whatever_is_sent_is_tags_or_a_problem(value: bytes) -> None:
     assert set(refused) <= {(400, "bad_etag")}
 
 
-@given(st.lists(st.tuples(st.booleans(), tags), min_size=1, max_size=TAGS_MAX), st.data())
+@given(st.lists(st.tuples(st.booleans(), tags), min_size=1, max_size=MAX_TAGS), st.data())
 def test_a_list_gives_back_its_tags_weak_or_not(
     listed: list[tuple[bool, bytes]], data: st.DataObject
 ) -> None:
@@ -53,13 +59,13 @@ def test_a_list_gives_back_its_tags_weak_or_not(
         between = data.draw(st.sampled_from([b",", b", ,", b",,"])) if number else b""
         value += between + data.draw(blanks) + (b'W/"%s"' if weak else b'"%s"') % tag
         value += data.draw(blanks)
-    assert parse(value, "If-Match") == ETags(tuple(tag for _, tag in listed))
+    assert parse_etags(value, "If-Match") == ETags(tuple(tag for _, tag in listed))
 
 
-@given(st.lists(st.integers(1, 2**63 - 1), min_size=1, max_size=TAGS_MAX))
+@given(st.lists(st.integers(1, 2**63 - 1), min_size=1, max_size=MAX_TAGS))
 def test_a_condition_is_made_of_the_indexes_in_a_list(indexes: list[int]) -> None:
     """All of them, in order."""
-    condition = condition_of(b", ".join(b'"%d"' % index for index in indexes), None)
+    condition = parse_write_condition(b", ".join(b'"%d"' % index for index in indexes), None)
     assert condition is not None
     assert condition.mod_indexes == tuple(indexes)
     assert all(condition.holds(index) for index in indexes)
@@ -78,14 +84,14 @@ def test_what_is_no_list_of_tags_is_refused(value: bytes) -> None:
     """With a code of its own, for reads and writes."""
     assert code_of(value, None) == "bad_etag"
     with pytest.raises(Problem) as refused:
-        read_conditions_of(ConditionFields(if_none_match=value))
+        parse_read_conditions(ConditionHeaders(if_none_match=value))
     assert refused.value.code == "bad_etag"
 
 
 def test_a_list_may_be_long_but_not_endless() -> None:
     """Each tag would travel to all members."""
-    assert condition_of(b",".join([b'"5"'] * TAGS_MAX), None) is not None
-    assert code_of(b",".join([b'"5"'] * (TAGS_MAX + 1)), None) == "bad_etag"
+    assert parse_write_condition(b",".join([b'"5"'] * MAX_TAGS), None) is not None
+    assert code_of(b",".join([b'"5"'] * (MAX_TAGS + 1)), None) == "bad_etag"
 
 
 @pytest.mark.parametrize(
@@ -95,7 +101,7 @@ def test_a_list_may_be_long_but_not_endless() -> None:
 )  # fmt: skip
 def test_a_tag_that_no_key_can_have_matches_none(value: bytes) -> None:
     """Nor a key that is not there."""
-    condition = condition_of(value, None)
+    condition = parse_write_condition(value, None)
     assert condition is not None
     assert not any(condition.holds(mod_index) for mod_index in (0, 1, 5, 50, 10**19))
 
@@ -103,7 +109,7 @@ def test_a_tag_that_no_key_can_have_matches_none(value: bytes) -> None:
 @pytest.mark.parametrize("value", [b'W/"5"', b'"4", W/"5"', b'W/"5","6"'])
 def test_a_tag_that_a_proxy_has_weakened_is_the_same(value: bytes) -> None:
     """Else whoever writes through a proxy that compresses would be refused for ever."""
-    condition = condition_of(value, None)
+    condition = parse_write_condition(value, None)
     assert condition is not None
     assert condition.holds(5)
     assert not condition.holds(7)
@@ -111,12 +117,12 @@ def test_a_tag_that_a_proxy_has_weakened_is_the_same(value: bytes) -> None:
 
 def test_a_star_means_any_and_none() -> None:
     """Of a write: there, or not there."""
-    there, absent = condition_of(b"*", None), condition_of(None, b"*")
+    there, absent = parse_write_condition(b"*", None), parse_write_condition(None, b"*")
     assert there is not None
     assert absent is not None
     assert [there.holds(0), there.holds(5)] == [False, True]
     assert [absent.holds(0), absent.holds(5)] == [True, False]
-    assert condition_of(None, None) is None
+    assert parse_write_condition(None, None) is None
 
 
 def test_a_write_has_one_condition() -> None:
@@ -154,11 +160,11 @@ def test_a_read_is_wanted_or_not_or_refused(
     wanted: bool | None,  # noqa: FBT001
 ) -> None:
     """RFC 9110 §13.2.2: If-Match first, then If-None-Match. None: 412."""
-    conditions = read_conditions_of(ConditionFields(if_match, if_none_match))
+    conditions = parse_read_conditions(ConditionHeaders(if_match, if_none_match))
     assert conditions is not None
     if wanted is None:
         with pytest.raises(Problem) as refused:
-            conditions.want(5)
-        assert (refused.value.status, refused.value.lines) == (412, b'ETag: "5"\r\n')
+            conditions.should_send(5)
+        assert (refused.value.status, refused.value.headers) == (412, b'ETag: "5"\r\n')
     else:
-        assert conditions.want(5) is wanted
+        assert conditions.should_send(5) is wanted

@@ -11,10 +11,10 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.admin import events as events_of_the_api
-from anchor.api.admin.events import EventStream, Happenings
+from anchor.api.admin.events import EventsResource, EventStream
 from anchor.api.app import create_app
 from anchor.api.net import subscribers
-from anchor.api.net.subscribers import Listener, Listeners
+from anchor.api.net.subscribers import Subscriber, Subscribers
 from tests.api.fakes import FakeStore
 
 if TYPE_CHECKING:
@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 def store() -> FakeStore:
     """A node to which two things have happened."""
     store = FakeStore()
-    store.events.say("node", "started")
-    store.events.say("election", "became leader of term 3", term=3)
+    store.events.emit("node", "started")
+    store.events.emit("election", "became leader of term 3", term=3)
     return store
 
 
@@ -51,7 +51,7 @@ def test_events_are_told_from_a_number_on(client: TestClient, store: FakeStore) 
     assert found["events"][1]["term"] == 3
     assert ask(client, since=found["events"][0]["number"])["events"] == found["events"][1:]
     assert ask(client, since=found["next"]) == {"events": [], "next": found["next"]}
-    store.events.say("disk", "full")
+    store.events.emit("disk", "full")
     assert len(ask(client, since=found["next"], wait=10)["events"]) == 1
 
 
@@ -62,7 +62,7 @@ def test_a_wait_is_answered_as_soon_as_something_happens(
     asking = gevent.spawn(ask, client, since=store.events.last_number, wait=60)
     gevent.idle()
     assert not asking.ready()
-    store.events.say("disk", "full")
+    store.events.emit("disk", "full")
     with gevent.Timeout(5):
         assert [event["message"] for event in asking.get()["events"]] == ["full"]
 
@@ -82,14 +82,14 @@ def test_a_stream_goes_on_until_the_node_stops(
     """What there is, then what comes, and a sign of life in between."""
     monkeypatch.setattr(events_of_the_api, "KEEP_ALIVE_SECONDS", 0.001)
     first = store.events.after(0)[0].number
-    stream = EventStream(store.events, first, Listener(Listeners(store.events), {}))
+    stream = EventStream(store.events, first, Subscriber(Subscribers(store.events), {}))
     greeting, _, event = next(stream).decode().partition("\n\n")
     assert greeting.startswith("retry: ")
     number, kind, document = event.splitlines()[:3]
     assert (number, kind) == (f"id: {first + 1}", "event: election")
     assert json.loads(document.removeprefix("data: "))["message"] == "became leader of term 3"
     assert next(stream) == b":\n\n"
-    store.events.say("disk", "full")
+    store.events.emit("disk", "full")
     assert b'"full"' in next(stream)
     store.events.end()
     assert list(stream) == []
@@ -110,7 +110,7 @@ def test_only_so_many_may_wait(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Who asks without waiting is answered all the same, and who leaves makes room."""
-    monkeypatch.setattr(subscribers, "MAX_LISTENERS", 1)
+    monkeypatch.setattr(subscribers, "MAX_SUBSCRIBERS", 1)
     last = store.events.last_number
     waiting = gevent.spawn(ask, client, since=last, wait=60)
     gevent.idle()
@@ -120,7 +120,7 @@ def test_only_so_many_may_wait(
         )
         assert (answer.status_code, answer.json["code"]) == (503, "overloaded")
     assert ask(client, since=last)["events"] == []
-    store.events.say("node", "hello")
+    store.events.emit("node", "hello")
     with gevent.Timeout(5):
         waiting.get()
     store.events.end()
@@ -132,8 +132,8 @@ def test_who_hangs_up_is_not_waited_for(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
     """Or everybody's places would be taken by those who have left."""
-    monkeypatch.setattr(subscribers, "LOOK_SECONDS", 0.01)
-    app, happenings = create_app(store), Happenings(store)
+    monkeypatch.setattr(subscribers, "DISCONNECT_POLL_SECONDS", 0.01)
+    app, happenings = create_app(store), EventsResource(store)
     app.add_route("/again", happenings)
     ours, theirs = socket.socketpair()
     with ours, theirs:
@@ -146,12 +146,12 @@ def test_who_hangs_up_is_not_waited_for(
         )
         theirs.send(b"GET ")  # more may come, and is for later
         gevent.sleep(0.05)
-        assert (happenings.listeners.count, listening.ready()) == (1, False)
+        assert (happenings.subscribers.count, listening.ready()) == (1, False)
         assert ours.recv(4) == b"GET "
         theirs.close()
         with gevent.Timeout(5):
             assert listening.get().status_code == 200
-    assert happenings.listeners.count == 0
+    assert happenings.subscribers.count == 0
 
 
 def test_head_of_a_stream_does_not_wait(client: TestClient) -> None:

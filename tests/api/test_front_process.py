@@ -9,8 +9,8 @@ from typing import NoReturn, cast
 import pytest
 
 from anchor.api.frontend import process
-from anchor.api.frontend.process import FrontProcess
-from anchor.api.ipc.process_table import LEFT_ALONE
+from anchor.api.frontend.process import FrontendProcess
+from anchor.api.ipc.process_table import ORPHANED_STATUS
 
 
 def test_who_does_not_understand_its_node_ends(
@@ -28,6 +28,6 @@ def test_who_does_not_understand_its_node_ends(
     store, worker = SimpleNamespace(hear=None), SimpleNamespace(alive=True)
     deaf = SimpleNamespace(_channel=SimpleNamespace(listen=listen), _store=store, _worker=worker)
     with caplog.at_level(logging.ERROR), pytest.raises(SystemExit) as ended:
-        FrontProcess._listen(cast("FrontProcess", deaf))
-    assert ended.value.code == LEFT_ALONE
+        FrontendProcess._listen(cast("FrontendProcess", deaf))
+    assert ended.value.code == ORPHANED_STATUS
     assert "the node was not understood: KeyError(7)" in caplog.text

@@ -10,7 +10,7 @@ import gevent
 import pytest
 from gevent import socket as gevent_socket
 
-from anchor.api.frontend.batches import Writes
+from anchor.api.frontend.batches import WriteBatch
 from anchor.api.frontend.remote_store import (
     ACCESS,
     DONE,
@@ -22,10 +22,10 @@ from anchor.api.frontend.remote_store import (
     FrontStore,
 )
 from anchor.api.ipc.channel import Channel
-from anchor.fsm import InSession, KeyValue, Result, encode_once, encode_put
+from anchor.fsm import KeyValue, Result, SessionSequence, encode_dedup, encode_put
 from anchor.node.consistency import Consistency
 from anchor.node.sync import Waiter
-from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, RightsChanged, Stopping
+from anchor.replica.errors import CommitUnknown, NodeError, NoLeader, PermissionsChanged, Stopping
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -39,7 +39,7 @@ class Said:
     def __init__(self) -> None:
         self.messages: list[tuple[Any, ...]] = []
 
-    def say(self, message: tuple[Any, ...]) -> None:
+    def send(self, message: tuple[Any, ...]) -> None:
         """Remember it."""
         self.messages.append(message)
 
@@ -116,7 +116,7 @@ def test_a_record_is_as_of_the_revision_that_came_before_it(store: FrontStore, s
 
 def test_no_two_writes_of_a_key_share_a_group() -> None:
     """As they would share an index; all others fill the first groups."""
-    writes = Writes()
+    writes = WriteBatch()
     for key in (b"a", b"a", b"b", b"a", b"b", b"c"):
         writes.add(key, put(key), Waiter(0))
     a, b, c = put(b"a"), put(b"b"), put(b"c")
@@ -125,9 +125,10 @@ def test_no_two_writes_of_a_key_share_a_group() -> None:
 
 def test_writes_of_sessions_keep_their_order() -> None:
     """One that came before the one it follows would be refused."""
-    writes, long = Writes(), encode_put(b"l", 999 * b"v")
+    writes, long = WriteBatch(), encode_put(b"l", 999 * b"v")
     first, second = (
-        put(key) + encode_once(InSession(bytes(16), n, 0, 0)) for n, key in enumerate((b"a", b"b"))
+        put(key) + encode_dedup(SessionSequence(bytes(16), n, 0, 0))
+        for n, key in enumerate((b"a", b"b"))
     )
     writes.add(b"a", put(b"a"), Waiter(0))
     writes.add(b"a", first, Waiter(0))
@@ -173,7 +174,7 @@ def test_a_write_that_was_judged_by_old_rights_does_not_leave(
     assert said.messages == []
     store.hear(ACCESS, 1, {b"user/bob": b"{}"})
     gathering.join()
-    assert isinstance(gathering.value, RightsChanged)
+    assert isinstance(gathering.value, PermissionsChanged)
     assert store.access_records.access_version == 1
     anew = write(store, b"a")
     await_messages(said, 1)
@@ -215,7 +216,7 @@ def test_messages_of_any_size_arrive_whole_and_in_order() -> None:
     listening = gevent.spawn(Channel(far).listen, lambda *message: heard.append(message))
     channel = Channel(near)
     for message in sent:
-        channel.say(message)
+        channel.send(message)
         gevent.sleep(0)
     with gevent.Timeout(20):
         while len(heard) < len(sent):

@@ -13,7 +13,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.api.frontend.balancing import GIVEN_BACK_AFTER, LOOK_EVERY, MANY, MOST_ENCRYPTED
+from anchor.api.frontend.balancing import (
+    CHECK_EVERY_REQUESTS,
+    HAND_BACK_AFTER_REQUESTS,
+    MANY_CLIENTS,
+    MAX_MAIN_TLS_CONNECTIONS,
+)
 from tests.api import test_lifecycle as lifecycle
 from tests.api.serving import FRONTS, SLEEPS, Server, eventually, serving
 from tests.api.test_tls import connect, trusting
@@ -62,7 +67,7 @@ def test_what_is_not_for_single_keys_goes_to_the_owner_and_comes_back(server: Se
         assert not is_at_owner(server, client)
         assert client.ask(LIVE).body == b"OK"
         assert is_at_owner(server, client)
-        for _ in range(GIVEN_BACK_AFTER + 1):
+        for _ in range(HAND_BACK_AFTER_REQUESTS + 1):
             assert client.ask(GET).body == b"1"
         assert not is_at_owner(server, client)
 
@@ -73,7 +78,7 @@ def test_who_is_alone_is_the_owners_until_others_ask_too() -> None:
         client = connected.enter_context(server.client())
         assert client.ask(put("a", b"1")).status == 200
         assert is_at_owner(server, client)
-        others = [connected.enter_context(server.client()) for _ in range(2 * MANY)]
+        others = [connected.enter_context(server.client()) for _ in range(2 * MANY_CLIENTS)]
 
         def is_there_after(asking: list[Client]) -> bool:
             for each in asking:
@@ -81,7 +86,7 @@ def test_who_is_alone_is_the_owners_until_others_ask_too() -> None:
             return is_at_owner(server, client)
 
         assert eventually(lambda: not is_there_after([client, *others]))
-        assert eventually(lambda: is_there_after([client] * LOOK_EVERY))
+        assert eventually(lambda: is_there_after([client] * CHECK_EVERY_REQUESTS))
 
 
 def test_the_owner_encrypts_few_connections(tmp_path: Path) -> None:
@@ -104,7 +109,7 @@ def test_the_owner_encrypts_few_connections(tmp_path: Path) -> None:
                 connected.enter_context(client)
                 return True
 
-            for _ in range(MOST_ENCRYPTED):
+            for _ in range(MAX_MAIN_TLS_CONNECTIONS):
                 assert eventually(has_one_more)
             assert not has_one_more()
             connected.close()
@@ -160,7 +165,7 @@ def test_encrypted_connections_are_served_alike(tmp_path: Path) -> None:
         for _ in range(3):
             assert client.ask(put("a", b"1")).status == 200
             assert client.ask(LIVE).body == b"OK"
-            for _ in range(GIVEN_BACK_AFTER + 2):
+            for _ in range(HAND_BACK_AFTER_REQUESTS + 2):
                 assert client.ask(GET).body == b"1"
         check_pipelining(client)
         with connect(server, trusting(folder)) as watcher:

@@ -10,14 +10,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.api.http.body import parse
+from anchor.api.http.body import parse_json
 from anchor.api.http.responses import Problem
-from anchor.api.kv.ndjson import Lines
+from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import EtcdError
-from anchor.etcd.gateway import request_of
-from anchor.etcd.methods import CALLS
+from anchor.etcd.gateway import parse_request
+from anchor.etcd.methods import METHODS
 from anchor.system import json_limits
 from anchor.system.json_limits import JsonLimitError, check_json_limits
 
@@ -25,9 +25,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 PARSERS: dict[str, Callable[[bytes], object]] = {
-    "native": parse,
-    "lines": lambda body: list(Lines(Limits()).read(body + b"\n")),
-    "gateway": lambda body: request_of(pb.TxnRequest, body),
+    "native": parse_json,
+    "lines": lambda body: list(NdjsonReader(Limits()).read(body + b"\n")),
+    "gateway": lambda body: parse_request(pb.TxnRequest, body),
 }
 BODIES = {
     "objects": b'{"success":[' + b"{}," * 1_000_000 + b"{}]}",
@@ -80,7 +80,7 @@ def _nested(inner: pb.TxnRequest, count: int) -> pb.TxnRequest:
 
 def test_protobuf_operations_are_counted_before_they_are_parsed() -> None:
     """They may be in one list, in a nested one, or spread over many."""
-    parse_txn = CALLS["/etcdserverpb.KV/Txn"].parse
+    parse_txn = METHODS["/etcdserverpb.KV/Txn"].parse
     flat = pb.TxnRequest.FromString(b"\x12\x00" * 100_000)
     short = pb.TxnRequest(success=[pb.RequestOp()] * 40)
     for request in (flat, _nested(flat, 1), _nested(_nested(short, 40), 40)):

@@ -11,41 +11,41 @@ from anchor.api.app import etcd_service
 from anchor.api.limits import Limits
 from anchor.api.store import Store
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import refusal_of
+from anchor.etcd.error_mapping import to_etcd_error
 from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import (
-    KeyRange,
+    ListQuery,
     Transaction,
     encode_command,
     encode_put,
 )
-from anchor.fsm import Store as Put
+from anchor.fsm import Put as Put
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import ReadContext
-from anchor.replica.errors import Forbidden, RightsChanged
-from anchor.security.access_policy import NOBODY, current
-from anchor.security.permissions import NO_RIGHTS
+from anchor.replica.errors import Forbidden, PermissionsChanged
+from anchor.security.access_policy import NO_CALLER, current_caller
+from anchor.security.permissions import NO_PERMISSIONS
 from tests.api.callers import USERS, Door
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.api.auth.authorized_store import JudgedStore
+    from anchor.api.auth.authorized_store import AuthorizedStore
     from anchor.fsm import Result, SessionResult
 
 KEY, PREFIX, NEWEST = b"app/k", b"app/", Consistency.LINEARIZABLE
 SPAN = PREFIX, b"app0"
 
 
-JUDGED: dict[str, Callable[[JudgedStore], object]] = {
+JUDGED: dict[str, Callable[[AuthorizedStore], object]] = {
     "read": lambda store: store.read(KEY, NEWEST, 1.0),
     "read_as_of": lambda store: store.read_as_of(KEY, 1, NEWEST, 1.0),
     "get_as_of": lambda store: store.get_as_of(KEY, 1),
     "deleted_before": lambda store: store.deleted_before(KEY, 1),
     "get_first": lambda store: store.get_first(PREFIX),
     "between": lambda store: store.between(SPAN, 1, ReadContext()),
-    "keys": lambda store: store.keys(KeyRange(PREFIX), 9, NEWEST, 1.0),
-    "locks": lambda store: store.locks(KeyRange(PREFIX), 9, NEWEST, 1.0),
+    "keys": lambda store: store.keys(ListQuery(PREFIX), 9, NEWEST, 1.0),
+    "locks": lambda store: store.locks(ListQuery(PREFIX), 9, NEWEST, 1.0),
     "entries": lambda store: store.entries(PREFIX, NEWEST, 1.0),
     "backup": lambda store: store.backup(NEWEST, 1.0),
     "write": lambda store: store.write(encode_put(KEY, b"x"), KEY, 1.0),
@@ -92,7 +92,7 @@ ABOUT_NO_KEY = {
 def door() -> Iterator[Door]:
     """Give a node that judges."""
     yield Door()
-    current.set(NOBODY)
+    current_caller.set(NO_CALLER)
 
 
 def test_it_is_known_of_all_that_a_node_does_who_may_have_it_done() -> None:
@@ -105,20 +105,20 @@ def test_it_is_known_of_all_that_a_node_does_who_may_have_it_done() -> None:
 def test_nobody_has_anything_done_with_keys_of_others(door: Door, name: str) -> None:
     """By no way that leads to a node; whoever may has it done."""
     before = door.store.content()
-    door.judge.admit(b"stranger", "")
+    door.judge.authorize(b"stranger", "")
     with pytest.raises(Forbidden):
         JUDGED[name](door.judged)
     assert door.store.content() == before
-    door.judge.admit(b"admin", "")
+    door.judge.authorize(b"admin", "")
     JUDGED[name](door.judged)
 
 
 def test_what_was_replaced_is_told_to_who_may_read_it(door: Door) -> None:
     """Others hear that it has changed: they may have changed it."""
-    door.judge.admit(b"sender", "")
+    door.judge.authorize(b"sender", "")
     door.judged.write(encode_put(KEY, b"new"), KEY, 1.0)
     assert door.judged.replaced_at(door.store.revision) == [(KEY, None)]
-    door.judge.admit(b"reader", "")
+    door.judge.authorize(b"reader", "")
     ((_, before),) = door.judged.replaced_at(door.store.revision)
     assert before
 
@@ -135,7 +135,7 @@ def losing_rights(door: Door) -> Door:
         command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
     ) -> Result | SessionResult:
         result = transact(command, keys, timeout_seconds)
-        door.grant("writer", NO_RIGHTS)
+        door.grant("writer", NO_PERMISSIONS)
         return result
 
     door.store.transact = transact_and_revoke  # type: ignore[method-assign]
@@ -163,13 +163,15 @@ def test_no_write_is_judged_for_ever_where_rights_change_all_the_time(
     """On a slow link the leader may know newer ones each time: it ends, and nothing was done."""
 
     def sent_back(*_: object) -> Result:
-        raise RightsChanged("rights have changed meanwhile; nothing was written")
+        raise PermissionsChanged("rights have changed meanwhile; nothing was written")
 
     door.judged._write = sent_back  # type: ignore[assignment]
     door.store.transact = sent_back  # type: ignore[method-assign, assignment]
     answer = door.ask("writer", method, path)
     assert (answer.status_code, answer.json["code"]) == (503, "rights_changed")
-    assert refusal_of(RightsChanged("")).code is Code.RESOURCE_EXHAUSTED  # as where nothing is done
+    assert (
+        to_etcd_error(PermissionsChanged("")).code is Code.RESOURCE_EXHAUSTED
+    )  # as where nothing is done
 
 
 def test_who_lost_a_right_since_is_told_what_he_has_deleted(losing_rights: Door) -> None:
@@ -189,7 +191,7 @@ def test_nor_is_a_client_of_etcds(losing_rights: Door) -> None:
         ([look], Code.PERMISSION_DENIED),
     ):
         losing_rights.grant("writer", USERS["writer"])
-        losing_rights.judge.admit(b"writer", "")
+        losing_rights.judge.authorize(b"writer", "")
         with pytest.raises(EtcdError) as refusal:
             etcd.txn(pb.TxnRequest(success=operations))
         assert refusal.value.code is code

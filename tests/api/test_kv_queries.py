@@ -10,9 +10,9 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.api.http.etags import read_conditions_of
-from anchor.api.http.request_headers import ConditionFields
-from anchor.api.kv.queries import Waiting
+from anchor.api.http.etags import parse_read_conditions
+from anchor.api.http.request_headers import ConditionHeaders
+from anchor.api.kv.queries import LongPoll
 from anchor.fsm import encode_delete, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import Stopping
@@ -144,13 +144,15 @@ def test_who_waits_for_a_key_is_answered_when_it_changes(known: bool, happens: s
     if happens != "made":
         write(encode_put(b"k", b"1"))
     mod_index = store.applied_index
-    conditions = read_conditions_of(ConditionFields(None, b'"%d"' % mod_index)) if known else None
-    waiting = Waiting(store, b"k", conditions, None, None)
+    conditions = (
+        parse_read_conditions(ConditionHeaders(None, b'"%d"' % mod_index)) if known else None
+    )
+    waiting = LongPoll(store, b"k", conditions, None, None)
     answer = gevent.spawn(waiting.wait, Consistency.LINEARIZABLE, 1.0, 10.0)
     gevent.sleep(0)
-    assert store.watches.is_any_here
+    assert store.watches.has_subscribers
     if happens == "the end":
-        store.watches.end(Stopping("it stops"))
+        store.watches.cancel_all(Stopping("it stops"))
         with pytest.raises(Stopping):
             answer.get(timeout=60)
         return
@@ -160,4 +162,4 @@ def test_who_waits_for_a_key_is_answered_when_it_changes(known: bool, happens: s
     write(encode_delete(b"k") if happens == "deleted" else encode_put(b"k", b"2"))
     found = answer.get(timeout=60)
     assert (found and found.value) == (None if happens == "deleted" else b"2")
-    assert not store.watches.is_any_here
+    assert not store.watches.has_subscribers

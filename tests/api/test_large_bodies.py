@@ -16,7 +16,7 @@ PIPELINED = 32  # responses, which is more than the socket buffers take
 @pytest.mark.parametrize("query", ["revision={revision}", "wait=0.05"])
 def test_a_stalled_client_loses_its_response_to_one_that_waits(query: str) -> None:
     """The budget covers one response."""
-    with serving(max_answers_bytes=1) as server, server.client(START_SECONDS) as healthy:
+    with serving(max_responses_bytes=1) as server, server.client(START_SECONDS) as healthy:
         head = f"PUT /kv/k HTTP/1.1\r\nHost: h\r\nContent-Length: {len(VALUE)}\r\n\r\n"
         assert healthy.ask(head.encode() + VALUE).status == 200
         healthy.ask(b"GET /kv/k?wait=0 HTTP/1.1\r\nHost: h\r\n\r\n")  # This enables revisions.

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from anchor.api.server.application import place_for_a_file
+from anchor.api.server.application import temporary_directory
 from tests.api.serving import SLEEPS, Response, Server, eventually, is_running, serving
 from tests.stopwatch import Stopwatch
 
@@ -246,13 +246,13 @@ def test_where_nothing_else_can_be_written_the_data_directory_will_do(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Gunicorn wants a file; a container may have a root that is read-only, and no /dev/shm."""
-    assert place_for_a_file("/data") == "/dev/shm"  # noqa: S108 - what it answers
+    assert temporary_directory("/data") == "/dev/shm"  # noqa: S108 - what it answers
     monkeypatch.setattr(os, "access", lambda *_: False)
     monkeypatch.setattr(tempfile, "gettempdir", lambda: "/tmp")  # noqa: S108 - the same
-    assert place_for_a_file("/data") == "/tmp"  # noqa: S108 - the same
+    assert temporary_directory("/data") == "/tmp"  # noqa: S108 - the same
 
     def nowhere() -> str:
         raise FileNotFoundError
 
     monkeypatch.setattr(tempfile, "gettempdir", nowhere)
-    assert place_for_a_file("/data") == "/data"
+    assert temporary_directory("/data") == "/data"

@@ -9,7 +9,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.fsm.locks import VALUE_BYTES_MAX
+from anchor.fsm.locks import MAX_VALUE_BYTES
 from tests.api.fakes import FakeStore
 from tests.api.test_ending import opened, put
 
@@ -88,8 +88,8 @@ def test_locks_are_listed_a_page_at_a_time(client: TestClient) -> None:
 
 def test_a_long_value_is_left_to_who_reads_the_key(client: TestClient) -> None:
     """So an answer stays small, whatever they say of themselves."""
-    stand_in_line(client, "a", "x" * VALUE_BYTES_MAX)
-    stand_in_line(client, "b", "x" * (VALUE_BYTES_MAX + 1))
+    stand_in_line(client, "a", "x" * MAX_VALUE_BYTES)
+    stand_in_line(client, "b", "x" * (MAX_VALUE_BYTES + 1))
     assert [lock["holder"]["value"] is None for lock in locks(client)["locks"]] == [False, True]
 
 

@@ -12,8 +12,8 @@ from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.fsm import CloseSession, KeepAlive, OpenSession, SessionResult, encode_command
-from anchor.security.access_policy import NOBODY, Policy, current
-from anchor.security.permissions import Rights, span_of_prefix
+from anchor.security.access_policy import NO_CALLER, Policy, current_caller
+from anchor.security.permissions import Permissions, prefix_range
 from tests.api.callers import LINES, Door
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from falcon.testing import Result as Answer
 
-BOTH = span_of_prefix(b"app/"), span_of_prefix(b"own/")
+BOTH = prefix_range(b"app/"), prefix_range(b"own/")
 
 
 class Doors(Door):
@@ -30,13 +30,13 @@ class Doors(Door):
     def __init__(self, policy: Policy | None = None) -> None:
         super().__init__(policy)
         for name in ("writer", "other"):
-            self.let_in(name, Rights(BOTH, BOTH))
-        self.let_in("stranger", Rights((BOTH[1],), (BOTH[1],)))
+            self.let_in(name, Permissions(BOTH, BOTH))
+        self.let_in("stranger", Permissions((BOTH[1],), (BOTH[1],)))
         self.etcd = etcd_service(self.judged, Limits(request_timeout=1.0))
 
     def call(self, user: str, name: str, request: object) -> object:
         """Do one of etcd's calls; gives the code if it fails."""
-        self.judge.admit(user.encode(), "")
+        self.judge.authorize(user.encode(), "")
         try:
             return getattr(self.etcd, name)(request)
         except EtcdError as error:
@@ -44,7 +44,7 @@ class Doors(Door):
 
     def renew(self, user: str, lease: int) -> int:
         """Keep a lease alive; gives its time to live."""
-        self.judge.admit(user.encode(), "")
+        self.judge.authorize(user.encode(), "")
         answers: list[pb.LeaseKeepAliveResponse] = []
         requests = iter((pb.LeaseKeepAliveRequest(ID=lease),))
         self.etcd.lease_keep_alive(requests, answers.append)
@@ -65,7 +65,7 @@ class Doors(Door):
 def doors() -> Iterator[Doors]:
     """Give one whose users have no more rights than they need."""
     yield Doors()
-    current.set(NOBODY)
+    current_caller.set(NO_CALLER)
 
 
 def txn(session: str) -> str:
@@ -147,7 +147,7 @@ def test_a_keepalive_of_anothers_lease_does_nothing_and_ends_no_stream(doors: Do
     """It is answered as for one that is not there: all leases of a client share its stream."""
     lease, own = doors.grant_lease("writer"), doors.grant_lease("other")
     before = doors.store.machine.session(lease), doors.store.machine.session(own)
-    doors.judge.admit(b"other", "")
+    doors.judge.authorize(b"other", "")
     answers: list[pb.LeaseKeepAliveResponse] = []
     requests = (pb.LeaseKeepAliveRequest(ID=each) for each in (lease, own, 99))
     doors.store.clock_ms += 5
@@ -160,7 +160,7 @@ def test_a_keepalive_of_anothers_lease_does_nothing_and_ends_no_stream(doors: Do
 
 def test_what_a_lease_holds_is_told_to_its_owner_and_how_long_it_lasts_to_all(doors: Doors) -> None:
     """Who may read a key learns that from the key; DNS servers ask for it as well."""
-    doors.let_in("writer", Rights((), (BOTH[0],)))
+    doors.let_in("writer", Permissions((), (BOTH[0],)))
     lease = doors.grant_lease("writer")
     doors.call("writer", "put", pb.PutRequest(key=b"app/secret", lease=lease))
     told = {}
@@ -200,7 +200,7 @@ def test_an_owner_can_end_what_an_administrator_has_added_to(doors: Doors) -> No
     lease = doors.grant_lease("writer")
     doors.call("writer", "put", pb.PutRequest(key=b"app/w", lease=lease))
     doors.call("admin", "put", pb.PutRequest(key=b"admins", lease=lease))
-    doors.let_in("writer", Rights())
+    doors.let_in("writer", Permissions())
     request = pb.LeaseRevokeRequest(ID=lease)
     assert isinstance(doors.call("writer", "lease_revoke", request), pb.LeaseRevokeResponse)
     assert {b"app/w", b"admins"}.isdisjoint(doors.store.values)
@@ -214,7 +214,7 @@ def test_a_session_of_nobody_goes_on_for_who_knows_all_of_its_id() -> None:
     doors = Doors(Policy(is_permissive=True))
     session = doors.open(None)
     assert doors.ask(None, "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
-    doors.judge.gate.policy = Policy()
+    doors.judge.access.policy = Policy()
     for how in ("keepalive", "put", "a numbered write"):
         assert IN_SESSION[how](doors, "stranger", session).status_code == 200, how
     refused = IN_SESSION["delete"](doors, "stranger", session)
@@ -227,11 +227,11 @@ def test_a_session_of_nobody_goes_on_for_who_knows_all_of_its_id() -> None:
 def test_a_lease_of_nobody_is_for_who_may_write_all_that_it_holds(name: str) -> None:
     """Its number is no secret: nobody else keeps it, or has a key end with it."""
     doors = Doors(Policy(is_permissive=True))
-    current.set(NOBODY)
-    doors.judge.admit(None, "")
+    current_caller.set(NO_CALLER)
+    doors.judge.authorize(None, "")
     lease = doors.etcd.lease_grant(pb.LeaseGrantRequest(TTL=60)).ID
     doors.etcd.put(pb.PutRequest(key=b"app/lock", lease=lease))
-    doors.judge.gate.policy = Policy()
+    doors.judge.access.policy = Policy()
 
     def is_done(user: str) -> bool:
         if name == "keepalive":
@@ -244,10 +244,10 @@ def test_a_lease_of_nobody_is_for_who_may_write_all_that_it_holds(name: str) -> 
 
 def test_a_session_of_nobody_that_http_opened_is_not_used_by_its_number(doors: Doors) -> None:
     """The rest of its id is a secret. Its owner may, where there is one."""
-    current.set(NOBODY)
+    current_caller.set(NO_CALLER)
     opened = Doors(Policy(is_permissive=True))
     number = int(opened.open(None)[:16], 16)
-    opened.judge.gate.policy = Policy()
+    opened.judge.access.policy = Policy()
     assert (opened.renew("writer", number), opened.renew("admin", number)) == (0, 60)
     own = int(doors.open("writer")[:16], 16)
     assert (doors.renew("writer", own), doors.renew("other", own)) == (60, 0)
@@ -281,7 +281,7 @@ def test_a_number_that_was_free_is_nobody_elses_way_into_a_later_lease(doors: Do
         return write(command, key, timeout)
 
     doors.judged._write = overtaken  # type: ignore[assignment]
-    doors.judge.admit(b"other", "")
+    doors.judge.authorize(b"other", "")
     kept = doors.judged.write(encode_command(KeepAlive(9)), None, 1)
     assert isinstance(kept, SessionResult)
     assert kept.ttl_ms == 0
@@ -382,7 +382,7 @@ def test_a_retry_that_is_under_way_when_rights_begin_to_bind_is_known(
     doors = Doors(Policy(is_permissive=becomes_secure))
     doors.ask("writer", "PUT", "/kv/own/k", "0")
     assert not is_replay(BY_KEY[how](doors, "writer", "1"))
-    doors.judge.gate.policy = Policy(is_permissive=not becomes_secure)
+    doors.judge.access.policy = Policy(is_permissive=not becomes_secure)
     assert is_replay(BY_KEY[how](doors, "writer", "1"))
     assert doors.store.values[b"own/k"].version == 2
 
@@ -391,6 +391,6 @@ def test_a_retry_may_bring_a_token_that_its_first_try_did_not() -> None:
     """As it does where the client was told meanwhile."""
     doors = Doors(Policy(is_permissive=True))
     assert BY_KEY["a write"](doors, None, "1").status_code == 200
-    doors.judge.gate.policy = Policy()
+    doors.judge.access.policy = Policy()
     assert is_replay(BY_KEY["a write"](doors, "writer", "1"))
     assert not is_replay(BY_KEY["a write"](doors, "other", "2"))

@@ -8,7 +8,7 @@ import gevent
 import pytest
 from gevent import socket
 
-from anchor.api.ipc.fd_passing import Passage
+from anchor.api.ipc.fd_passing import HandoffSocket
 from anchor.api.limits import Limits
 from anchor.api.net.connections import Connection, Connections
 
@@ -19,9 +19,11 @@ SECONDS = 60.0
 
 
 @pytest.fixture
-def ends() -> Iterator[tuple[Passage, Passage]]:
+def ends() -> Iterator[tuple[HandoffSocket, HandoffSocket]]:
     """Return both ends of a way."""
-    both = [Passage(sock) for sock in socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)]
+    both = [
+        HandoffSocket(sock) for sock in socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    ]
     yield both[0], both[1]
     for end in both:
         end.close()
@@ -38,23 +40,25 @@ def connection() -> Iterator[Connection]:
 
 @pytest.mark.parametrize("heard", [b"", b"GET", b"x" * 100_000])
 def test_what_was_heard_comes_too(
-    ends: tuple[Passage, Passage], connection: Connection, heard: bytes
+    ends: tuple[HandoffSocket, HandoffSocket], connection: Connection, heard: bytes
 ) -> None:
     """However much that is."""
-    ends[0].give(connection.sock, connection, heard, stays=True)
-    passed = ends[1].take()
+    ends[0].send(connection.sock, connection, heard, pinned=True)
+    passed = ends[1].receive()
     assert passed is not None
-    assert (passed.heard, passed.address, passed.stays) == (heard, ("127.0.0.1", 7), True)
+    assert (passed.received, passed.address, passed.pinned) == (heard, ("127.0.0.1", 7), True)
     passed.sock.close()
 
 
-def test_who_finds_no_room_waits(ends: tuple[Passage, Passage], connection: Connection) -> None:
+def test_who_finds_no_room_waits(
+    ends: tuple[HandoffSocket, HandoffSocket], connection: Connection
+) -> None:
     """Many at a time: none is lost, and none fails for the others. Who may not wait is told."""
     offered = 0
     while ends[0].offer(connection, None):
         offered += 1
     waiting = [
-        gevent.spawn(ends[0].give, connection.sock, connection, b"%d" % number)
+        gevent.spawn(ends[0].send, connection.sock, connection, b"%d" % number)
         for number in range(20)
     ]
     gevent.sleep(0)
@@ -62,9 +66,9 @@ def test_who_finds_no_room_waits(ends: tuple[Passage, Passage], connection: Conn
     heard = []
     with gevent.Timeout(SECONDS):
         for _ in range(offered + len(waiting)):
-            passed = ends[1].take()
+            passed = ends[1].receive()
             assert passed is not None
             passed.sock.close()
-            heard.append(passed.heard)
+            heard.append(passed.received)
         gevent.joinall(waiting, raise_error=True)
     assert heard == [None] * offered + [b"%d" % number for number in range(20)]

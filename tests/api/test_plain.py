@@ -13,19 +13,19 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from anchor.api.http import fast_parser as plain_module
-from anchor.api.http.fast_parser import IncompleteError, recognise
+from anchor.api.http.fast_parser import IncompleteError, parse_head
 from anchor.api.http.key_json import wants_json
 from anchor.api.http.request_headers import (
-    CONDITION_NAMES,
-    Asked,
-    AskedValues,
-    ConditionFields,
+    CONDITION_HEADER_NAMES,
+    ConditionHeaders,
+    HeaderValues,
+    RequestHeaders,
     WriteConditions,
 )
 from anchor.api.http.responses import Problem
 from anchor.api.kv import preconditions as api_conditions
 from anchor.api.server.application import options
-from anchor.security.tokens import token_in
+from anchor.security.tokens import parse_authorization
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -39,18 +39,18 @@ PLAIN = b"PUT /kv/k HTTP/1.1\r\nHost: h\r\nContent-Length: 5\r\n\r\n"
 def test_a_plain_request_is_recognised() -> None:
     """With what the answer depends on."""
     payload = b"PUT /kv/%2F HTTP/1.1\r\nhOst: h\r\nCONTENT-LENGTH: 5\r\nA: b\r\n\r\nvalue"
-    assert recognise(payload, LIMIT) == (
+    assert parse_head(payload, LIMIT) == (
         b"PUT",
         b"/kv/%2F",
-        Asked(),
+        RequestHeaders(),
         5,
         len(payload) - 5,
         False,
         None,
     )
     payload = b"GET /kv/a HTTP/1.1\r\nConnection: Close\r\nX-Consistency: lease\r\nHost:\r\n\r\n"
-    assert recognise(payload, LIMIT) == (
-        b"GET", b"/kv/a", Asked(b"lease"), 0, len(payload), True, None,
+    assert parse_head(payload, LIMIT) == (
+        b"GET", b"/kv/a", RequestHeaders(b"lease"), 0, len(payload), True, None,
     )  # fmt: skip
 
 
@@ -58,7 +58,7 @@ def test_a_plain_request_is_recognised() -> None:
 def test_a_write_of_a_key_that_ends_is_plain(query: bytes) -> None:
     """It comes again and again; other queries, and other methods, are left to who says why not."""
     payload = PLAIN.replace(b"/k ", b"/k?" + query + b" ")
-    recognised = recognise(payload, LIMIT)
+    recognised = parse_head(payload, LIMIT)
     assert recognised is not None
     assert recognised[:2] == (b"PUT", b"/kv/k?" + query)
     read = payload.replace(b"PUT", b"GET").replace(b"Content-Length: 5\r\n", b"")
@@ -69,36 +69,36 @@ def test_a_write_of_a_key_that_ends_is_plain(query: bytes) -> None:
         payload.replace(query, query + b"&" + query),
         payload.replace(query, b"lease=5"),
     ):
-        assert recognise(odd, LIMIT) is None
+        assert parse_head(odd, LIMIT) is None
 
 
 SESSION = b"0123456789abcdef0123456789abcdef"
 IN_SESSION = b"X-Session: " + SESSION + b"\r\nX-Sequence: 5\r\nX-Acked: 4"
 
 
-def asked_of(*lines: bytes) -> AskedValues | None:
+def asked_of(*lines: bytes) -> HeaderValues | None:
     """Return what a request with these lines asks for; None if it is not plain."""
     payload = b"\r\n".join([b"PUT /kv/k HTTP/1.1", b"A: b", *lines, b"Host: h", b"", b""])
-    recognised = recognise(payload, LIMIT)
+    recognised = parse_head(payload, LIMIT)
     return None if recognised is None else recognised[2]
 
 
-def fields_of(*lines: bytes) -> Asked | None:
+def fields_of(*lines: bytes) -> RequestHeaders | None:
     """Return the same, with a place in a session as it was sent, also if it is read already."""
     found = asked_of(*lines)
     if found is None:
         return None
     consistency, as_json, conditions = found
-    return Asked(consistency, as_json, conditions and as_sent(conditions))
+    return RequestHeaders(consistency, as_json, conditions and as_sent(conditions))
 
 
-def as_sent(conditions: ConditionFields | WriteConditions) -> ConditionFields:
+def as_sent(conditions: ConditionHeaders | WriteConditions) -> ConditionHeaders:
     """Return conditions as they were sent, also if they are read already."""
-    if isinstance(conditions, ConditionFields):
+    if isinstance(conditions, ConditionHeaders):
         return conditions
     _, session, sequence, kept, _ = conditions
     assert session is not None
-    return ConditionFields(
+    return ConditionHeaders(
         None, None, hexlify(session), b"%d" % sequence, b"%d" % (sequence - kept)
     )
 
@@ -107,27 +107,33 @@ def as_sent(conditions: ConditionFields | WriteConditions) -> ConditionFields:
 def test_conditions_are_recognised(round_number: int) -> None:
     """In whatever order and spelling; the first time, and when the rest of it is known."""
     assert round_number
-    asked = ConditionFields(session=SESSION, sequence=b"5", acked=b"4")
-    assert fields_of(IN_SESSION) == Asked(conditions=asked)
-    assert fields_of(IN_SESSION.lower()) == Asked(conditions=asked)
-    assert fields_of(*reversed(IN_SESSION.split(b"\r\n"))) == Asked(conditions=asked)
-    assert fields_of(IN_SESSION.replace(b": ", b":\t ").replace(b"\r", b" \t\r")) == Asked(
+    asked = ConditionHeaders(session=SESSION, sequence=b"5", acked=b"4")
+    assert fields_of(IN_SESSION) == RequestHeaders(conditions=asked)
+    assert fields_of(IN_SESSION.lower()) == RequestHeaders(conditions=asked)
+    assert fields_of(*reversed(IN_SESSION.split(b"\r\n"))) == RequestHeaders(conditions=asked)
+    assert fields_of(IN_SESSION.replace(b": ", b":\t ").replace(b"\r", b" \t\r")) == RequestHeaders(
         conditions=asked
     )
-    assert fields_of(IN_SESSION, b"X-Consistency: x", b"accept: y") == Asked(b"x", conditions=asked)
-    assert fields_of(IN_SESSION, b"accept: application/json") == Asked(
+    assert fields_of(IN_SESSION, b"X-Consistency: x", b"accept: y") == RequestHeaders(
+        b"x", conditions=asked
+    )
+    assert fields_of(IN_SESSION, b"accept: application/json") == RequestHeaders(
         as_json=True, conditions=asked
     )
-    assert fields_of(IN_SESSION[:-12]) == Asked(conditions=asked._replace(acked=None))
-    assert fields_of(IN_SESSION, b'IF-MATCH: "7"') == Asked(
+    assert fields_of(IN_SESSION[:-12]) == RequestHeaders(conditions=asked._replace(acked=None))
+    assert fields_of(IN_SESSION, b'IF-MATCH: "7"') == RequestHeaders(
         conditions=asked._replace(if_match=b'"7"')
     )
-    assert fields_of(b"Idempotency-Key: a b ") == Asked(
-        conditions=ConditionFields(idempotency_key=b"a b")
+    assert fields_of(b"Idempotency-Key: a b ") == RequestHeaders(
+        conditions=ConditionHeaders(idempotency_key=b"a b")
     )
-    assert fields_of(b"If-None-Match:*") == Asked(conditions=ConditionFields(if_none_match=b"*"))
-    assert fields_of(b"If-None-Match:") == Asked(conditions=ConditionFields(if_none_match=b""))
-    assert fields_of(b"X-If-Match: 1", b"A: X-Sequence: 4") == Asked()
+    assert fields_of(b"If-None-Match:*") == RequestHeaders(
+        conditions=ConditionHeaders(if_none_match=b"*")
+    )
+    assert fields_of(b"If-None-Match:") == RequestHeaders(
+        conditions=ConditionHeaders(if_none_match=b"")
+    )
+    assert fields_of(b"X-If-Match: 1", b"A: X-Sequence: 4") == RequestHeaders()
 
 
 @pytest.mark.parametrize("sequence", [b"0", b"1", b"5", b"05", b"40", b"9" * 18, b"9" * 19])
@@ -140,37 +146,42 @@ def test_a_usual_place_in_a_session_is_read_at_once(sequence: bytes, acked: byte
     assert at_once is not None
     assert read_later is not None
     try:
-        expected = api_conditions.write_conditions_of(as_sent(read_later[2] or ConditionFields()))
+        expected = api_conditions.parse_write_conditions(
+            as_sent(read_later[2] or ConditionHeaders())
+        )
     except Problem:
         assert at_once == read_later
     else:
         assert (
-            api_conditions.write_conditions_of(as_sent(at_once[2] or ConditionFields())) == expected
+            api_conditions.parse_write_conditions(as_sent(at_once[2] or ConditionHeaders()))
+            == expected
         )
         assert (at_once[2] == expected) == (expected[3] == 1)
 
 
-def place(sequence: int, session: bytes = SESSION) -> ConditionFields:
+def place(sequence: int, session: bytes = SESSION) -> ConditionHeaders:
     """Return the fields of a write whose client has all answers before it."""
-    return ConditionFields(None, None, session, b"%d" % sequence, b"%d" % (sequence - 1))
+    return ConditionHeaders(None, None, session, b"%d" % sequence, b"%d" % (sequence - 1))
 
 
 def test_a_session_goes_on_as_before() -> None:
     """Its next write is known by its numbers; whatever else comes is read for itself."""
     assert asked_of() is not None  # the rest of it is known
 
-    def ask(sequence: int, *more: bytes, session: bytes = SESSION) -> Asked | None:
+    def ask(sequence: int, *more: bytes, session: bytes = SESSION) -> RequestHeaders | None:
         numbers = b"X-Sequence: %d\r\nX-Acked: %d" % (sequence, sequence - 1)
         return fields_of(b"X-Session: " + session, numbers, *more)
 
     for sequence in (8, 9, 10, 11, 11, 10, 99):
-        assert ask(sequence) == Asked(conditions=place(sequence))
-    assert ask(100, b"X-Consistency: x") == Asked(b"x", conditions=place(100))
-    assert ask(100, b"X-Consistency: x") == Asked(b"x", conditions=place(100))
-    assert ask(101, b'If-Match: "1"') == Asked(conditions=place(101)._replace(if_match=b'"1"'))
+        assert ask(sequence) == RequestHeaders(conditions=place(sequence))
+    assert ask(100, b"X-Consistency: x") == RequestHeaders(b"x", conditions=place(100))
+    assert ask(100, b"X-Consistency: x") == RequestHeaders(b"x", conditions=place(100))
+    assert ask(101, b'If-Match: "1"') == RequestHeaders(
+        conditions=place(101)._replace(if_match=b'"1"')
+    )
     other = SESSION[::-1]
-    assert ask(101, session=other) == Asked(conditions=place(101, other))
-    assert ask(102) == Asked(conditions=place(102))
+    assert ask(101, session=other) == RequestHeaders(conditions=place(101, other))
+    assert ask(102) == RequestHeaders(conditions=place(102))
     assert ask(103, b"Transfer-Encoding: chunked") is None
     assert ask(103, b" folded") is None
 
@@ -181,10 +192,10 @@ def test_a_write_in_a_session_ends_where_any_other_does(connection: bytes) -> No
     head = b"PUT /kv/k HTTP/1.1\r\nConnection: %b\r\nContent-Length: %d\r\n%bHost: h\r\n\r\n"
     place = b"X-Session: %b\r\nX-Sequence: %d\r\nX-Acked: %d\r\n"
     for sequence, body_bytes in enumerate((3, 3, 4, 4), 1):
-        recognise(head % (connection, body_bytes, b""), LIMIT)  # the rest of it is known
+        parse_head(head % (connection, body_bytes, b""), LIMIT)  # the rest of it is known
         lines = head % (connection, body_bytes, place % (SESSION, sequence, sequence - 1))
         payload = lines + b"x" * body_bytes + PLAIN
-        found = recognise(payload, LIMIT)
+        found = parse_head(payload, LIMIT)
         assert found is not None
         assert found[3:] == (body_bytes, len(lines), connection == b"close", None)
 
@@ -198,9 +209,11 @@ def test_what_is_around_a_session_is_read_together() -> None:
         assert asked_of(*more, stale) is not None
     for sequence in (1, 2):
         asked = fields_of(lines % (sequence, sequence - 1))
-        assert asked == Asked(conditions=place(sequence))
-    assert fields_of(b"B: 1", lines % (3, 2), stale) == Asked(b"stale", conditions=place(3))
-    assert fields_of(lines % (4, 3), stale) == Asked(b"stale", conditions=place(4))
+        assert asked == RequestHeaders(conditions=place(sequence))
+    assert fields_of(b"B: 1", lines % (3, 2), stale) == RequestHeaders(
+        b"stale", conditions=place(3)
+    )
+    assert fields_of(lines % (4, 3), stale) == RequestHeaders(b"stale", conditions=place(4))
 
 
 def test_what_is_before_a_session_need_not_be_known() -> None:
@@ -212,7 +225,7 @@ def test_what_is_before_a_session_need_not_be_known() -> None:
     assert asked_of(b"Other: 1", lines % (3, 2)) is not None
 
 
-@pytest.mark.parametrize("name", CONDITION_NAMES)
+@pytest.mark.parametrize("name", CONDITION_HEADER_NAMES)
 @pytest.mark.parametrize("respell", [str.lower, str.upper, str.title, str.swapcase])
 def test_conditions_given_twice_are_odd(name: str, respell: Callable[[str], str]) -> None:
     """Gunicorn makes a list of them, however they are spelled."""
@@ -234,30 +247,30 @@ def test_conditions_have_the_limits_of_all_fields() -> None:
 
 def test_what_changes_with_each_request_is_not_remembered() -> None:
     """Or nothing else would be for long; nor is there more remembered than there may be."""
-    plain_module._remembered.clear()
+    plain_module._header_cache.clear()
     for number in range(2000):
         assert asked_of(b"X-Session: " + SESSION, b"X-Sequence: %d" % number) is not None
         assert asked_of(b"idempotency-key: %d" % number, b'If-Match: "%d"' % number) is not None
-    assert len(plain_module._remembered) == 1
+    assert len(plain_module._header_cache) == 1
     for number in range(2000):
         assert asked_of(b"Other: %d" % number) is not None
-    assert len(plain_module._remembered) <= 1024
-    plain_module._remembered.clear()
+    assert len(plain_module._header_cache) <= 1024
+    plain_module._header_cache.clear()
     assert asked_of(b"Other: " + b"x" * 600) is not None
-    assert not plain_module._remembered
+    assert not plain_module._header_cache
 
 
 def test_what_is_common_to_requests_is_read_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """With conditions or without, usual or not: this is what the short path's speed rests on."""
     read: list[bytes] = []
-    read_common = plain_module._common_meaning
+    read_common = plain_module._parse_constant_headers
 
     def count(block: bytes) -> object:
         read.append(block)
         return read_common(block)
 
-    plain_module._remembered.clear()
-    monkeypatch.setattr(plain_module, "_common_meaning", count)
+    plain_module._header_cache.clear()
+    monkeypatch.setattr(plain_module, "_parse_constant_headers", count)
     for number in range(3):
         for lines in ((), (IN_SESSION,), (b"Idempotency-Key: %d" % number,)):
             assert asked_of(*lines) is not None
@@ -268,7 +281,7 @@ def test_what_is_common_to_requests_is_read_once(monkeypatch: pytest.MonkeyPatch
 def test_a_part_of_a_head_is_incomplete(length: int) -> None:
     """Wherever it was cut; an empty one too."""
     with pytest.raises(IncompleteError):
-        recognise(PLAIN[:length], LIMIT)
+        parse_head(PLAIN[:length], LIMIT)
 
 
 @pytest.mark.parametrize(
@@ -316,11 +329,11 @@ def test_a_part_of_a_head_is_incomplete(length: int) -> None:
 )
 def test_what_is_odd_is_not_plain(part: bytes, odd: bytes) -> None:
     """One change to a plain request, and it is left to Gunicorn."""
-    assert recognise(PLAIN, LIMIT) is not None
-    assert recognise(PLAIN.replace(part, odd, 1), LIMIT) is None
+    assert parse_head(PLAIN, LIMIT) is not None
+    assert parse_head(PLAIN.replace(part, odd, 1), LIMIT) is None
 
 
-ASKED_NAMES = ("X-Consistency", *CONDITION_NAMES)
+ASKED_NAMES = ("X-Consistency", *CONDITION_HEADER_NAMES)
 
 
 def as_gunicorn_reads(
@@ -350,7 +363,7 @@ def as_gunicorn_reads(
             or None
         ),
         request.should_close(),
-        token_in(
+        parse_authorization(
             b",".join(
                 value.encode("latin-1")
                 for name, value in request.headers
@@ -399,7 +412,7 @@ def test_gunicorn_takes_what_is_plain_for_the_same(
         at, what = noise
         payload = payload[:at] + what + payload[at + len(what) :]
     try:
-        plain = recognise(payload, LIMIT)
+        plain = parse_head(payload, LIMIT)
     except IncompleteError:
         return
     if plain is None:
@@ -408,7 +421,7 @@ def test_gunicorn_takes_what_is_plain_for_the_same(
     consistency, as_json, conditions = asked_values
     if len(payload) < head_bytes + body_bytes:
         return
-    values = (consistency, *(as_sent(conditions) if conditions else ConditionFields()))
+    values = (consistency, *(as_sent(conditions) if conditions else ConditionHeaders()))
     asked = [[] if value is None else [value] for value in values]
     ours = (method, target, body_bytes, asked, as_json, close, token)
     assert as_gunicorn_reads(payload) == ours
@@ -419,7 +432,7 @@ def test_no_bytes_at_all_break_it(noise: bytes, at: int, instead_of: int) -> Non
     """Whatever arrives is plain, odd or incomplete; and what is plain ends where it says."""
     payload = PLAIN[:at] + noise + PLAIN[at + instead_of :]
     try:
-        plain = recognise(payload, LIMIT)
+        plain = parse_head(payload, LIMIT)
     except IncompleteError:
         return
     if plain is not None:

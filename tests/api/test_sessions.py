@@ -11,7 +11,7 @@ from falcon.testing import TestClient
 
 from anchor.api.app import create_app
 from anchor.api.limits import Limits
-from anchor.api.sessions import SessionId, cluster_mark, parse_id
+from anchor.api.sessions import SessionId, cluster_digest, parse_session_id
 from anchor.node.consistency import Consistency
 from anchor.replica import errors
 from anchor.settings import Settings
@@ -63,7 +63,7 @@ def test_two_sessions_are_never_the_same(client: TestClient) -> None:
     """Neither in their numbers nor in what is left to chance."""
     one, other = opened(client), opened(client)
     assert one[:16] != other[:16]
-    assert one[16:24] == other[16:24] == f"{cluster_mark('c1u57e4'):08x}"
+    assert one[16:24] == other[16:24] == f"{cluster_digest('c1u57e4'):08x}"
     assert one[24:] != other[24:]
 
 
@@ -181,7 +181,7 @@ def test_an_id_may_be_written_in_capitals(client: TestClient) -> None:
 
 def made_up(store: FakeStore, *, index: int, cluster_id: str | None = None) -> str:
     """Return the id of a session that was never opened, at an index of the log."""
-    mark = cluster_mark(store.cluster_id if cluster_id is None else cluster_id)
+    mark = cluster_digest(store.cluster_id if cluster_id is None else cluster_id)
     return str(SessionId(index << 20 | 5, mark << 32 | 77))
 
 
@@ -237,7 +237,7 @@ def test_the_index_of_an_id_is_compared_to_the_last_applied_one(
 def test_a_node_is_told_how_many_sessions_there_may_be() -> None:
     """By its settings."""
     settings = Settings("node1", 1, Path("x"), max_sessions=7)
-    assert Limits.of(settings).max_sessions == 7
+    assert Limits.from_settings(settings).max_sessions == 7
     assert Limits().max_sessions == 10_000
 
 
@@ -347,4 +347,4 @@ def test_other_paths_are_no_route(client: TestClient, path: str) -> None:
 def test_an_id_reads_as_it_was_written() -> None:
     """Leading zeros included."""
     for session in (SessionId(0, 0), SessionId(1 << 20, 5), SessionId(2**64 - 1, 2**64 - 1)):
-        assert parse_id(str(session).encode()) == session
+        assert parse_session_id(str(session).encode()) == session

@@ -15,7 +15,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from tests.api.serving import Client, Server, say_no_more, serving
-from tests.debian import wanted
+from tests.debian import require_packages
 from tests.security.folders import made_in
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ def test_what_was_broken_before_and_other_old_ways_are_refused(
 
 def test_a_scanner_finds_nothing_to_complain_about(server: Server) -> None:
     """It tries all versions, ciphers and groups, and what was broken before."""
-    scanner = wanted("bookworm", "sslscan") / "usr/bin/sslscan"
+    scanner = require_packages("bookworm", "sslscan") / "usr/bin/sslscan"
     report = subprocess.run(
         [scanner, "--xml=-", f"127.0.0.1:{server.port}"],
         capture_output=True, check=True, timeout=60,

@@ -9,7 +9,7 @@ import pytest
 from falcon.testing import TestClient
 
 from anchor.api.app import create_app
-from anchor.fsm import MOST_KEYS
+from anchor.fsm import MAX_SCANNED_KEYS
 from tests.api.fakes import FakeStore
 
 if TYPE_CHECKING:
@@ -172,16 +172,16 @@ def test_a_prefix_is_deleted_as_much_at_a_time_as_one_command_may(
     client: TestClient, store: FakeStore
 ) -> None:
     """A revision each time; ``next`` says that there is more."""
-    lines = "".join(f'{{"key": "old/{i:05}", "value": ""}}\n' for i in range(MOST_KEYS + 1))
+    lines = "".join(f'{{"key": "old/{i:05}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
     headers = {"Content-Type": "application/x-ndjson"}
     assert client.simulate_post("/kv", body=lines, headers=headers).status_code == 200
     client.simulate_put("/kv/older", body=b"v")
     revision = store.revision
     first = client.simulate_delete("/kv", query_string="prefix=old/").json
     assert first == {
-        "deleted": MOST_KEYS,
+        "deleted": MAX_SCANNED_KEYS,
         "revision": revision + 1,
-        "next": f"old/{MOST_KEYS:05}",
+        "next": f"old/{MAX_SCANNED_KEYS:05}",
         "next_encoding": "utf-8",
     }
     second = client.simulate_delete("/kv", query_string="prefix=old/").json
@@ -205,12 +205,12 @@ def test_a_transaction_that_would_do_too_much_does_nothing(
     client: TestClient, store: FakeStore
 ) -> None:
     """No command may hold an election up."""
-    lines = "".join(f'{{"key": "{i}", "value": ""}}\n' for i in range(MOST_KEYS + 1))
+    lines = "".join(f'{{"key": "{i}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
     client.simulate_post("/kv", body=lines, headers={"Content-Type": "application/x-ndjson"})
     then = [{"delete": str(digit), "prefix": True} for digit in range(10)]
     answer = transact(client, then=then)
     assert (answer.status_code, answer.json["code"]) == (400, "transaction_too_large")
-    assert len(store.values) == MOST_KEYS + 1
+    assert len(store.values) == MAX_SCANNED_KEYS + 1
 
 
 @pytest.mark.parametrize(

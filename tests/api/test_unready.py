@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.net.permissive_warnings import AGAIN_SECONDS, Unready
-from anchor.security.access_policy import NOBODY, Policy, current
+from anchor.api.net.permissive_warnings import REPEAT_SECONDS, PermissiveModeWarner
+from anchor.security.access_policy import NO_CALLER, Policy, current_caller
 from tests.api.callers import Door
 
 if TYPE_CHECKING:
@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 def test_each_place_is_named_now_and_then(caplog: pytest.LogCaptureFixture) -> None:
     """Not for each request that comes from there."""
     now = 5.0
-    unready = Unready("brings no token", lambda: now)
-    for now in (5.0, 6.0, 5.0 + AGAIN_SECONDS):  # noqa: B007 - the clock reads it
+    unready = PermissiveModeWarner("brings no token", lambda: now)
+    for now in (5.0, 6.0, 5.0 + REPEAT_SECONDS):  # noqa: B007 - the clock reads it
         for place in ("10.0.0.1", "10.0.0.2"):
-            unready.note(place)
+            unready.warn(place)
     said = [record.getMessage().partition(" yet")[0] for record in caplog.records]
     assert said == ["10.0.0.1 brings no token", "10.0.0.2 brings no token"] * 2
 
@@ -32,5 +32,5 @@ def test_who_brings_no_token_is_named_while_that_is_allowed(
         door.ask(user, "GET", path)
     assert "token yet" not in caplog.text
     door.ask(None, "GET", "/kv/app/k")
-    current.set(NOBODY)
+    current_caller.set(NO_CALLER)
     assert "brings no token yet" in caplog.text

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.api.auth.user_admin import Introduction
-from anchor.security.access_policy import NOBODY, Policy, current
-from anchor.security.users import OPEN, USER, hash_of_token
+from anchor.api.auth.user_admin import AccessReconciler
+from anchor.security.access_policy import NO_CALLER, Policy, current_caller
+from anchor.security.users import OPEN, USER, hash_token
 from tests.api.callers import Door
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def door() -> Iterator[Door]:
     """Give one that knows some users."""
     yield Door()
-    current.set(NOBODY)
+    current_caller.set(NO_CALLER)
 
 
 def ask(door: Door, method: str, path: str, content: object = None) -> Result:
@@ -96,7 +96,7 @@ def test_an_administrator_who_is_removed_meanwhile_changes_nothing_more(
 
     monkeypatch.setattr(door.store, "write", be_second)
     assert door.ask("admin", "POST", "/users/me/tokens", '{"admin":true}').status_code == 401
-    assert "me" not in door.registrar.gate.accounts.users
+    assert "me" not in door.registrar.access.accounts.users
 
 
 def test_the_last_administrator_stays(door: Door) -> None:
@@ -131,46 +131,46 @@ def test_what_makes_no_sense_is_named(door: Door, path: str, content: object, de
     assert (answer.status_code, detail in answer.json["detail"]) == (400, True), answer.text
 
 
-def introduce(door: Door, policy: Policy, token: bytes = b"") -> Introduction:
+def introduce(door: Door, policy: Policy, token: bytes = b"") -> AccessReconciler:
     """Give what a node says of itself with this policy, and this token in its folder."""
     members = {"members": [{"id": "node1"}, {"id": "node2"}]}
     door.store.members = lambda: members  # type: ignore[method-assign]
-    door.judge.gate.policy = policy
-    return Introduction(
-        door.store, door.registrar, lambda: hash_of_token(token) if token else token
+    door.judge.access.policy = policy
+    return AccessReconciler(
+        door.store, door.registrar, lambda: hash_token(token) if token else token
     )
 
 
 def test_the_token_of_a_nodes_folder_makes_an_administrator_once(door: Door) -> None:
     """One that was taken back does not come again; a new one is the way back in."""
     introduction = introduce(door, Policy(), b"first")
-    introduction.look()
+    introduction.poll()
     assert door.ask("first", "GET", "/users").status_code == 200
     ids = [each["id"] for each in ask(door, "GET", "/users/admin").json["tokens"]]
     assert ask(door, "DELETE", f"/tokens/{ids[-1]}").status_code == 200
-    introduction.look()
+    introduction.poll()
     assert door.ask("first", "GET", "/users").status_code == 401
-    introduce(door, Policy(), b"second").look()
+    introduce(door, Policy(), b"second").poll()
     assert door.ask("second", "GET", "/users").status_code == 200
 
 
 def test_a_cluster_without_an_administrator_says_what_to_do(door: Door) -> None:
     """Once: its certificates came from elsewhere, and nobody has made a token."""
     introduction = introduce(door, Policy())
-    introduction.look()
+    introduction.poll()
     door.set_access(USER + b"admin", b"")
     for _ in range(4):  # another node may be about to enter one
-        introduction.look()
+        introduction.poll()
     assert not door.store.events.after(0)
     for _ in range(4):
-        introduction.look()
+        introduction.poll()
     (said,) = [event.message for event in door.store.events.after(0)]
     assert "anchor.pyz secure admin DIR" in said
 
 
 def test_who_is_faster_than_the_next_look_is_let_in(door: Door) -> None:
     """The administrator, with the token of the node's folder; and is not told that it is wrong."""
-    door.judge.meet = introduce(door, Policy(), b"first").meet
+    door.judge.on_unknown_token = introduce(door, Policy(), b"first").register_if_admin
     assert door.ask("other", "GET", "/users").status_code == 401
     door.store.speaks_history = False
     door.store.machine.revision = 0
@@ -182,15 +182,15 @@ def test_who_is_faster_than_the_next_look_is_let_in(door: Door) -> None:
 
 def test_a_cluster_is_open_until_its_last_member_runs_without_that(door: Door) -> None:
     """Members say so themselves; of one that is gone the others do."""
-    gate = door.judge.gate
-    introduce(door, Policy(is_permissive=True)).look()
-    assert gate.accounts.open_nodes == {"node1"}
+    gate = door.judge.access
+    introduce(door, Policy(is_permissive=True)).poll()
+    assert gate.accounts.permissive_nodes == {"node1"}
     introduction = introduce(door, Policy())
-    introduction.look()
-    assert not gate.accounts.open_nodes
+    introduction.poll()
+    assert not gate.accounts.permissive_nodes
     door.set_access(OPEN + b"gone", b"{}")
-    introduction.look()
-    assert not gate.accounts.open_nodes
+    introduction.poll()
+    assert not gate.accounts.permissive_nodes
     said = [event.message for event in door.store.events.after(0) if event.kind == "node"]
     assert said == [
         "whoever brings no token may do everything, on every node: node1 runs permissive",

@@ -15,14 +15,14 @@ from gevent import socket as green
 
 from anchor.api.app import create_app
 from anchor.api.kv import watch as watching
-from anchor.api.kv.watch import Watch, Watcher
+from anchor.api.kv.watch import HttpWatcher, WatchResource
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.api.limits import Limits
 from anchor.api.net.connections import Connection, Connections
-from anchor.api.net.watch_limit import Places
+from anchor.api.net.watch_limit import WatchLimit
 from anchor.fsm import KEY_PREFIX, encode_put
 from anchor.node.watch import unsynced
-from anchor.node.watch.fan_out import Scope
+from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NoLeader
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
@@ -128,13 +128,13 @@ def test_a_revision_that_is_not_there_yet_is_waited_for(server: Server) -> None:
 
 @contextmanager
 def followed(
-    store: FakeStore, since: int, form: ChangeFormat, owner: Watch | None = None
+    store: FakeStore, since: int, form: ChangeFormat, owner: WatchResource | None = None
 ) -> Iterator[BufferedReader]:
     """Follow the key ``a`` in this process; give what is told."""
     ours, theirs = green.socketpair()
     limits = Limits()
-    owner = owner or Watch(store, limits, Places(9))
-    watcher = Watcher(owner, store, Scope(KEY_PREFIX + b"a"), form, since)
+    owner = owner or WatchResource(store, limits, WatchLimit(9))
+    watcher = HttpWatcher(owner, store, WatchScope(KEY_PREFIX + b"a"), form, since)
 
     def serve() -> None:
         with ours, suppress(OSError):  # as for any connection
@@ -203,10 +203,10 @@ def test_who_reads_slowly_gets_all_and_holds_nobody_up(server: Server) -> None:
 
 def test_what_many_slow_readers_lack_is_made_again(monkeypatch: pytest.MonkeyPatch) -> None:
     """There is room here for what one of them lacks; and all get the same, told or read."""
-    monkeypatch.setattr(unsynced, "KEPT_BYTES", 1)
+    monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     store = FakeStore()
     since = write(store, b"a")
-    owner = Watch(store, Limits(), Places(9))
+    owner = WatchResource(store, Limits(), WatchLimit(9))
     with ExitStack() as following:
         forms = [ChangeFormat(previous, chunked=False) for previous in (False, True)]
         readers = [
@@ -233,11 +233,11 @@ def test_who_is_cut_off_from_the_past_in_a_line_is_told_no_more(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """It comes back, and hears then that the rest is forgotten."""
-    monkeypatch.setattr(unsynced, "KEPT_BYTES", 1)
+    monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     store = FakeStore()
     write(store, b"a", b"x" * 2_000_000)
     slow, other = ChangeFormat(chunked=False), ChangeFormat(previous=True, chunked=False)
-    owner = Watch(store, Limits(), Places(9))
+    owner = WatchResource(store, Limits(), WatchLimit(9))
     with followed(store, 1, slow, owner) as told, followed(store, 1, other, owner) as more:
         assert told.read(1) == more.read(1) == b"{"  # the other has taken the room
         monkeypatch.setattr(store.watches, "changes_after", Mock(side_effect=Compacted(9)))
@@ -279,7 +279,7 @@ def test_a_stopping_node_says_so() -> None:
 def test_a_browser_is_told_to_come_back_where_nobody_leads() -> None:
     """Anything but 200 would be the end for it; and the answer says what any answer says."""
     store = FakeStore()
-    store.watches.end(NoLeader("no leader is known here"))
+    store.watches.cancel_all(NoLeader("no leader is known here"))
     client = TestClient(create_app(store))
     answer = client.simulate_get("/watch", headers={"Accept": "text/event-stream"})
     assert answer.status_code == 200

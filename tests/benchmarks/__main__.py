@@ -33,7 +33,7 @@ from tests.benchmarks import moments
 from tests.benchmarks.cases import cases_of, without_etcd
 from tests.benchmarks.chart import draw
 from tests.benchmarks.distance import links
-from tests.benchmarks.measuring import measure, measure_open, resident_mebibytes
+from tests.benchmarks.measuring import measure, measure_established, resident_mebibytes
 from tests.benchmarks.report import ETCD, PLAIN, Report
 from tests.benchmarks.stores import Anchor, Etcd, Store
 from tests.benchmarks.tracing import trace
@@ -44,12 +44,12 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from tests.benchmarks.cases import Case
-    from tests.benchmarks.measuring import Measured
+    from tests.benchmarks.measuring import Measurement
 
-MORE_RUNS = 4  # multiplies the run count while the comparison with a limit is inconclusive
+MAX_RUNS_FACTOR = 4  # multiplies the run count while the comparison with a limit is inconclusive
 # With --against, restart the clusters regularly: two clusters of the same code differ by several
 # percent for as long as they run.
-RUNS_A_LIFE = 5
+RUNS_PER_RESTART = 5
 
 
 def main() -> int:
@@ -67,21 +67,21 @@ def main() -> int:
         stores = stores_of(arguments, directory)
         try:
             for store in stores if arguments.distance else ():
-                store.place_apart(arguments.distance, link_to)
+                store.add_latency(arguments.distance, link_to)
             for store in stores:
                 store.start()
             compare(stores, arguments, report)
         finally:
             for store in stores:
                 store.stop()
-    report.say_goals()
+    report.print_goals()
     if arguments.json:
         arguments.json.write_text(json.dumps(report.as_json(), indent=1) + "\n")
     if arguments.chart:
         arguments.chart.write_text(draw(report))
-    dearer = [] if arguments.limit is None else report.dearer(arguments.limit)
-    print("".join(f"OVER THE LIMIT: {what}\n" for what in dearer), end="")
-    return 1 if dearer else 0
+    regressions = [] if arguments.limit is None else report.regressions(arguments.limit)
+    print("".join(f"OVER THE LIMIT: {what}\n" for what in regressions), end="")
+    return 1 if regressions else 0
 
 
 def parse() -> argparse.Namespace:
@@ -103,8 +103,8 @@ def parse() -> argparse.Namespace:
     parser.add_argument("--json", type=Path, help="write all results to this file")
     parser.add_argument("--chart", type=Path, help="draw the ratios into this SVG file")
     arguments = parser.parse_args()
-    usual = "apart" if arguments.distance else "goals"
-    arguments.cases = arguments.cases or ("encrypted" if arguments.encrypted else usual)
+    default_cases = "apart" if arguments.distance else "goals"
+    arguments.cases = arguments.cases or ("encrypted" if arguments.encrypted else default_cases)
     runs, seconds = (25, 1) if arguments.against else (5, 3)
     if arguments.distance:
         runs, seconds = 1, 10  # latency hardly varies between runs
@@ -132,7 +132,7 @@ def stores_of(arguments: argparse.Namespace, directory: Path) -> list[Store]:
     """Return anchor and the store to compare it with, if there is one."""
     stores: list[Store] = [Anchor(directory / "anchor")]
     if arguments.encrypted:
-        stores = [Anchor(directory / "anchor").encrypt(directory / "certificates")]
+        stores = [Anchor(directory / "anchor").enable_tls(directory / "certificates")]
         stores.append(Anchor(directory / PLAIN, PLAIN))
         return stores
     if arguments.against:
@@ -159,41 +159,41 @@ def compare(stores: Sequence[Store], arguments: argparse.Namespace, report: Repo
     for store in stores if cases else ():
         store.load(0, max(case.keys for case in cases))
     for case in cases:
-        for run in range(MORE_RUNS * arguments.runs):
-            if run >= arguments.runs and not is_open(report, case, arguments.limit):
+        for run in range(MAX_RUNS_FACTOR * arguments.runs):
+            if run >= arguments.runs and not is_inconclusive(report, case, arguments.limit):
                 break
-            if arguments.against and run % RUNS_A_LIFE == 0:
+            if arguments.against and run % RUNS_PER_RESTART == 0:
                 for store in stores:
                     store.stop()
-                    store.start_again()
+                    store.restart_stopped()
                     measure(store, case, arguments.seconds)  # warm the caches
             for store in stores if run % 2 else stores[::-1]:
-                report.measured(case, store.name, run_once(store, stores, case, arguments))
-        report.say_case(case)
+                report.add_run(case, store.name, run_once(store, stores, case, arguments))
+        report.print_case(case)
     if arguments.moments:
-        measure_moments(stores, arguments.runs, report)
-    report.say_moments()
+        measure_lifecycle(stores, arguments.runs, report)
+    report.print_lifecycle()
 
 
 def run_once(
     store: Store, stores: Sequence[Store], case: Case, arguments: argparse.Namespace
-) -> Measured:
+) -> Measurement:
     """Run a case on one store. With ``--encrypted``, stop the other and exclude handshakes."""
     if not arguments.encrypted:
         return measure(store, case, arguments.seconds)
     for each in stores:
         each.stop()
-    store.start_again()
+    store.restart_stopped()
     measure(store, case, arguments.seconds)  # warm the caches
-    return measure_open(store, case, arguments.seconds)
+    return measure_established(store, case, arguments.seconds)
 
 
-def is_open(report: Report, case: Case, limit: float | None) -> bool:
+def is_inconclusive(report: Report, case: Case, limit: float | None) -> bool:
     """Return whether a limit is set and more runs are needed to decide it."""
-    return limit is not None and report.is_open(case, limit)
+    return limit is not None and report.is_inconclusive(case, limit)
 
 
-def measure_moments(stores: Sequence[Store], runs: int, report: Report) -> None:
+def measure_lifecycle(stores: Sequence[Store], runs: int, report: Report) -> None:
     """Measure idle CPU, failover time, and loading and restarting with a million keys."""
     for store in stores:
         report.add("idle CPU (% of a core)", store.name, moments.idle_percent(store))
@@ -202,8 +202,8 @@ def measure_moments(stores: Sequence[Store], runs: int, report: Report) -> None:
             seconds = moments.failover_seconds(store)
             report.add("first write after kill -9 of the leader (s)", store.name, seconds)
     for store in stores:
-        for what, figure in moments.load_many(store).items():
-            report.add(what, store.name, figure)
+        for what, value in moments.load_many(store).items():
+            report.add(what, store.name, value)
         report.add("restart with 1,000,000 keys (s)", store.name, moments.restart_seconds(store))
 
 

@@ -38,20 +38,20 @@ class Run(NamedTuple):
     cpu_microseconds_per_write: float
 
 
-class Keeping(Anchor):
+class BackupCluster(Anchor):
     """A cluster in which ``node1`` makes backups whenever the backup directory exists."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
-        self._folder = directory / "backups"
+        self._backup_directory = directory / "backups"
         for node in self._cluster.nodes:
-            flags = f"--backup-to={self._folder}", "--backup-every=1s", "--backup-keep=1"
+            flags = f"--backup-to={self._backup_directory}", "--backup-every=1s", "--backup-keep=1"
             node._flags += flags
-        self._maker: NodeProcess = self._cluster.nodes[0]
+        self._backup_node: NodeProcess = self._cluster.nodes[0]
 
-    def lead(self, *, by_maker: bool) -> None:
+    def transfer_leadership(self, *, by_backup_node: bool) -> None:
         """Transfer leadership to the node that makes the backups, or to another node."""
-        wanted = self._cluster.nodes[0 if by_maker else 1]
+        wanted = self._cluster.nodes[0 if by_backup_node else 1]
 
         def leads() -> bool:
             leader = self._cluster.leader()
@@ -61,31 +61,31 @@ class Keeping(Anchor):
 
         eventually(f"{wanted.node_id} leads", leads)
 
-    def begin(self) -> None:
+    def start_backups(self) -> None:
         """Enable backups and wait until one is being written."""
-        self._folder.mkdir()
-        eventually("a backup is written", lambda: any(self._folder.glob(".*.part")), 120)
+        self._backup_directory.mkdir()
+        eventually("a backup is written", lambda: any(self._backup_directory.glob(".*.part")), 120)
 
-    def end(self) -> None:
+    def stop_backups(self) -> None:
         """Disable backups and wait until none is running."""
-        self._folder.rename(self._folder.with_name("away"))
-        for file in self._folder.with_name("away").iterdir():
+        self._backup_directory.rename(self._backup_directory.with_name("away"))
+        for file in self._backup_directory.with_name("away").iterdir():
             file.unlink()
-        self._folder.with_name("away").rmdir()
-        for maker in self._makers():  # do not wait for it to finish
+        self._backup_directory.with_name("away").rmdir()
+        for maker in self._backup_processes():  # do not wait for it to finish
             with suppress(ProcessLookupError):
                 os.kill(maker, signal.SIGTERM)
-        eventually("none is under way", lambda: not self._makers())
+        eventually("none is under way", lambda: not self._backup_processes())
 
     def settle(self) -> None:
         """Wait until the nodes have finished their background work."""
 
-        def rests() -> bool:
+        def is_idle() -> bool:
             before = self._own_cpu_seconds()
             time.sleep(0.5)
             return self._own_cpu_seconds() - before < 0.1
 
-        eventually("the nodes are done with what was written", rests, 120)
+        eventually("the nodes are done with what was written", is_idle, 120)
 
     def run(self, case: Case, seconds: int) -> Run:
         """Run the write load."""
@@ -100,10 +100,10 @@ class Keeping(Anchor):
             cpu_seconds(worker) - sum(map(cpu_seconds, children_of(worker))) for worker in workers
         )
 
-    def _makers(self) -> list[int]:
+    def _backup_processes(self) -> list[int]:
         """Return the PIDs of running backup processes."""
-        assert self._maker.process is not None
-        node, *_ = children_of(self._maker.process.pid)
+        assert self._backup_node.process is not None
+        node, *_ = children_of(self._backup_node.process.pid)
         return children_of(node)
 
 
@@ -115,38 +115,38 @@ def main() -> int:
     parser.add_argument("--keys", type=int, default=MANY_KEYS)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
-        store = Keeping(Path(name))
+        store = BackupCluster(Path(name))
         try:
             store.start()
             store.load(0, arguments.keys)
             case = Case("write", 64, keys=arguments.keys)
             measure(store, case, WARM_SECONDS)
-            for by_maker in (False, True):
-                store.lead(by_maker=by_maker)
-                compare(store, case, arguments, "the leader" if by_maker else "a follower")
+            for by_backup_node in (False, True):
+                store.transfer_leadership(by_backup_node=by_backup_node)
+                compare(store, case, arguments, "the leader" if by_backup_node else "a follower")
         finally:
             store.stop()
     return 0
 
 
-def compare(store: Keeping, case: Case, arguments: argparse.Namespace, maker: str) -> None:
+def compare(store: BackupCluster, case: Case, arguments: argparse.Namespace, maker: str) -> None:
     """Alternate runs with and without backups, and print the medians."""
     pairs = []
     for number in range(arguments.runs):
         runs = {}
-        for is_beside in (True, False) if number % 2 else (False, True):
+        for with_backup in (True, False) if number % 2 else (False, True):
             store.settle()
-            if is_beside:
-                store.begin()
-            runs[is_beside] = store.run(case, arguments.seconds)
-            if is_beside:
-                store.end()
+            if with_backup:
+                store.start_backups()
+            runs[with_backup] = store.run(case, arguments.seconds)
+            if with_backup:
+                store.stop_backups()
         pairs.append((runs[False], runs[True]))
     print(f"{case}; without a backup, and while {maker} makes one:")
-    for place, what in enumerate(Run._fields):
-        figures = [(without[place], beside[place]) for without, beside in pairs]
-        first, second = (median(each) for each in zip(*figures, strict=True))
-        ratio = median(beside / without for without, beside in figures)
+    for position, what in enumerate(Run._fields):
+        values = [(without[position], during[position]) for without, during in pairs]
+        first, second = (median(each) for each in zip(*values, strict=True))
+        ratio = median(during / without for without, during in values)
         print(f"  {what}: {first:.0f} and {second:.0f}, ratio {ratio:.3f}", flush=True)
 
 

@@ -85,32 +85,32 @@ def fill(port: int) -> None:
 @contextmanager
 def writing(port: int) -> Iterator[list[float]]:
     """Write in the background during the block, and yield the list of latencies in ms."""
-    took_ms: list[float] = []
-    over = threading.Event()
+    latencies_ms: list[float] = []
+    stopped = threading.Event()
 
     def write() -> None:
         with Client(f"127.0.0.1:{port}", timeout=60, sessions=False) as client:
             client.put("probe", "v")
-            while not took_ms or not over.wait(PAUSE_SECONDS):
+            while not latencies_ms or not stopped.wait(PAUSE_SECONDS):
                 began = time.perf_counter()
                 client.put("probe", "v")
-                took_ms.append(1000 * (time.perf_counter() - began))
+                latencies_ms.append(1000 * (time.perf_counter() - began))
 
     writer = threading.Thread(target=write)
     writer.start()
     try:
-        yield took_ms
+        yield latencies_ms
     finally:
-        over.set()
+        stopped.set()
         writer.join()
 
 
 def measure(port: int, job: Callable[[int], None]) -> tuple[float, list[float]]:
     """Run a job during the writes, and return its duration and the write latencies."""
-    with writing(port) as took_ms:
+    with writing(port) as latencies_ms:
         began = time.perf_counter()
         job(port)
-        return time.perf_counter() - began, took_ms
+        return time.perf_counter() - began, latencies_ms
 
 
 def main() -> int:
@@ -131,10 +131,10 @@ def main() -> int:
                 print(f"{version}: filled", flush=True)
             for job in JOBS:
                 for version, cluster in versions.items():
-                    seconds, took_ms = measure(cluster.nodes[0].http_port, job)
+                    seconds, latencies_ms = measure(cluster.nodes[0].http_port, job)
                     print(
                         f"{job.name:42} {version:6} {seconds:6.2f} s; a write "
-                        f"waits {statistics.median(took_ms):6.1f} ms, {max(took_ms):6.1f} at most",
+                        f"waits {statistics.median(latencies_ms):6.1f} ms, {max(latencies_ms):6.1f} at most",
                         flush=True,
                     )
         finally:

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 SMALL_BYTES, LARGE_BYTES = 18, 1024
 CLIENTS = (1, 16, 64, 256)
-PLACES = ("leader", "follower", "spread")
+TARGETS = ("leader", "follower", "spread")
 KEYS = 100_000
 
 
@@ -26,9 +26,9 @@ _KINDS = {
 }
 ETCD_KINDS = frozenset({"put", "range", "grant", "watch"})
 """Workloads that the same gRPC client runs on both stores."""
-OWN_KINDS = {"write-or-put": ("write", "put"), "read-or-range": ("read", "range")}
+NATIVE_KINDS = {"write-or-put": ("write", "put"), "read-or-range": ("read", "range")}
 """Workloads over each store's native protocol: HTTP for anchor, the Go client for etcd."""
-_PLACES = {"leader": "", "follower": " on a follower", "spread": " on all nodes"}
+_TARGET_NAMES = {"leader": "", "follower": " on a follower", "spread": " on all nodes"}
 
 
 class Case(NamedTuple):
@@ -40,14 +40,14 @@ class Case(NamedTuple):
 
     kind: str
     clients: int
-    place: str = "leader"
+    target: str = "leader"
     value_bytes: int = SMALL_BYTES
     keys: int = KEYS
     pause_ms: int = 0  # mean pause after each response; makes the clients independent
 
-    def asked_of(self, *, etcd: bool) -> Case:
+    def for_store(self, *, etcd: bool) -> Case:
         """Return the concrete case to run on anchor or on etcd."""
-        kinds = OWN_KINDS.get(self.kind)
+        kinds = NATIVE_KINDS.get(self.kind)
         return self if kinds is None else self._replace(kind=kinds[etcd])
 
     @property
@@ -60,14 +60,14 @@ class Case(NamedTuple):
         size += f" to {self.keys} keys" if self.keys != KEYS else ""
         independent = "independent " if self.pause_ms else ""
         clients = "1 client" if self.clients == 1 else f"{self.clients} {independent}clients"
-        return f"{_KINDS[self.kind]}{size}, {clients}{_PLACES[self.place]}"
+        return f"{_KINDS[self.kind]}{size}, {clients}{_TARGET_NAMES[self.target]}"
 
 
 class Goal(NamedTuple):
     """A target ratio: a minimum for a rate, a maximum for any other metric."""
 
     case: Case
-    figure: str  # rate, p50_ms, p99_ms or cpu_seconds
+    metric: str  # rate, p50_ms, p99_ms or cpu_seconds
     ratio: float
 
 
@@ -95,27 +95,27 @@ ETCD_GOALS = (
     Goal(Case("range", 256), "rate", 1.0),
 )
 
-ENCRYPTED_GOALS = (
+TLS_GOALS = (
     Goal(Case("lease", 64), "rate", 0.85),
     Goal(Case("lease", 64), "cpu_seconds", 1 / 0.85),
 )
 """Relative to a cluster without TLS and authorization."""
 
-APART = tuple(
-    Case(kind, clients, place, keys=1000, pause_ms=300)
+WAN_CASES = tuple(
+    Case(kind, clients, target, keys=1000, pause_ms=300)
     for kind in ("write", "read")
-    for place in ("leader", "follower")
+    for target in ("leader", "follower")
     for clients in (1, 16, 64)
 )
 
-APART_GOALS = tuple(Goal(case, "p50_ms", 1.05) for case in APART)
+WAN_GOALS = tuple(Goal(case, "p50_ms", 1.05) for case in WAN_CASES)
 """For members with a long round-trip time between them."""
 
 ALL = tuple(
     [
-        Case(kind, clients, place)
+        Case(kind, clients, target)
         for kind in ("write", "read", "lease", "stale", "mixed")
-        for place in PLACES
+        for target in TARGETS
         for clients in CLIENTS
     ]
     + [
@@ -133,13 +133,13 @@ def cases_of(name: str) -> tuple[Case, ...]:
 
 def without_etcd(cases: tuple[Case, ...]) -> tuple[Case, ...]:
     """Return anchor's side of the cases, without those that differ only for etcd."""
-    return tuple(dict.fromkeys(case.asked_of(etcd=False) for case in cases))
+    return tuple(dict.fromkeys(case.for_store(etcd=False) for case in cases))
 
 
 def _case(name: str) -> Case:
     kind, clients, *others = name.split(":")
-    place, *sizes = others or ["leader"]
-    return Case(kind, int(clients), place, *map(int, sizes))
+    target, *sizes = others or ["leader"]
+    return Case(kind, int(clients), target, *map(int, sizes))
 
 
 _NAMED = {
@@ -147,6 +147,6 @@ _NAMED = {
     "goals": tuple(dict.fromkeys(goal.case for goal in GOALS)),
     "all": ALL,
     "etcd-api": (*(goal.case for goal in ETCD_GOALS), Case("watch", 16), Case("grant", 64)),
-    "apart": APART,
-    "encrypted": tuple(dict.fromkeys(goal.case for goal in ENCRYPTED_GOALS)),
+    "apart": WAN_CASES,
+    "encrypted": tuple(dict.fromkeys(goal.case for goal in TLS_GOALS)),
 }

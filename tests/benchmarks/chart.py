@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import median
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.cases import ETCD_KINDS, OWN_KINDS
+from tests.benchmarks.cases import ETCD_KINDS, NATIVE_KINDS
 
 if TYPE_CHECKING:
     from tests.benchmarks.report import Report
@@ -25,9 +25,9 @@ def draw(report: Report) -> str:
     ratios = {case: median(report.ratios(case)) for case in report.cases if report.ratios(case)}
     groups = {
         "HTTP on both (etcd's JSON gateway); etcd = 1": [
-            case for case in ratios if case.kind not in ETCD_KINDS | OWN_KINDS.keys()
+            case for case in ratios if case.kind not in ETCD_KINDS | NATIVE_KINDS.keys()
         ],
-        "anchor over HTTP, etcd over gRPC": [c for c in ratios if c.kind in OWN_KINDS],
+        "anchor over HTTP, etcd over gRPC": [c for c in ratios if c.kind in NATIVE_KINDS],
         "gRPC on both (etcd's Go client)": [case for case in ratios if case.kind in ETCD_KINDS],
     }
     scale = (_WIDTH - _LEFT - _RIGHT) / max([1.0, *ratios.values()])
@@ -38,8 +38,8 @@ def draw(report: Report) -> str:
         parts.append(f'<text class="head" x="0" y="{y + 18}">{head}</text>')
         y += _HEAD
         one, end = _LEFT + scale, y + len(cases) * (_BAR + _GAP)
-        for place, case in enumerate(cases):
-            parts.append(_bar(case.short_name, ratios[case], scale, y + place * (_BAR + _GAP)))
+        for position, case in enumerate(cases):
+            parts.append(_bar(case.short_name, ratios[case], scale, y + position * (_BAR + _GAP)))
         parts.append(f'<line class="one" x1="{one:.0f}" x2="{one:.0f}" y1="{y - 8}" y2="{end}"/>')
         y = end + _GAP
     size = f'viewBox="0 0 {_WIDTH} {y}" role="img"'

@@ -39,12 +39,12 @@ class Setup(NamedTuple):
     workers: int
 
 
-class Served(NamedTuple):
+class Throughput(NamedTuple):
     """Requests per second, and CPU µs per request in the main process and in the frontends."""
 
     rate: float
-    own_us: float
-    others_us: float
+    main_us: float
+    frontend_us: float
 
 
 @contextmanager
@@ -58,32 +58,32 @@ def on_cores(count: int) -> Iterator[None]:
         os.sched_setaffinity(0, cores)
 
 
-def measure(cluster: Cluster, script: str, clients: int, seconds: int) -> Served:
+def measure(cluster: Cluster, script: str, clients: int, seconds: int) -> Throughput:
     """Run one load and return its result."""
     (node,) = cluster.nodes
     assert node.process is not None
-    own, *fronts = children_of(node.process.pid)
-    before = [cpu_seconds(own), sum(map(cpu_seconds, fronts))]
+    main_process, *frontends = children_of(node.process.pid)
+    before = [cpu_seconds(main_process), sum(map(cpu_seconds, frontends))]
     url = f"http://127.0.0.1:{node.http_port}"
-    figures = run_wrk(url, f"request = function() {script} end", 1, clients, seconds)
-    after = [cpu_seconds(own), sum(map(cpu_seconds, fronts))]
-    assert not figures.errors
+    results = run_wrk(url, f"request = function() {script} end", 1, clients, seconds)
+    after = [cpu_seconds(main_process), sum(map(cpu_seconds, frontends))]
+    assert not results.errors
     spent = [
-        1e6 * (late - early) / figures.requests for early, late in zip(before, after, strict=True)
+        1e6 * (late - early) / results.requests for early, late in zip(before, after, strict=True)
     ]
-    return Served(figures.rate, *spent)
+    return Throughput(results.rate, *spent)
 
 
 def compare(
-    clusters: dict[Setup, Cluster], script: str, clients: int, asked: argparse.Namespace
-) -> list[Served]:
+    clusters: dict[Setup, Cluster], script: str, clients: int, arguments: argparse.Namespace
+) -> list[Throughput]:
     """Return the median result of each cluster."""
-    found: dict[Setup, list[Served]] = {setup: [] for setup in clusters}
-    for _ in range(asked.runs):
+    found: dict[Setup, list[Throughput]] = {setup: [] for setup in clusters}
+    for _ in range(arguments.runs):
         for setup, cluster in clusters.items():
             with on_cores(setup.cores):
-                found[setup].append(measure(cluster, script, clients, asked.seconds))
-    return [Served(*map(median, zip(*runs, strict=True))) for runs in found.values()]
+                found[setup].append(measure(cluster, script, clients, arguments.seconds))
+    return [Throughput(*map(median, zip(*runs, strict=True))) for runs in found.values()]
 
 
 @contextmanager
@@ -107,24 +107,24 @@ def main() -> int:
     parser.add_argument("--runs", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--json", type=Path, help="write the medians to this file")
-    asked = parser.parse_args()
-    setups = Setup(1, 0), Setup(2, 0), Setup(2, asked.workers)
-    figures = {}
+    arguments = parser.parse_args()
+    setups = Setup(1, 0), Setup(2, 0), Setup(2, arguments.workers)
+    results = {}
     with ExitStack() as stack:
         clusters = {setup: stack.enter_context(running(setup)) for setup in setups}
         for kind, script in _SCRIPTS.items():
-            for clients in asked.clients:
+            for clients in arguments.clients:
                 case = f"{kind}, {clients} clients"
-                figures[case] = compare(clusters, script, clients, asked)
-                for (cores, workers), served in zip(clusters, figures[case], strict=True):
+                results[case] = compare(clusters, script, clients, arguments)
+                for (cores, workers), served in zip(clusters, results[case], strict=True):
                     print(
                         f"{case}, cores {cores}, --workers {workers}: {served.rate:,.0f}/s; "
-                        f"{served.own_us:.1f} µs in the main process, "
-                        f"{served.others_us:.1f} µs in the frontends",
+                        f"{served.main_us:.1f} µs in the main process, "
+                        f"{served.frontend_us:.1f} µs in the frontends",
                         flush=True,
                     )
-    if asked.json:
-        asked.json.write_text(json.dumps(figures) + "\n")
+    if arguments.json:
+        arguments.json.write_text(json.dumps(results) + "\n")
     return 0
 
 

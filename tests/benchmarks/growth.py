@@ -22,7 +22,7 @@ from statistics import median
 from typing import NamedTuple
 
 from tests.benchmarks.cases import Case
-from tests.benchmarks.measuring import measure, measure_open, resident_mebibytes
+from tests.benchmarks.measuring import measure, measure_established, resident_mebibytes
 from tests.benchmarks.moments import restart_seconds
 from tests.benchmarks.report import OURS, Report
 from tests.benchmarks.stores import Anchor
@@ -33,8 +33,8 @@ from tests.cluster.processes import eventually
 KINDS = ("write", "read", "lease")
 CLIENTS = 64
 WARM_SECONDS = 5  # minimum
-LOADED_AT_ONCE = 250_000  # keys
-FEWEST = "baseline"
+LOAD_BATCH_KEYS = 250_000  # keys
+BASELINE = "baseline"
 
 
 class Row(NamedTuple):
@@ -51,9 +51,9 @@ class Row(NamedTuple):
         return Case(kind, CLIENTS, value_bytes=self.value_bytes, keys=self.keys)
 
 
-FIRST = Row("10,000 keys (baseline)")
+BASELINE_ROW = Row("10,000 keys (baseline)")
 ROWS = {
-    "10k": FIRST,
+    "10k": BASELINE_ROW,
     "1m": Row("1 million keys", 1_000_000),
     "10m": Row("10 million keys", 10_000_000),
     "1k-values": Row("values of 1 KiB", value_bytes=1 << 10),
@@ -75,12 +75,12 @@ def prepared(row: Row, directory: Path) -> Anchor:
         shutil.rmtree(directory, ignore_errors=True)
     store = Anchor(directory, ports=ports)
     if row.is_encrypted:
-        store.encrypt(directory / "certificates")
+        store.enable_tls(directory / "certificates")
     try:
         if loaded < row.keys:
             store.start()
-        for first in range(loaded, row.keys, LOADED_AT_ONCE):
-            count = min(LOADED_AT_ONCE, row.keys - first)
+        for first in range(loaded, row.keys, LOAD_BATCH_KEYS):
+            count = min(LOAD_BATCH_KEYS, row.keys - first)
             store.load(first, count, row.value_bytes)
             file.write_text(json.dumps([first + count, store.ports()]))
     finally:
@@ -102,23 +102,25 @@ def warm(store: Anchor, row: Row) -> None:
         written += WARM_SECONDS * measure(store, row.case("write"), WARM_SECONDS).rate
 
 
-def compare(row: Row, directory: Path, asked: argparse.Namespace) -> Report:
+def compare(row: Row, directory: Path, arguments: argparse.Namespace) -> Report:
     """Measure a row against a baseline cluster."""
-    report = Report(FEWEST)
-    rows = {FEWEST: FIRST, OURS: row}
+    report = Report(BASELINE)
+    rows = {BASELINE: BASELINE_ROW, OURS: row}
     stores = {name: prepared(each, directory / name) for name, each in rows.items()}
-    run_once = measure_open if row.is_encrypted else measure  # exclude TLS handshakes
+    run_once = measure_established if row.is_encrypted else measure  # exclude TLS handshakes
     try:
         for name, store in stores.items():
-            store.start_again()
+            store.restart_stopped()
             eventually("the nodes are done with what was loaded", partial(_is_idle, store), 300)
             warm(store, rows[name])
         with watching(stores[OURS].urls(), row.watches, row.keys):
-            for run in range(asked.runs):
+            for run in range(arguments.runs):
                 for kind in KINDS:
-                    for name in (OURS, FEWEST) if run % 2 else (FEWEST, OURS):
-                        figures = run_once(stores[name], rows[name].case(kind), asked.seconds)
-                        report.measured(Case(kind, CLIENTS), name, figures)
+                    for name in (OURS, BASELINE) if run % 2 else (BASELINE, OURS):
+                        measurement = run_once(
+                            stores[name], rows[name].case(kind), arguments.seconds
+                        )
+                        report.add_run(Case(kind, CLIENTS), name, measurement)
         for name, store in stores.items():
             memory = map(resident_mebibytes, store.node_processes())
             report.add("memory per node (MiB)", name, median(memory))
@@ -138,20 +140,20 @@ def main() -> int:
     parser.add_argument("--directory", type=Path, help="where to keep what is loaded")
     parser.add_argument("--prepare", action="store_true", help="load only; needs --directory")
     parser.add_argument("--json", type=Path, help="write all results to this file")
-    asked = parser.parse_args()
+    arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
-        directory = asked.directory or Path(name)
-        if asked.prepare:
-            prepared(ROWS[asked.row], directory / OURS)
+        directory = arguments.directory or Path(name)
+        if arguments.prepare:
+            prepared(ROWS[arguments.row], directory / OURS)
             return 0
-        report = compare(ROWS[asked.row], directory, asked)
+        report = compare(ROWS[arguments.row], directory, arguments)
         shutil.rmtree(directory / OURS)
-        shutil.rmtree(directory / FEWEST)
+        shutil.rmtree(directory / BASELINE)
     for case in report.cases:
-        report.say_case(case)
-    report.say_moments()
-    if asked.json:
-        asked.json.write_text(json.dumps(report.as_json()) + "\n")
+        report.print_case(case)
+    report.print_lifecycle()
+    if arguments.json:
+        arguments.json.write_text(json.dumps(report.as_json()) + "\n")
     return 0
 
 

@@ -12,12 +12,12 @@ import time
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from tests.benchmarks.wrk import Figures
+from tests.benchmarks.wrk import LoadResult
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-_ANSWER_BYTES = 4096
+_RESPONSE_BYTES = 4096
 
 
 class Clients:
@@ -40,7 +40,7 @@ class Clients:
         for client in self._sockets:
             client.close()
 
-    def run(self, requests: Sequence[Iterator[bytes]], seconds: float) -> Figures:
+    def run(self, requests: Sequence[Iterator[bytes]], seconds: float) -> LoadResult:
         """Run the clients with one request in flight each. Every response must be a 200."""
         clients: dict[int, tuple[socket.socket, Callable[[], bytes]]] = {
             client.fileno(): (client, each.__next__)
@@ -57,8 +57,8 @@ class Clients:
         while sent:
             for handle, _ in self._poll.poll():
                 client, next_request = clients[handle]
-                answer = client.recv(_ANSWER_BYTES)
-                assert answer.startswith(b"HTTP/1.1 200"), answer
+                response = client.recv(_RESPONSE_BYTES)
+                assert response.startswith(b"HTTP/1.1 200"), response
                 now = clock()
                 latencies.append(now - sent.pop(handle))
                 if now - begin < seconds:
@@ -66,4 +66,4 @@ class Clients:
                     client.send(next_request())
         latencies.sort()
         p50, p99 = (1000 * latencies[len(latencies) * share // 100] for share in (50, 99))
-        return Figures(len(latencies), len(latencies) / (now - begin), p50, p99, 0.0)
+        return LoadResult(len(latencies), len(latencies) / (now - begin), p50, p99, 0.0)

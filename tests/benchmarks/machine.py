@@ -15,24 +15,24 @@ from tests.benchmarks.stores import Etcd
 
 def describe() -> str:
     """Return the hardware and the versions of the software involved."""
-    about = Path("/proc/cpuinfo").read_text()
-    is_systems = sys.base_prefix == "/usr"  # other builds may lack optimizations
+    cpuinfo = Path("/proc/cpuinfo").read_text()
+    is_system_python = sys.base_prefix == "/usr"  # other builds may lack optimizations
     parts = {
-        f"{len(os.sched_getaffinity(0))} cores": processor(about),
+        f"{len(os.sched_getaffinity(0))} cores": processor(cpuinfo),
         f"{os.sysconf('SC_PAGE_SIZE') * os.sysconf('SC_PHYS_PAGES') / 2**30:.0f} GiB": "of memory",
         "Linux": ".".join(platform.release().split(".")[:2]),
-        "Python": platform.python_version() + (" of the distribution" if is_systems else ""),
+        "Python": platform.python_version() + (" of the distribution" if is_system_python else ""),
         "anchor": VERSION,
         "etcd": _version(Etcd.program() or "etcd", "--version"),
         "wrk": _version("wrk", "-v"),
     }
-    said = ", ".join(f"{name} {what}" for name, what in parts.items() if what)
-    return f"{said}; a virtual machine" if "hypervisor" in about else said
+    text = ", ".join(f"{name} {what}" for name, what in parts.items() if what)
+    return f"{text}; a virtual machine" if "hypervisor" in cpuinfo else text
 
 
-def processor(about: str) -> str:
+def processor(cpuinfo: str) -> str:
     """Return the processor's name from ``/proc/cpuinfo``, without trademark signs."""
-    found = re.search(r"^model name\s*: (.*)", about, re.MULTILINE)
+    found = re.search(r"^model name\s*: (.*)", cpuinfo, re.MULTILINE)
     name = found[1] if found else platform.machine()
     plain = re.sub(r"\((?:R|TM)\)|\b(?:CPU|Processor)\b|@", " ", name, flags=re.IGNORECASE)
     return f"of {' '.join(plain.replace('GHz', ' GHz').split())}"
@@ -41,8 +41,8 @@ def processor(about: str) -> str:
 def _version(*command: str) -> str:
     """Return a program's version, or "" if it is not installed."""
     try:
-        said = subprocess.run(command, capture_output=True, text=True, check=False).stdout
+        text = subprocess.run(command, capture_output=True, text=True, check=False).stdout
     except FileNotFoundError:
         return ""
-    found = re.search(r"\d+\.\d+\.\d+", said)
+    found = re.search(r"\d+\.\d+\.\d+", text)
     return found[0] if found else ""

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from tests.benchmarks.cases import ETCD_KINDS
 from tests.benchmarks.etcd_load import run_etcd_load
 from tests.benchmarks.stores import Etcd
-from tests.benchmarks.wrk import Figures, cpu_seconds, run_wrk
+from tests.benchmarks.wrk import LoadResult, cpu_seconds, run_wrk
 from tests.cluster.processes import children_of
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ _SYNCS = ",".join(
 _OPENING_SECONDS = 2  # longer than opening all connections takes
 
 
-class Measured(NamedTuple):
+class Measurement(NamedTuple):
     """The result of a run. The last three fields are per 1,000 requests, summed over all nodes.
 
     ``rate`` is in requests per second. ``sent_kib`` is the loopback traffic, including the
@@ -55,12 +55,12 @@ class _Run(NamedTuple):
     cpu_seconds: float
     sent_bytes: float
     syncs: float | None
-    clients: list[Figures]
+    clients: list[LoadResult]
 
-    def per_second(self) -> Measured:
+    def per_second(self) -> Measurement:
         """Convert the totals to rates."""
         thousands = self.requests / 1000
-        return Measured(
+        return Measurement(
             self.requests / self.seconds,
             max(each.p50_ms for each in self.clients),
             max(each.p99_ms for each in self.clients),
@@ -71,12 +71,12 @@ class _Run(NamedTuple):
         )
 
 
-def measure(store: Store, case: Case, seconds: int) -> Measured:
+def measure(store: Store, case: Case, seconds: int) -> Measurement:
     """Run a case for the given time."""
     return _count(store, case, seconds).per_second()
 
 
-def measure_open(store: Store, case: Case, seconds: int) -> Measured:
+def measure_established(store: Store, case: Case, seconds: int) -> Measurement:
     """Run a case, excluding the cost of opening connections.
 
     wrk opens its connections when it starts. So the case runs twice, briefly and then ``seconds``
@@ -102,22 +102,22 @@ def _count(store: Store, case: Case, seconds: int) -> _Run:
     urls = {"leader": [leader], "follower": followers[:1], "spread": [leader, *followers]}
     before = _cpu_seconds(store), _loopback_bytes()
     with _counted_syncs(store) as syncs:
-        figures = _run(store, urls[case.place], case, seconds)
-    requests = sum(each.requests for each in figures)
+        results = _run(store, urls[case.target], case, seconds)
+    requests = sum(each.requests for each in results)
     assert requests, f"no response within {seconds} s: the machine is too busy"
     return _Run(
         requests,
-        requests / sum(each.rate for each in figures),
+        requests / sum(each.rate for each in results),
         _cpu_seconds(store) - before[0],
         _loopback_bytes() - before[1],
         syncs[0] if syncs else None,
-        figures,
+        results,
     )
 
 
-def _run(store: Store, urls: list[str], case: Case, seconds: int) -> list[Figures]:
+def _run(store: Store, urls: list[str], case: Case, seconds: int) -> list[LoadResult]:
     """Run the load, with the clients divided among the URLs."""
-    case = case.asked_of(etcd=isinstance(store, Etcd))
+    case = case.for_store(etcd=isinstance(store, Etcd))
     if case.kind in ETCD_KINDS:
         return [run_etcd_load(urls, case, seconds)]
     script = store.script(case.kind, case.value_bytes, case.keys)

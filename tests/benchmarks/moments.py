@@ -32,9 +32,9 @@ def failover_seconds(store: Store) -> float:
     store.kill_leader()
     killed_at = time.monotonic()
     eventually("a write is done", lambda: store.write_once(survivor))
-    passed = time.monotonic() - killed_at
-    store.start_again()
-    return passed
+    elapsed = time.monotonic() - killed_at
+    store.restart_stopped()
+    return elapsed
 
 
 def load_many(store: Store) -> dict[str, float]:
@@ -51,5 +51,5 @@ def restart_seconds(store: Store) -> float:
     store.kill_leader()
     eventually("another node leads", lambda: len(store.urls()) == 2)
     began = time.monotonic()
-    store.start_again()
+    store.restart_stopped()
     return time.monotonic() - began

@@ -23,13 +23,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from tests.benchmarks.cases import KEYS
 from tests.benchmarks.keepalive import Clients
 from tests.benchmarks.stores import VALUE, Anchor
-from tests.benchmarks.wrk import Figures, cpu_seconds
+from tests.benchmarks.wrk import LoadResult, cpu_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 KINDS = ("session", "key")  # in this order, because stored idempotency keys slow later runs
-WRITTEN_AHEAD = 400  # requests per client and second
+PREBUILT_PER_SECOND = 400  # requests per client and second
 
 _PUT = b"PUT /kv/key%%d HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: %d\r\n%%b\r\n%b" % (
     len(VALUE),
@@ -66,14 +66,14 @@ def requests_of(kind: str, session: str, seed: int) -> Iterator[bytes]:
         yield _PUT % (int(keys.random() * KEYS), fields)
 
 
-class WrittenAhead:
+class RequestBuffer:
     """Builds requests in advance, because the clients share the CPU with the nodes."""
 
     def __init__(self, requests: Iterator[bytes]) -> None:
         self._requests = requests
         self._ready: deque[bytes] = deque()
 
-    def have(self, count: int) -> None:
+    def fill(self, count: int) -> None:
         """Build requests until ``count`` are ready."""
         self._ready.extend(islice(self._requests, max(0, count - len(self._ready))))
 
@@ -84,10 +84,10 @@ class WrittenAhead:
         return self._ready.popleft() if self._ready else next(self._requests)
 
 
-class Turn(NamedTuple):
+class Round(NamedTuple):
     """One round of one kind. Unlike the rate, CPU time does not depend on other load."""
 
-    figures: Figures
+    figures: LoadResult
     cpu_seconds: float  # summed over the three nodes
 
 
@@ -100,7 +100,7 @@ class Total(NamedTuple):
     cpu_us: float  # per write
 
     @classmethod
-    def of(cls, turns: list[Turn]) -> Total:
+    def of(cls, turns: list[Round]) -> Total:
         """Sum the rounds. The latencies are the medians over the rounds."""
         figures = [turn.figures for turn in turns]
         requests = sum(each.requests for each in figures)
@@ -120,25 +120,25 @@ def measure(store: Anchor, arguments: argparse.Namespace) -> dict[str, tuple[Tot
     sessions = open_sessions(url, count)
     requests = {
         kind: [
-            WrittenAhead(requests_of(kind, session, seed)) for seed, session in enumerate(sessions)
+            RequestBuffer(requests_of(kind, session, seed)) for seed, session in enumerate(sessions)
         ]
         for kind in ("plain", *KINDS)
     }
 
-    def take_turn(kind: str) -> Turn:
+    def run_round(kind: str) -> Round:
         for each in requests[kind]:
-            each.have(int(WRITTEN_AHEAD * arguments.seconds))
+            each.fill(int(PREBUILT_PER_SECOND * arguments.seconds))
         before = sum(map(cpu_seconds, store.node_processes()))
         figures = clients.run(requests[kind], arguments.seconds)
-        return Turn(figures, sum(map(cpu_seconds, store.node_processes())) - before)
+        return Round(figures, sum(map(cpu_seconds, store.node_processes())) - before)
 
     found = {}
     for kind in KINDS:
-        turns: dict[str, list[Turn]] = {"plain": [], kind: []}
+        turns: dict[str, list[Round]] = {"plain": [], kind: []}
         for number in range(arguments.turns):
             # Alternate which kind goes first.
             for each in ("plain", kind) if number % 2 else (kind, "plain"):
-                turns[each].append(take_turn(each))
+                turns[each].append(run_round(each))
         found[kind] = Total.of(turns["plain"]), Total.of(turns[kind])
     clients.close()
     return found
@@ -148,12 +148,12 @@ def report(kind: str, totals: list[tuple[Total, Total]]) -> None:
     """Print the medians over all clusters, and the ratios to plain writes."""
     rates = sorted(total.rate / plain.rate for plain, total in totals)
     costs = [total.cpu_us / plain.cpu_us for plain, total in totals]
-    for name, place in (("plain", 0), (kind, 1)):
+    for name, position in (("plain", 0), (kind, 1)):
         print(
-            f"{name:8} {median(pair[place].rate for pair in totals):6.0f}/s  "
-            f"p50 {median(pair[place].p50_ms for pair in totals):6.2f} ms  "
-            f"p99 {median(pair[place].p99_ms for pair in totals):6.2f} ms  "
-            f"CPU {median(pair[place].cpu_us for pair in totals):4.0f} us a write"
+            f"{name:8} {median(pair[position].rate for pair in totals):6.0f}/s  "
+            f"p50 {median(pair[position].p50_ms for pair in totals):6.2f} ms  "
+            f"p99 {median(pair[position].p99_ms for pair in totals):6.2f} ms  "
+            f"CPU {median(pair[position].cpu_us for pair in totals):4.0f} us a write"
         )
     print(
         f"  ratio: rate {median(rates):.3f} ({rates[0]:.3f} to {rates[-1]:.3f}), "

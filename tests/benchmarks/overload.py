@@ -22,11 +22,11 @@ from anchor.client import Client
 from tests.benchmarks.stores import VALUE
 from tests.cluster.processes import Cluster, children_of
 
-CROWD = 9_900
+MANY_CLIENTS = 9_900
 """A node accepts 10,000 connections, and another client must be able to connect afterwards."""
 
-MEMORY_MIB_MAX = 700
-RECOVERY_SECONDS_MAX = 5.0
+MAX_MEMORY_MIB = 700
+MAX_RECOVERY_SECONDS = 5.0
 """The node first works off up to 10,000 requests that the load left behind."""
 
 _MEBIBYTE = 1 << 20
@@ -37,12 +37,12 @@ class Case(NamedTuple):
 
     name: str
     clients: int
-    request: str
+    request_type: str
 
 
 CASES = [
-    Case("small writes", CROWD, f'"PUT", "/kv/key" .. math.random(100000), nil, "{VALUE}"'),
-    Case("small reads", CROWD, '"GET", "/kv/key" .. math.random(100000)'),
+    Case("small writes", MANY_CLIENTS, f'"PUT", "/kv/key" .. math.random(100000), nil, "{VALUE}"'),
+    Case("small reads", MANY_CLIENTS, '"GET", "/kv/key" .. math.random(100000)'),
     Case("writes of 1 MiB", 1000, '"PUT", "/kv/large" .. math.random(20), nil, large'),
     Case("reads of 1 MiB", 1000, '"GET", "/kv/large" .. math.random(20)'),
 ]
@@ -71,10 +71,10 @@ end
 """
 
 
-def press(case: Case, port: int, seconds: int) -> tuple[int, int, int]:
+def run_load(case: Case, port: int, seconds: int) -> tuple[int, int, int]:
     """Run the load and count successes, rejections with Retry-After, and other responses."""
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
-        script.write(_SCRIPT % (_MEBIBYTE, case.request))
+        script.write(_SCRIPT % (_MEBIBYTE, case.request_type))
         script.flush()
         output = subprocess.run(
             ["wrk", "-t1", f"-c{case.clients}", f"-d{seconds}s", "--timeout", "30s",
@@ -83,8 +83,8 @@ def press(case: Case, port: int, seconds: int) -> tuple[int, int, int]:
         ).stdout  # fmt: skip
     counts = re.search(r"COUNTS\t(\d+)\t(\d+)\t(\d+)", output)
     assert counts, output
-    good, away, odd = map(int, counts.groups())
-    return good, away, odd
+    succeeded, rejected, unexpected = map(int, counts.groups())
+    return succeeded, rejected, unexpected
 
 
 def peak_mebibytes(process_id: int) -> int:
@@ -93,11 +93,11 @@ def peak_mebibytes(process_id: int) -> int:
     return max(int(own[1]) >> 10 if own else 0, *map(peak_mebibytes, children_of(process_id)), 0)
 
 
-def try_case(case: Case, cluster: Cluster, seconds: int) -> bool:
+def run_case(case: Case, cluster: Cluster, seconds: int) -> bool:
     """Run a case on the leader, print one line, and return whether all checks passed."""
     leader = cluster.leader()
     before = leader.status()
-    good, away, odd = press(case, leader.http_port, seconds)
+    succeeded, rejected, unexpected = run_load(case, leader.http_port, seconds)
     began = time.monotonic()
     with Client(f"127.0.0.1:{leader.http_port}", timeout=30, sessions=False) as client:
         client.put("after", "the crowd")
@@ -106,19 +106,19 @@ def try_case(case: Case, cluster: Cluster, seconds: int) -> bool:
     assert before
     assert after
     memory = max(peak_mebibytes(node.process.pid) for node in cluster.nodes if node.process)
-    verdicts = {
+    checks = {
         "same leader": after["term"] == before["term"],
-        f"{odd} unexpected responses": odd == 0,
-        f"{memory} MiB": memory <= MEMORY_MIB_MAX,
-        f"a write {recovery:.2f} s later": recovery <= RECOVERY_SECONDS_MAX,
+        f"{unexpected} unexpected responses": unexpected == 0,
+        f"{memory} MiB": memory <= MAX_MEMORY_MIB,
+        f"a write {recovery:.2f} s later": recovery <= MAX_RECOVERY_SECONDS,
     }
-    shown = ", ".join(what if holds else f"{what} (NO)" for what, holds in verdicts.items())
+    shown = ", ".join(what if holds else f"{what} (NO)" for what, holds in checks.items())
     print(
-        f"{case.clients:6} clients, {case.name:16} {good / seconds:7.0f}/s done, "
-        f"{away / seconds:6.0f}/s rejected; {shown}",
+        f"{case.clients:6} clients, {case.name:16} {succeeded / seconds:7.0f}/s done, "
+        f"{rejected / seconds:6.0f}/s rejected; {shown}",
         flush=True,
     )
-    return all(verdicts.values())
+    return all(checks.values())
 
 
 def main() -> int:
@@ -135,12 +135,12 @@ def main() -> int:
             with Client(f"127.0.0.1:{cluster.leader().http_port}", sessions=False) as client:
                 for number in range(1, 21):
                     client.put(f"large{number}", bytes(_MEBIBYTE))
-            held = [try_case(case, cluster, arguments.seconds) for case in CASES]
-            if not all(held):
+            passed = [run_case(case, cluster, arguments.seconds) for case in CASES]
+            if not all(passed):
                 print(cluster.logs())
         finally:
             cluster.kill_all()
-    return 0 if all(held) else 1
+    return 0 if all(passed) else 1
 
 
 if __name__ == "__main__":

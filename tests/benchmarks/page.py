@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from tests.benchmarks import sentences, tables
 from tests.benchmarks.chart import draw
 from tests.benchmarks.machine import describe
-from tests.benchmarks.pieces import PIECES, ROOT, CannotRunError, Results
+from tests.benchmarks.pieces import JOBS, ROOT, CannotRunError, Results
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -34,37 +34,37 @@ MACHINE = "machine"
 _MARKED = re.compile(r"(?<=<!-- measured: )([\w-]+)( -->\n)(.*?)(\n *<!-- end -->)", re.DOTALL)
 
 
-class Part(NamedTuple):
+class Section(NamedTuple):
     """A generated section of the page, and the jobs whose results it needs.
 
     A table with one row per job is written as soon as any result exists.
     """
 
     write: Callable[[Mapping[str, Result]], str]
-    pieces: tuple[str, ...]
-    has_row_for_each: bool = False
+    jobs: tuple[str, ...]
+    has_row_per_job: bool = False
 
 
-GROWTH = tuple(name for name in PIECES if name.startswith("growth-"))
-PARTS = {
-    "http": Part(tables.beside_etcd, ("writes", "reads")),
-    "native-protocols": Part(tables.beside_etcd, ("own-protocols",)),
-    "latency": Part(tables.alone, ("writes", "reads", "etcd-puts", "etcd-ranges")),
-    "more-cores": Part(tables.more_cores, ("fronts",)),
-    "frontend-cpu": Part(tables.owner, ("fronts",)),
-    "lifecycle": Part(tables.moments, ("moments",)),
-    "etcd-api": Part(tables.beside_etcd, ("etcd-puts", "etcd-ranges")),
-    "wan": Part(tables.far_apart, ("far-writes", "far-reads")),
-    "growth": Part(tables.growth, GROWTH, has_row_for_each=True),
-    "sessions": Part(sentences.sessions, ("sessions-16", "sessions-64")),
-    "backups": Part(sentences.backups, ("backups",)),
-    "upgrade": Part(sentences.upgrade, ("upgrade",)),
-    "image": Part(sentences.image, ("image",)),
+GROWTH = tuple(name for name in JOBS if name.startswith("growth-"))
+SECTIONS = {
+    "http": Section(tables.comparison, ("writes", "reads")),
+    "native-protocols": Section(tables.comparison, ("own-protocols",)),
+    "latency": Section(tables.latency, ("writes", "reads", "etcd-puts", "etcd-ranges")),
+    "more-cores": Section(tables.more_cores, ("fronts",)),
+    "frontend-cpu": Section(tables.frontend_cpu, ("fronts",)),
+    "lifecycle": Section(tables.lifecycle, ("moments",)),
+    "etcd-api": Section(tables.comparison, ("etcd-puts", "etcd-ranges")),
+    "wan": Section(tables.wan, ("far-writes", "far-reads")),
+    "growth": Section(tables.growth, GROWTH, has_row_per_job=True),
+    "sessions": Section(sentences.sessions, ("sessions-16", "sessions-64")),
+    "backups": Section(sentences.backups, ("backups",)),
+    "upgrade": Section(sentences.upgrade, ("upgrade",)),
+    "image": Section(sentences.image, ("image",)),
 }
-DRAWN = ("writes", "reads", "own-protocols", "etcd-puts", "etcd-ranges")
+CHART_JOBS = ("writes", "reads", "own-protocols", "etcd-puts", "etcd-ranges")
 
 
-def written(page: str, parts: Mapping[str, str], machine: str) -> str:
+def render_page(page: str, sections: Mapping[str, str], machine: str) -> str:
     """Return the page with these sections replaced.
 
     The other sections stay, and are labelled with their machine if that is a different one.
@@ -76,8 +76,8 @@ def written(page: str, parts: Mapping[str, str], machine: str) -> str:
         name, opened, text, closed = found.groups()
         if name == MACHINE:
             text = now
-        elif name in parts:
-            text = parts[name]
+        elif name in sections:
+            text = sections[name]
         elif before not in {"", now} and "Measured on" not in text:
             text += f"\n\n{before}"
         return f"{name}{opened}{text}{closed}"
@@ -85,65 +85,67 @@ def written(page: str, parts: Mapping[str, str], machine: str) -> str:
     return _MARKED.sub(put, page)
 
 
-def parts_of(results: Mapping[str, Result]) -> dict[str, str]:
+def render_sections(results: Mapping[str, Result]) -> dict[str, str]:
     """Render every section for which the required results exist."""
-    written = {}
-    for name, part in PARTS.items():
-        there = {piece: results[piece] for piece in part.pieces if piece in results}
-        if len(there) == len(part.pieces) or (there and part.has_row_for_each):
-            written[name] = part.write(there)
-    return written
+    rendered = {}
+    for name, section in SECTIONS.items():
+        available = {job: results[job] for job in section.jobs if job in results}
+        if len(available) == len(section.jobs) or (available and section.has_row_per_job):
+            rendered[name] = section.write(available)
+    return rendered
 
 
 def write_all(results: Mapping[str, Result], machine: str) -> None:
     """Write the page and the chart."""
-    parts = parts_of(results)
-    PAGE.write_text(written(PAGE.read_text(), parts, machine))
-    if results.keys() >= set(DRAWN):
-        CHART.write_text(draw(tables.whole({name: results[name] for name in DRAWN})))
+    sections = render_sections(results)
+    PAGE.write_text(render_page(PAGE.read_text(), sections, machine))
+    if results.keys() >= set(CHART_JOBS):
+        CHART.write_text(draw(tables.merged({name: results[name] for name in CHART_JOBS})))
 
 
-def pieces_of(names: Sequence[str]) -> list[str]:
+def jobs_of(names: Sequence[str]) -> list[str]:
     """Return the jobs of the named sections or jobs, or all jobs if no name is given."""
-    found = [PARTS[name].pieces if name in PARTS else (name,) for name in names or PIECES]
-    return list(dict.fromkeys(piece for pieces in found for piece in pieces))
+    found = [SECTIONS[name].jobs if name in SECTIONS else (name,) for name in names or JOBS]
+    return list(dict.fromkeys(job for jobs in found for job in jobs))
 
 
 def main() -> int:
     """Run the missing jobs and print their sections. Return 1 if a job could not run."""
     parser = argparse.ArgumentParser(description=__doc__)
-    names = ", ".join(dict.fromkeys([*PARTS, *PIECES]))
+    names = ", ".join(dict.fromkeys([*SECTIONS, *JOBS]))
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"one of {names}")
     parser.add_argument("--force", action="store_true", help="rerun jobs that have results")
     parser.add_argument("--prepare", action="store_true", help="see above")
     parser.add_argument("--list", action="store_true", help="only list the stored results")
     parser.add_argument("--directory", type=Path, default=DIRECTORY, help="for the results")
-    asked = parser.parse_args()
-    if unknown := set(asked.names) - PARTS.keys() - PIECES.keys():
+    arguments = parser.parse_args()
+    if unknown := set(arguments.names) - SECTIONS.keys() - JOBS.keys():
         parser.error(f"there is no {', '.join(unknown)}")
-    machine, pieces = describe(), pieces_of(asked.names)
-    kept = Results(asked.directory, machine)
-    there = {name: result for name in PIECES if (result := kept.get(name))}
-    if asked.list:
-        for name in pieces:
-            print(f"{name:20} {f'{there[name].seconds:.0f} s' if name in there else 'missing'}")
+    machine, jobs = describe(), jobs_of(arguments.names)
+    stored = Results(arguments.directory, machine)
+    available = {name: result for name in JOBS if (result := stored.get(name))}
+    if arguments.list:
+        for name in jobs:
+            print(
+                f"{name:20} {f'{available[name].seconds:.0f} s' if name in available else 'missing'}"
+            )
         return 0
     failed = 0
-    for name in pieces:
-        if name in there and not asked.force:
+    for name in jobs:
+        if name in available and not arguments.force:
             continue
         try:
-            if asked.prepare:
-                kept.prepare(name)
+            if arguments.prepare:
+                stored.prepare(name)
                 continue
-            there[name] = kept.measure(name)
-            print(f"{name}: {there[name].seconds:.0f} s", flush=True)
+            available[name] = stored.measure(name)
+            print(f"{name}: {available[name].seconds:.0f} s", flush=True)
         except CannotRunError as error:
             failed += 1
             print(f"{name}: the page keeps its old results: {error}", flush=True)
-        write_all(there, machine)
-    for part, text in parts_of(there).items():
-        if not set(pieces).isdisjoint(PARTS[part].pieces):
+        write_all(available, machine)
+    for section, text in render_sections(available).items():
+        if not set(jobs).isdisjoint(SECTIONS[section].jobs):
             print(f"\n{text}")
     return 1 if failed else 0
 

@@ -16,8 +16,8 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from anchor.api.http.fast_parser import recognise
-from anchor.api.http.responses import on_the_wire
+from anchor.api.http.fast_parser import parse_head
+from anchor.api.http.responses import serialize_response
 from anchor.api.kv.single_key import KeyValues
 from anchor.api.limits import Limits
 from anchor.fsm import (
@@ -32,7 +32,7 @@ from anchor.fsm import (
     encode_command,
     revisions_suffix,
 )
-from anchor.node.startup import ENTRIES_A_WRITE
+from anchor.node.startup import ENTRIES_PER_STATE_WRITE
 from anchor.raft import Entry, EntryKind
 from anchor.storage import RocksState
 from tests.api.fakes import FakeStore
@@ -49,7 +49,7 @@ SIZES = (1, 20, 60)  # commands per batch
 SESSIONS = 64
 
 
-class Asker(FakeStore):
+class RecordingStore(FakeStore):
     """A store that records each write's command and responds immediately."""
 
     def __init__(self) -> None:
@@ -78,10 +78,12 @@ class Kind:
 
     def __init__(self, name: str, directory: Path) -> None:
         self.name = name
-        self.machine = StateMachine(RocksState(directory / name, create=True), ENTRIES_A_WRITE)
+        self.machine = StateMachine(
+            RocksState(directory / name, create=True), ENTRIES_PER_STATE_WRITE
+        )
         self._random = random.Random(7)
-        self._asker = Asker()
-        self._key_values = KeyValues(self._asker, Limits())
+        self._store = RecordingStore()
+        self._key_values = KeyValues(self._store, Limits())
         self._sequence = 0
         opening = encode_batch(0, 0, [encode_command(OpenSession(60_000, 7, 1000))])
         opened = self.apply([opening] * SESSIONS)
@@ -109,20 +111,20 @@ class Kind:
         self._sequence += count
         return requests
 
-    def answer(self, requests: list[bytes]) -> list[bytes]:
+    def handle(self, requests: list[bytes]) -> list[bytes]:
         """Parse the requests and encode their responses, without waiting for Raft.
 
         Returns the commands that the node would propose.
         """
-        return [self._answer(request) for request in requests]
+        return [self._handle(request) for request in requests]
 
-    def _answer(self, request: bytes) -> bytes:
-        plain = recognise(request, 1 << 20)
+    def _handle(self, request: bytes) -> bytes:
+        plain = parse_head(request, 1 << 20)
         assert plain is not None
-        method, target, asked, _, head_bytes, *_ = plain
-        answer = self._key_values.handle(method, target, asked, lambda: request[head_bytes:])
-        on_the_wire(answer, b"", without_body=False, close=False)
-        return self._asker.command
+        method, target, headers, _, head_bytes, *_ = plain
+        response = self._key_values.handle(method, target, headers, lambda: request[head_bytes:])
+        serialize_response(response, b"", without_body=False, close=False)
+        return self._store.command
 
     def apply(self, batches: list[bytes]) -> list[Result | SessionResult]:
         """Apply the batches one at a time."""
@@ -144,20 +146,25 @@ class Costs:
         self._us: dict[tuple[str, str], list[float]] = {}
 
     def of(
-        self, part: str, kind: Kind, act: Callable[[list[bytes]], T], given: list[bytes], count: int
+        self,
+        stage: str,
+        kind: Kind,
+        run: Callable[[list[bytes]], T],
+        inputs: list[bytes],
+        count: int,
     ) -> T:
         """Run a stage on a round of ``count`` writes, and record its cost."""
         before = time.thread_time()
-        outcome = act(given)
+        outcome = run(inputs)
         cost_us = 1e6 * (time.thread_time() - before) / count
-        self._us.setdefault((part, kind.name), []).append(cost_us)
+        self._us.setdefault((stage, kind.name), []).append(cost_us)
         return outcome
 
     def report(self) -> None:
         """Print the 5th percentile of the rounds' costs."""
         cheap = {what: sorted(costs)[len(costs) // 20] for what, costs in self._us.items()}
-        for part in dict.fromkeys(part for part, _ in cheap):
-            print(f"{part:9}", *(f"  {kind} {cheap[part, kind]:5.2f} us" for kind in KINDS))
+        for stage in dict.fromkeys(stage for stage, _ in cheap):
+            print(f"{stage:9}", *(f"  {kind} {cheap[stage, kind]:5.2f} us" for kind in KINDS))
 
 
 def check(batches: list[bytes]) -> None:
@@ -169,8 +176,8 @@ def check(batches: list[bytes]) -> None:
 def measure(kind: Kind, costs: Costs) -> None:
     """Run one round of every stage and batch size."""
     for size in SIZES:
-        count = size * ENTRIES_A_WRITE
-        commands = costs.of("handle", kind, kind.answer, kind.requests(count), count)
+        count = size * ENTRIES_PER_STATE_WRITE
+        commands = costs.of("handle", kind, kind.handle, kind.requests(count), count)
         firsts = range(0, len(commands), size)
         batches = [encode_batch(0, 0, commands[first : first + size]) for first in firsts]
         costs.of(f"check {size}", kind, check, batches, count)

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import tests
-from tests.benchmarks.growth import LOADED_AT_ONCE, ROWS
+from tests.benchmarks.growth import LOAD_BATCH_KEYS, ROWS
 from tests.benchmarks.report import ETCD, Report
 
 if TYPE_CHECKING:
@@ -23,15 +23,15 @@ if TYPE_CHECKING:
 ROOT = Path(tests.__file__).resolve().parent.parent
 
 
-class Piece(NamedTuple):
+class Job(NamedTuple):
     """A command for ``python -m``. Its result is its ``--json`` file, or else its output.
 
     A large job loads its data into a directory, which can be done in advance.
     """
 
     command: str
-    has_figures: bool = True
-    is_beside_etcd: bool = False
+    writes_json: bool = True
+    needs_etcd: bool = False
     is_large: bool = False
 
 
@@ -40,56 +40,56 @@ class Result(NamedTuple):
 
     machine: str
     seconds: float
-    said: str
-    figures: dict[str, Any]
+    output: str
+    data: dict[str, Any]
 
     def report(self) -> Report:
         """Return the data as a report."""
         report = Report()
-        report.take_in(self.figures)
+        report.merge(self.data)
         return report
 
 
-def _beside_etcd(arguments: str) -> Piece:
-    return Piece(f"tests.benchmarks {arguments}", is_beside_etcd=True)
+def _etcd_comparison(arguments: str) -> Job:
+    return Job(f"tests.benchmarks {arguments}", needs_etcd=True)
 
 
-def _far(kind: str) -> Piece:
+def _wan(kind: str) -> Job:
     cases = ",".join(
         f"{kind}:{clients}:{place}:18:1000:300"
         for place in ("leader", "follower")
         for clients in (1, 16, 64)
     )
-    return _beside_etcd(f"--distance 200ms --seconds 8 --cases {cases}")
+    return _etcd_comparison(f"--distance 200ms --seconds 8 --cases {cases}")
 
 
-def _growth(name: str) -> Piece:
-    is_large = ROWS[name].keys > LOADED_AT_ONCE
-    return Piece(f"tests.benchmarks.growth {name}", is_large=is_large)
+def _growth(name: str) -> Job:
+    is_large = ROWS[name].keys > LOAD_BATCH_KEYS
+    return Job(f"tests.benchmarks.growth {name}", is_large=is_large)
 
 
-PIECES = {
-    "writes": _beside_etcd("--runs 4 --cases write:1,write:64,write:256,write:192:spread"),
-    "reads": _beside_etcd("--runs 4 --cases read:1,read:64,read:256,lease:64"),
-    "own-protocols": _beside_etcd(
+JOBS = {
+    "writes": _etcd_comparison("--runs 4 --cases write:1,write:64,write:256,write:192:spread"),
+    "reads": _etcd_comparison("--runs 4 --cases read:1,read:64,read:256,lease:64"),
+    "own-protocols": _etcd_comparison(
         "--runs 5 --cases write-or-put:64,write-or-put:256,read-or-range:64,read-or-range:256"
     ),
-    "moments": _beside_etcd("--runs 3 --cases none --moments"),
-    "etcd-puts": _beside_etcd("--runs 4 --cases put:1,put:64,put:256,grant:64"),
-    "etcd-ranges": _beside_etcd("--runs 4 --cases range:1,range:64,range:256,watch:16"),
-    "fronts": Piece("tests.benchmarks.frontends"),
-    "far-writes": _far("write"),
-    "far-reads": _far("read"),
+    "moments": _etcd_comparison("--runs 3 --cases none --moments"),
+    "etcd-puts": _etcd_comparison("--runs 4 --cases put:1,put:64,put:256,grant:64"),
+    "etcd-ranges": _etcd_comparison("--runs 4 --cases range:1,range:64,range:256,watch:16"),
+    "fronts": Job("tests.benchmarks.frontends"),
+    "far-writes": _wan("write"),
+    "far-reads": _wan("read"),
     **{f"growth-{name}": _growth(name) for name in ROWS},
-    "sessions-16": Piece(
-        "tests.benchmarks.exactly_once --clusters 3 --clients 16", has_figures=False
+    "sessions-16": Job(
+        "tests.benchmarks.exactly_once --clusters 3 --clients 16", writes_json=False
     ),
-    "sessions-64": Piece(
-        "tests.benchmarks.exactly_once --clusters 3 --clients 64", has_figures=False
+    "sessions-64": Job(
+        "tests.benchmarks.exactly_once --clusters 3 --clients 64", writes_json=False
     ),
-    "backups": Piece("tests.benchmarks.backups --runs 2 --seconds 5", has_figures=False),
-    "upgrade": Piece("tests.kubernetes upgrade", has_figures=False),
-    "image": Piece("tests.packaging.image", has_figures=False),
+    "backups": Job("tests.benchmarks.backups --runs 2 --seconds 5", writes_json=False),
+    "upgrade": Job("tests.kubernetes upgrade", writes_json=False),
+    "image": Job("tests.packaging.image", writes_json=False),
 }
 
 
@@ -115,42 +115,42 @@ class Results:
 
     def prepare(self, name: str) -> None:
         """Load the data of a large job."""
-        if PIECES[name].is_large:
+        if JOBS[name].is_large:
             self._run([*self._command(name), "--prepare"])
 
     def measure(self, name: str) -> Result:
         """Run a job and store its result."""
-        piece, command = PIECES[name], self._command(name)
-        figures = self._directory / f"{name}.figures"
-        if piece.has_figures:
-            command += ["--json", str(figures)]
+        job, command = JOBS[name], self._command(name)
+        data = self._directory / f"{name}.figures"
+        if job.writes_json:
+            command += ["--json", str(data)]
         began = time.monotonic()
-        said = self._run(command)
+        output = self._run(command)
         seconds = round(time.monotonic() - began, 1)
-        found = json.loads(figures.read_text()) if piece.has_figures else {}
-        if piece.is_beside_etcd and ETCD not in _stores(found):
+        found = json.loads(data.read_text()) if job.writes_json else {}
+        if job.needs_etcd and ETCD not in _stores(found):
             raise CannotRunError("there is no etcd")
-        result = Result(self._machine, seconds, said, found)
+        result = Result(self._machine, seconds, output, found)
         (self._directory / f"{name}.json").write_text(json.dumps(result._asdict()))
         return result
 
     def _command(self, name: str) -> list[str]:
-        command = [sys.executable, "-m", *PIECES[name].command.split()]
-        if PIECES[name].is_large:
+        command = [sys.executable, "-m", *JOBS[name].command.split()]
+        if JOBS[name].is_large:
             command += ["--directory", str(self._directory / name)]
         return command
 
     @staticmethod
     def _run(command: list[str]) -> str:
-        ran = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
-        if ran.returncode:
-            lines = (ran.stdout + ran.stderr).strip().splitlines() or ["no output"]
+        process = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
+        if process.returncode:
+            lines = (process.stdout + process.stderr).strip().splitlines() or ["no output"]
             raise CannotRunError(lines[-1])
-        return ran.stdout
+        return process.stdout
 
 
-def _stores(figures: dict[str, Any]) -> Iterator[str]:
-    for each in figures["cases"]:
+def _stores(data: dict[str, Any]) -> Iterator[str]:
+    for each in data["cases"]:
         yield from each["runs"]
-    for stores in figures["moments"].values():
+    for stores in data["moments"].values():
         yield from stores

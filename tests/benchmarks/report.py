@@ -5,13 +5,13 @@ from __future__ import annotations
 from statistics import median
 from typing import Any
 
-from tests.benchmarks.cases import APART_GOALS, ENCRYPTED_GOALS, ETCD_GOALS, GOALS, Case
-from tests.benchmarks.measuring import Measured
+from tests.benchmarks.cases import ETCD_GOALS, GOALS, TLS_GOALS, WAN_GOALS, Case
+from tests.benchmarks.measuring import Measurement
 
 OURS, ETCD, PLAIN = "anchor", "etcd", "plain"
 
 
-def likely_medians(ratios: list[float]) -> tuple[float, float]:
+def median_interval(ratios: list[float]) -> tuple[float, float]:
     """Return a 95% confidence interval for the median of sorted ratios, by the sign test."""
     outside = max(0, int(len(ratios) / 2 - 0.98 * len(ratios) ** 0.5))
     return ratios[outside], ratios[-1 - outside]
@@ -22,24 +22,24 @@ class Report:
 
     def __init__(self, theirs: str = ETCD) -> None:
         self.theirs = theirs
-        self.cases: dict[Case, dict[str, list[Measured]]] = {}
-        self.moments: dict[str, dict[str, list[float]]] = {}
+        self.cases: dict[Case, dict[str, list[Measurement]]] = {}
+        self.lifecycle: dict[str, dict[str, list[float]]] = {}
 
-    def measured(self, case: Case, store: str, figures: Measured) -> None:
+    def add_run(self, case: Case, store: str, values: Measurement) -> None:
         """Record one run of a case."""
-        self.cases.setdefault(case, {}).setdefault(store, []).append(figures)
+        self.cases.setdefault(case, {}).setdefault(store, []).append(values)
 
-    def add(self, what: str, store: str, figure: float) -> None:
+    def add(self, what: str, store: str, metric: float) -> None:
         """Record a measurement that is not a request rate."""
-        self.moments.setdefault(what, {}).setdefault(store, []).append(figure)
+        self.lifecycle.setdefault(what, {}).setdefault(store, []).append(metric)
 
-    def ratios(self, case: Case, figure: str = "rate") -> list[float]:
+    def ratios(self, case: Case, metric: str = "rate") -> list[float]:
         """Return the sorted per-run ratios of anchor to the other store."""
         runs = self.cases.get(case, {})
         pairs = zip(runs.get(OURS, []), runs.get(self.theirs, []), strict=False)
-        return sorted(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
+        return sorted(getattr(a, metric) / getattr(b, metric) for a, b in pairs)
 
-    def say_case(self, case: Case) -> None:
+    def print_case(self, case: Case) -> None:
         """Print a case's medians and ratios."""
         print(case, flush=True)
         for store, runs in self.cases[case].items():
@@ -53,38 +53,38 @@ class Report:
                 + (f"; {errors:.0f} errors" if errors else ""),
                 flush=True,
             )
-        for figure in ("rate", "p50_ms", "p99_ms", "cpu_seconds"):
-            ratios = self.ratios(case, figure)
+        for metric in ("rate", "p50_ms", "p99_ms", "cpu_seconds"):
+            ratios = self.ratios(case, metric)
             if ratios:
-                print(f"  {figure:11} {median(ratios):.3f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
+                print(f"  {metric:11} {median(ratios):.3f} ({ratios[0]:.2f} to {ratios[-1]:.2f})")
 
-    def say_moments(self) -> None:
+    def print_lifecycle(self) -> None:
         """Print the medians of the measurements that are not request rates."""
-        for what, stores in self.moments.items():
-            figures = [f"{store} {median(found):,.2f}" for store, found in stores.items()]
+        for what, stores in self.lifecycle.items():
+            values = [f"{store} {median(found):,.2f}" for store, found in stores.items()]
             ratio = ""
             if len(stores) == 2:
                 ratio = f"  ratio {median(stores[OURS]) / median(stores[self.theirs]):.2f}"
-            print(f"{what}: {', '.join(figures)}{ratio}", flush=True)
+            print(f"{what}: {', '.join(values)}{ratio}", flush=True)
 
-    def say_goals(self) -> None:
+    def print_goals(self) -> None:
         """Print whether each measured goal is reached."""
-        goals = {ETCD: GOALS + ETCD_GOALS + APART_GOALS, PLAIN: ENCRYPTED_GOALS}
-        for case, figure, wanted in goals.get(self.theirs, ()):
-            ratios = self.ratios(case, figure)
+        goals = {ETCD: GOALS + ETCD_GOALS + WAN_GOALS, PLAIN: TLS_GOALS}
+        for case, metric, wanted in goals.get(self.theirs, ()):
+            ratios = self.ratios(case, metric)
             if ratios:
                 found = median(ratios)
-                reached = found >= wanted if figure == "rate" else found <= wanted
-                sign = "≥" if figure == "rate" else "≤"
+                reached = found >= wanted if metric == "rate" else found <= wanted
+                sign = "≥" if metric == "rate" else "≤"
                 word = "reached" if reached else "MISSED"
-                print(f"{word}: {figure} of {case}: {found:.2f}, to be {sign} {wanted:.3g}")
+                print(f"{word}: {metric} of {case}: {found:.2f}, to be {sign} {wanted:.3g}")
 
-    def is_open(self, case: Case, percent: float) -> bool:
+    def is_inconclusive(self, case: Case, percent: float) -> bool:
         """Return whether the confidence interval of the CPU time ratio contains the limit."""
-        least, most = likely_medians(self.ratios(case, "cpu_seconds"))
-        return least <= 1 + percent / 100 < most
+        low, high = median_interval(self.ratios(case, "cpu_seconds"))
+        return low <= 1 + percent / 100 < high
 
-    def dearer(self, percent: float) -> list[str]:
+    def regressions(self, percent: float) -> list[str]:
         """Describe the cases whose CPU time per request rose by more than ``percent``.
 
         Throughput is not used, because it depends on the machine's other load.
@@ -92,24 +92,24 @@ class Report:
         found = []
         for case in self.cases:
             ratios = self.ratios(case, "cpu_seconds")
-            more, least, most = (
-                100 * ratio - 100 for ratio in (median(ratios), *likely_medians(ratios))
+            more, low, high = (
+                100 * ratio - 100 for ratio in (median(ratios), *median_interval(ratios))
             )
             if more > percent:
-                likely = f"(likely {least:+.1f} to {most:+.1f} %)"
+                likely = f"(likely {low:+.1f} to {high:+.1f} %)"
                 found.append(f"{case}: {more:+.1f} % CPU time {likely}")
         return found
 
-    def take_in(self, written: dict[str, Any]) -> None:
+    def merge(self, data: dict[str, Any]) -> None:
         """Add the results that another report's ``as_json`` returned."""
-        for each in written["cases"]:
+        for each in data["cases"]:
             for store, runs in each["runs"].items():
                 for run in runs:
-                    self.measured(Case(**each["case"]), store, Measured(**run))
-        for what, stores in written["moments"].items():
-            for store, figures in stores.items():
-                for figure in figures:
-                    self.add(what, store, figure)
+                    self.add_run(Case(**each["case"]), store, Measurement(**run))
+        for what, stores in data["moments"].items():
+            for store, values in stores.items():
+                for metric in values:
+                    self.add(what, store, metric)
 
     def as_json(self) -> dict[str, Any]:
         """Return all results, run by run."""
@@ -121,5 +121,5 @@ class Report:
                 }
                 for case, each in self.cases.items()
             ],
-            "moments": self.moments,
+            "moments": self.lifecycle,
         }

@@ -16,7 +16,7 @@ WIDTH = 80
 
 def sessions(results: Mapping[str, Result]) -> str:
     """Describe the cost of writing in sessions."""
-    few, many = _found(r"\nsession .*\n  ratio: rate ([\d.]+)", results)
+    few, many = _numbers(r"\nsession .*\n  ratio: rate ([\d.]+)", results)
     return item(
         f"Writes in sessions reach {100 * few:.0f}% of the throughput of plain writes with 16 "
         f"clients, and {100 * many:.0f}% with 64, which saturate the CPU: "
@@ -26,7 +26,7 @@ def sessions(results: Mapping[str, Result]) -> str:
 
 def backups(results: Mapping[str, Result]) -> str:
     """Describe the effect of a backup on writes."""
-    follower, leader = _found(r"writes_per_second: .* ratio ([\d.]+)", results)
+    follower, leader = _numbers(r"writes_per_second: .* ratio ([\d.]+)", results)
     return item(
         f"During a backup of a million keys, write throughput is {100 * follower:.0f}% of normal "
         f"if a follower makes it, and {100 * leader:.0f}% if the leader does: "
@@ -36,7 +36,7 @@ def backups(results: Mapping[str, Result]) -> str:
 
 def upgrade(results: Mapping[str, Result]) -> str:
     """Describe the duration of a rolling upgrade on Kubernetes."""
-    (seconds, gap) = _found(
+    (seconds, gap) = _numbers(
         r"three pods in ([\d.]+) s; longest gap for writers ([\d.]+) s", results
     )
     return item(
@@ -47,7 +47,7 @@ def upgrade(results: Mapping[str, Result]) -> str:
 
 def image(results: Mapping[str, Result]) -> str:
     """Describe a container's start-up time."""
-    (seconds,) = _found(r"first response: ([\d.]+) s", results)
+    (seconds,) = _numbers(r"first response: ([\d.]+) s", results)
     return item(
         f"A container serves its first response {seconds:.1f} s after it starts: "
         "`python -m tests.packaging.image`."
@@ -61,11 +61,11 @@ def item(text: str) -> str:
     )
 
 
-def _found(pattern: str, results: Mapping[str, Result]) -> list[float]:
+def _numbers(pattern: str, results: Mapping[str, Result]) -> list[float]:
     """Return all numbers that the pattern captures in the jobs' output."""
-    said = "\n".join(result.said for result in results.values())
-    found = re.findall(pattern, said)
-    assert found, said
+    output = "\n".join(result.output for result in results.values())
+    found = re.findall(pattern, output)
+    assert found, output
     return [
         float(each) for match in found for each in (match if isinstance(match, tuple) else [match])
     ]

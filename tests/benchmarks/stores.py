@@ -13,10 +13,10 @@ import string
 import subprocess
 from typing import TYPE_CHECKING, Any, Protocol
 
-from anchor.security.names import ADMIN_TOKEN_FILE, AUTHORITY_FILE
+from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from tests.benchmarks.cases import KEYS, SMALL_BYTES
 from tests.cluster.processes import Cluster, NodeProcess, eventually
-from tests.debian import NotFoundError, unpacked
+from tests.debian import NotFoundError, unpack_packages
 from tests.ports import free_ports
 from tests.security.folders import made_in
 
@@ -56,7 +56,7 @@ class Store(Protocol):
 
     name: str
 
-    def place_apart(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
+    def add_latency(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
         """Route peer traffic through the relays that ``link_to`` starts. Call before ``start``."""
 
     def start(self) -> None:
@@ -86,7 +86,7 @@ class Store(Protocol):
     def stop_leader(self) -> None:
         """Stop the leader gracefully, as for an upgrade."""
 
-    def start_again(self) -> None:
+    def restart_stopped(self) -> None:
         """Start the stopped nodes and wait until the cluster is healthy."""
 
 
@@ -110,18 +110,18 @@ class Anchor:
         for node in self._cluster.nodes:
             node.directory.parent.mkdir(parents=True, exist_ok=True)
 
-    def encrypt(self, directory: Path) -> Anchor:
+    def enable_tls(self, directory: Path) -> Anchor:
         """Enable TLS and token authentication, with certificates created in ``directory``."""
         nodes = self._cluster.nodes
         made_in(directory, *(node.node_id for node in nodes))
-        trust = ssl.create_default_context(cafile=directory / AUTHORITY_FILE)
+        trust = ssl.create_default_context(cafile=directory / CA_FILE)
         for node in nodes:
-            node.trust = trust
+            node.tls_context = trust
             node.token = (directory / ADMIN_TOKEN_FILE).read_text().strip()
             node._flags += (f"--secure={directory / node.node_id}",)
         return self
 
-    def place_apart(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
+    def add_latency(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
         """Make each node advertise the address of its relay."""
         timeout = f"--election-timeout={max(1000, 5 * round_trip_ms)}ms"
         for node in self._cluster.nodes:
@@ -180,13 +180,13 @@ class Anchor:
             "POST", "/kv", _lines(first, count, value_bytes), headers, encode_chunked=True
         )
         response = connection.getresponse()
-        answer = response.read()
-        assert response.status == 200, answer
+        content = response.read()
+        assert response.status == 200, content
         connection.close()
 
     def write_once(self, url: str) -> bool:
         """Try one write through a node and return whether it succeeded."""
-        return _ask(url, "PUT", "/kv/probe", b"v") is not None
+        return _request(url, "PUT", "/kv/probe", b"v") is not None
 
     def kill_leader(self) -> None:
         """Send SIGKILL to the leader."""
@@ -196,16 +196,16 @@ class Anchor:
         """Send SIGTERM to the leader."""
         self._cluster.leader().stop()
 
-    def start_again(self) -> None:
+    def restart_stopped(self) -> None:
         """Start the stopped nodes and wait until the cluster is healthy."""
         for node in self._cluster.nodes:
             if node.process is None:
                 node.start()
-        self._cluster.wait_until_whole()
+        self._cluster.wait_until_healthy()
 
 
 def _url(node: NodeProcess) -> str:
-    return f"{'https' if node.trust else 'http'}://127.0.0.1:{node.http_port}"
+    return f"{'https' if node.tls_context else 'http'}://127.0.0.1:{node.http_port}"
 
 
 def _lua_value(value_bytes: int) -> str:
@@ -215,9 +215,9 @@ def _lua_value(value_bytes: int) -> str:
 
 
 def _lines(first: int, count: int, value_bytes: int) -> Iterator[bytes]:
-    at_once = max(1, min(1000, (1 << 20) // value_bytes))
-    for start in range(first, first + count, at_once):
-        numbers = range(start, min(start + at_once, first + count))
+    batch_size = max(1, min(1000, (1 << 20) // value_bytes))
+    for start in range(first, first + count, batch_size):
+        numbers = range(start, min(start + batch_size, first + count))
         yield "".join(
             f'{{"key":"key{n:06}","value":"{_value(n, value_bytes)}"}}\n' for n in numbers
         ).encode()
@@ -230,20 +230,20 @@ def _value(number: int, value_bytes: int) -> str:
     return _LETTERS[start : start + value_bytes]
 
 
-def _ask(url: str, method: str, path: str, body: bytes) -> dict[str, Any] | str | None:
+def _request(url: str, method: str, path: str, body: bytes) -> dict[str, Any] | str | None:
     """Return the body of a 200 response, parsed if it is JSON, or None on any failure."""
     connection = http.client.HTTPConnection(url.removeprefix("http://"), timeout=1)
     try:
         connection.request(method, path, body)
         response = connection.getresponse()
-        answer = response.read()
+        content = response.read()
     except (OSError, http.client.HTTPException):
         return None
     finally:
         connection.close()
     if response.status != 200:
         return None
-    found: dict[str, Any] | str = json.loads(answer) if answer[:1] == b"{" else answer.decode()
+    found: dict[str, Any] | str = json.loads(content) if content[:1] == b"{" else content.decode()
     return found
 
 
@@ -260,7 +260,7 @@ class Etcd:
         self._timing: dict[str, str] = {}
         self._processes: dict[int, subprocess.Popen[bytes]] = {}  # by number
 
-    def place_apart(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
+    def add_latency(self, round_trip_ms: int, link_to: Callable[[int], int]) -> None:
         """Route peer traffic through relays, with the timeouts that etcd's manual advises."""
         self._dialed = list(map(link_to, self._peers))
         heartbeat_ms = max(100, round_trip_ms)
@@ -273,16 +273,18 @@ class Etcd:
     def program() -> str | None:
         """Return etcd's path, from the PATH or Debian's package, or None."""
         try:
-            return shutil.which("etcd") or str(unpacked("trixie", "etcd-server") / "usr/bin/etcd")
+            return shutil.which("etcd") or str(
+                unpack_packages("trixie", "etcd-server") / "usr/bin/etcd"
+            )
         except NotFoundError:
             return None
 
     def start(self) -> None:
         """Start three nodes."""
         self._directory.mkdir(parents=True, exist_ok=True)
-        self.start_again()
+        self.restart_stopped()
 
-    def start_again(self) -> None:
+    def restart_stopped(self) -> None:
         """Start the nodes that are not running."""
         program = self.program()
         assert program is not None
@@ -332,7 +334,7 @@ class Etcd:
         found = {}
         for i in self._processes:
             url = f"http://127.0.0.1:{self._clients[i]}"
-            status = _ask(url, "POST", "/v3/maintenance/status", b"{}")
+            status = _request(url, "POST", "/v3/maintenance/status", b"{}")
             if isinstance(status, dict):
                 found[i] = status
         return found
@@ -370,23 +372,23 @@ class Etcd:
             ]
             connection.request("POST", "/v3/kv/txn", json.dumps({"success": puts}))
             response = connection.getresponse()
-            answer = response.read()
-            assert response.status == 200, answer
+            content = response.read()
+            assert response.status == 200, content
         connection.close()
 
     def write_once(self, url: str) -> bool:
         """Try one write through a node and return whether it succeeded."""
-        return _ask(url, "POST", "/v3/kv/put", b'{"key":"cHJvYmU=","value":"dg=="}') is not None
+        return _request(url, "POST", "/v3/kv/put", b'{"key":"cHJvYmU=","value":"dg=="}') is not None
 
     def kill_leader(self) -> None:
         """Send SIGKILL to the leader."""
-        self._end_leader(signal.SIGKILL)
+        self._signal_leader(signal.SIGKILL)
 
     def stop_leader(self) -> None:
         """Send SIGTERM to the leader."""
-        self._end_leader(signal.SIGTERM)
+        self._signal_leader(signal.SIGTERM)
 
-    def _end_leader(self, how: signal.Signals) -> None:
+    def _signal_leader(self, how: signal.Signals) -> None:
         leader: int = eventually("etcd has a leader", self._find_leader) - 1
         process = self._processes.pop(leader)
         process.send_signal(how)

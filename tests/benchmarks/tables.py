@@ -5,9 +5,9 @@ from __future__ import annotations
 from statistics import median
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.cases import APART, Case
-from tests.benchmarks.fronts import Served
-from tests.benchmarks.growth import FEWEST, KINDS, ROWS
+from tests.benchmarks.cases import WAN_CASES, Case
+from tests.benchmarks.fronts import Throughput
+from tests.benchmarks.growth import BASELINE, KINDS, ROWS
 from tests.benchmarks.report import ETCD, OURS, Report
 
 if TYPE_CHECKING:
@@ -24,26 +24,26 @@ def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     return "\n".join(f"| {' | '.join(line)} |" for line in lines).replace("|  |", "| |")
 
 
-def number(figure: float) -> str:
+def number(value: float) -> str:
     """Format a value with at most three significant digits."""
-    if figure < 1:
-        return f"{figure:.2f}"
-    if figure < 100:
-        return f"{figure:.1f}"
-    return f"{float(f'{figure:.3g}'):,.0f}"
+    if value < 1:
+        return f"{value:.2f}"
+    if value < 100:
+        return f"{value:.1f}"
+    return f"{float(f'{value:.3g}'):,.0f}"
 
 
-def whole(results: Mapping[str, Result]) -> Report:
+def merged(results: Mapping[str, Result]) -> Report:
     """Merge the results of several jobs."""
     report = Report()
     for result in results.values():
-        report.take_in(result.figures)
+        report.merge(result.data)
     return report
 
 
-def beside_etcd(results: Mapping[str, Result]) -> str:
+def comparison(results: Mapping[str, Result]) -> str:
     """Tabulate request rates, their ratio, and the CPU time per request of both stores."""
-    report = whole(results)
+    report = merged(results)
     rows = []
     for case, stores in report.cases.items():
         both = stores[OURS], stores[ETCD]
@@ -53,64 +53,68 @@ def beside_etcd(results: Mapping[str, Result]) -> str:
     return table(["per second", OURS, ETCD, "ratio", "µs", "etcd µs"], rows)
 
 
-def alone(results: Mapping[str, Result]) -> str:
+def latency(results: Mapping[str, Result]) -> str:
     """Tabulate the median latency of a single client."""
-    report = whole(results)
+    report = merged(results)
     rows = []
     for case, stores in report.cases.items():
         if case.clients == 1:
-            waits = [f"{median(run.p50_ms for run in stores[name]):.2f}" for name in (OURS, ETCD)]
+            latencies = [
+                f"{median(run.p50_ms for run in stores[name]):.2f}" for name in (OURS, ETCD)
+            ]
             ratio = f"{median(report.ratios(case, 'p50_ms')):.2f}"
-            rows.append([str(case).removesuffix(", 1 client"), *waits, ratio])
+            rows.append([str(case).removesuffix(", 1 client"), *latencies, ratio])
     return table(["median latency (ms)", OURS, ETCD, "ratio"], rows)
 
 
 def more_cores(results: Mapping[str, Result]) -> str:
     """Tabulate a node's throughput on one core, on two, and on two with frontends."""
-    rows = [[case, *(number(each.rate) for each in setups)] for case, setups in _served(results)]
+    rows = [
+        [case, *(number(each.rate) for each in setups)] for case, setups in _throughputs(results)
+    ]
     return table(["per second", "1 core", "2 cores", "2 + frontends"], rows)
 
 
-def owner(results: Mapping[str, Result]) -> str:
+def frontend_cpu(results: Mapping[str, Result]) -> str:
     """Tabulate the CPU time per request of the main process and the frontends."""
     rows = [
-        [case, *map(number, (two.own_us, fronts.own_us, fronts.others_us))]
-        for case, (_, two, fronts) in _served(results)
+        [case, *map(number, (two.main_us, frontends.main_us, frontends.frontend_us))]
+        for case, (_, two, frontends) in _throughputs(results)
     ]
     return table(["CPU µs per request", "no frontends", "main", "frontends"], rows)
 
 
-def _served(results: Mapping[str, Result]) -> Iterator[tuple[str, list[Served]]]:
-    for case, nodes in results["fronts"].figures.items():
-        yield case, [Served(*each) for each in nodes]
+def _throughputs(results: Mapping[str, Result]) -> Iterator[tuple[str, list[Throughput]]]:
+    for case, nodes in results["fronts"].data.items():
+        yield case, [Throughput(*each) for each in nodes]
 
 
-def moments(results: Mapping[str, Result]) -> str:
+def lifecycle(results: Mapping[str, Result]) -> str:
     """Tabulate the measurements that are not request rates."""
-    report = whole(results)
+    report = merged(results)
     return table(
         ["", OURS, ETCD],
         (
             [what, *(number(median(stores[name])) for name in (OURS, ETCD))]
-            for what, stores in report.moments.items()
+            for what, stores in report.lifecycle.items()
         ),
     )
 
 
-def far_apart(results: Mapping[str, Result]) -> str:
+def wan(results: Mapping[str, Result]) -> str:
     """Tabulate the median latency between distant members."""
-    report = whole(results)
+    report = merged(results)
     rows = []
-    for case in APART:
-        if case.place != "leader":
+    for case in WAN_CASES:
+        if case.target != "leader":
             continue
-        waits = [
+        latencies = [
             f"{median(run.p50_ms for run in report.cases[each][name]):.0f}"
-            for each in (case, case._replace(place="follower"))
+            for each in (case, case._replace(target="follower"))
             for name in (OURS, ETCD)
         ]
         what = "write" if case.kind == "write" else "linearizable read"
-        rows.append([f"{what}, {case.clients} client{'s' * (case.clients > 1)}", *waits])
+        rows.append([f"{what}, {case.clients} client{'s' * (case.clients > 1)}", *latencies])
     return table(["median latency (ms)", "leader", ETCD, "follower", ETCD], rows)
 
 
@@ -122,8 +126,10 @@ def growth(results: Mapping[str, Result]) -> str:
         shares = []
         for kind in KINDS:
             runs = report.cases[Case(kind, 64)]
-            pairs = zip(runs[OURS], runs[FEWEST], strict=True)
-            shares.append(f"{100 * median(our.rate / few.rate for our, few in pairs):.0f}%")
-        memory, seconds = (median(stores[OURS]) for stores in report.moments.values())
+            pairs = zip(runs[OURS], runs[BASELINE], strict=True)
+            shares.append(
+                f"{100 * median(our.rate / baseline.rate for our, baseline in pairs):.0f}%"
+            )
+        memory, seconds = (median(stores[OURS]) for stores in report.lifecycle.values())
         rows.append([row.name, *shares, f"{memory:.0f} MiB", f"{seconds:.1f} s"])
     return table(["", *(_KINDS[kind] for kind in KINDS), "memory", "restart"], rows)

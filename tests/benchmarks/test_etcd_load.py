@@ -15,11 +15,11 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.long
-def test_each_kind_of_load_is_done_without_an_error(tmp_path: Path) -> None:
+def test_every_workload_runs_without_errors(tmp_path: Path) -> None:
     """Requests that fail quickly would inflate the rate."""
     with running_cluster(tmp_path, 1) as cluster:
         url = f"http://127.0.0.1:{cluster.nodes[0].http_port}"
         for kind in sorted(ETCD_KINDS):
-            figures = run_etcd_load([url], Case(kind, 2), seconds=1)
-            assert figures.requests > 0, kind
-            assert not figures.errors, kind
+            result = run_etcd_load([url], Case(kind, 2), seconds=1)
+            assert result.requests > 0, kind
+            assert not result.errors, kind

@@ -6,7 +6,14 @@ import platform
 
 import pytest
 
-from tests.benchmarks.tracing import CLIENT, LOG, Moment, drawn, moments_in, typical
+from tests.benchmarks.tracing import (
+    CLIENT,
+    LOG,
+    TraceEvent,
+    draw_timeline,
+    median_timeline,
+    parse_events,
+)
 
 NODES = {7: "node1", 8: "node1", 9: "node2"}
 FILES = {7: {5: CLIENT, 6: "node2"}, 8: {}, 9: {4: "a peer"}}
@@ -18,7 +25,7 @@ def call(thread: int, microseconds: float, way: str, what: str) -> str:
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="the numbers are those of x86_64")
-def test_the_moments_of_a_write_are_told_from_what_else_a_node_does() -> None:
+def test_only_system_calls_that_belong_to_a_write_are_kept() -> None:
     """Failed calls and calls on unrelated files are ignored."""
     lines = [
         call(7, 10, "enter", "45 (5, 0, 0)"),
@@ -34,27 +41,27 @@ def test_the_moments_of_a_write_are_told_from_what_else_a_node_does() -> None:
         call(7, 95, "enter", "1 (63, 0, 0)"),
         call(7, 96, "exit", "1 = 8"),
     ]
-    moments = [
+    events = [
         (22, "node1", "receives from", CLIENT),
         (30, "node1", "sends to", "node2"),
         (36, "node2", "receives from", "a peer"),
         (90, "node1", "has synced", LOG),
     ]
-    found = sorted(moments_in(lines, NODES, FILES))
-    assert [(round(when), *what) for when, *what in found] == moments
+    found = sorted(parse_events(lines, NODES, FILES))
+    assert [(round(when), *what) for when, *what in found] == events
 
 
-def test_each_moment_is_drawn_at_its_median() -> None:
+def test_each_event_is_drawn_at_its_median_time() -> None:
     """Times count from when the leader receives the request. Rare events are omitted."""
-    moments = [
-        Moment(1000 * write + later, "node1", what, CLIENT)
+    events = [
+        TraceEvent(1000 * write + later, "node1", what, CLIENT)
         for write, took in enumerate((10, 30, 20))
         for later, what in ((0, "receives from"), (took, "sends to"))
     ]
-    moments.append(Moment(1005, "node1", "sends to", "node2"))
-    found = typical(moments, "node1")
+    events.append(TraceEvent(1005, "node1", "sends to", "node2"))
+    found = median_timeline(events, "node1")
     assert found == [
-        Moment(0, "node1", "receives from", CLIENT),
-        Moment(20, "node1", "sends to", CLIENT),
+        TraceEvent(0, "node1", "receives from", CLIENT),
+        TraceEvent(20, "node1", "sends to", CLIENT),
     ]
-    assert drawn(found).splitlines()[1].endswith("· node1 sends to its client")
+    assert draw_timeline(found).splitlines()[1].endswith("· node1 sends to its client")

@@ -31,26 +31,26 @@ if TYPE_CHECKING:
 WRITES = 1000
 CLIENT, LOG = "its client", "its log"
 _WIDTH = 60  # columns of the drawing
-_SEEN_IN = 0.5  # an event must occur in more than this share of the writes
+_MIN_SHARE = 0.5  # an event must occur in more than this share of the writes
 _WRITES, _SENDS, _RECEIVES, _SYNCED = "writes", "sends to", "receives from", "has synced"
 _NAMES = {  # by system call number
     "x86_64": {1: _WRITES, 44: _SENDS, 45: _RECEIVES, 74: _SYNCED, 75: _SYNCED},
     "aarch64": {64: _WRITES, 206: _SENDS, 207: _RECEIVES, 82: _SYNCED, 83: _SYNCED},
 }
-_AT_ITS_BEGINNING = {_SENDS}  # a send wakes the receiver before it returns
+_TIMED_AT_ENTRY = {_SENDS}  # a send wakes the receiver before it returns
 _LINE = re.compile(
     r"\s*(?P<thread>\d+)\s+(?P<seconds>[\d.]+):\s+raw_syscalls:sys_(?P<way>enter|exit): "
     r"NR (?P<number>\d+) (?:\((?P<file>[0-9a-f]+)|= (?P<result>-?\d+))"
 )
 
 
-class Moment(NamedTuple):
+class TraceEvent(NamedTuple):
     """A node's system call. ``target`` is CLIENT, LOG or another node."""
 
     microseconds: float
     node: str
     what: str
-    with_whom: str
+    target: str
 
 
 def trace() -> None:
@@ -62,21 +62,25 @@ def trace() -> None:
             leader = cluster.leader()
             connection = leader.connection(timeout=60)
             connection.connect()  # which turns Nagle's algorithm off
-            write_often(connection, WRITES // 2)
+            write_keys(connection, WRITES // 2)
             files = {thread: files_of(node, cluster) for thread, node in threads_of(cluster)}
             nodes = {thread: node.node_id for thread, node in threads_of(cluster)}
             recorded = Path(name) / "perf.data"
             with recording([process_of(node) for node in cluster.nodes], recorded):
-                write_often(connection, WRITES)
+                write_keys(connection, WRITES)
             command = ["perf", "script", "-i", str(recorded), "-F", "tid,time,event,trace"]
             lines = subprocess.run(command, check=True, capture_output=True, text=True).stdout
             connection.close()
         finally:
             cluster.kill_all()
-    print(drawn(typical(list(moments_in(lines.splitlines(), nodes, files)), leader.node_id)))
+    print(
+        draw_timeline(
+            median_timeline(list(parse_events(lines.splitlines(), nodes, files)), leader.node_id)
+        )
+    )
 
 
-def write_often(connection: http.client.HTTPConnection, count: int) -> None:
+def write_keys(connection: http.client.HTTPConnection, count: int) -> None:
     """Write ``count`` keys sequentially."""
     for number in range(count):
         connection.request("PUT", f"/kv/key{number}", b"v" * 18)
@@ -125,31 +129,31 @@ def files_of(node: NodeProcess, cluster: Cluster) -> dict[int, str]:
 @contextmanager
 def recording(processes: Iterable[int], path: Path) -> Iterator[None]:
     """Record the system calls of these processes to a file during the block."""
-    commands, commanding = os.pipe()
-    answers, answering = os.pipe()
+    commands, commands_writer = os.pipe()
+    acks, acks_writer = os.pipe()
     process = subprocess.Popen(
         [
             *("perf", "record", "-q", "-o", path, "-p", ",".join(map(str, processes))),
             *("-e", "raw_syscalls:sys_enter,raw_syscalls:sys_exit"),
-            *("--delay", "-1", "--control", f"fd:{commands},{answering}"),
+            *("--delay", "-1", "--control", f"fd:{commands},{acks_writer}"),
         ],
-        pass_fds=(commands, answering),
+        pass_fds=(commands, acks_writer),
     )
-    os.close(answering)
-    os.write(commanding, b"enable\n")
-    assert os.read(answers, 4) == b"ack\n", "perf cannot trace system calls here"
+    os.close(acks_writer)
+    os.write(commands_writer, b"enable\n")
+    assert os.read(acks, 4) == b"ack\n", "perf cannot trace system calls here"
     try:
         yield
     finally:
         process.send_signal(signal.SIGINT)
         process.wait()
-        for end in (commands, commanding, answers):
+        for end in (commands, commands_writer, acks):
             os.close(end)
 
 
-def moments_in(
+def parse_events(
     lines: Iterable[str], nodes: dict[int, str], files: dict[int, dict[int, str]]
-) -> Iterator[Moment]:
+) -> Iterator[TraceEvent]:
     """Parse the output of ``perf script``, skipping calls on unrelated files."""
     names = _NAMES[platform.machine()]
     begun: dict[int, tuple[float, str, str]] = {}  # by thread
@@ -160,34 +164,34 @@ def moments_in(
             continue
         thread, microseconds = int(found["thread"]), float(found["seconds"]) * 1e6
         if found["way"] == "enter":
-            with_whom = files[thread].get(int(found["file"], 16), "")
-            begun[thread] = microseconds, name, LOG if name == _SYNCED else with_whom
+            target = files[thread].get(int(found["file"], 16), "")
+            begun[thread] = microseconds, name, LOG if name == _SYNCED else target
         elif thread in begun:
-            began, name, with_whom = begun.pop(thread)
-            if int(found["result"]) >= 0 and with_whom:
-                when = began if name in _AT_ITS_BEGINNING else microseconds
-                yield Moment(when, nodes[thread], name, with_whom)
+            began, name, target = begun.pop(thread)
+            if int(found["result"]) >= 0 and target:
+                when = began if name in _TIMED_AT_ENTRY else microseconds
+                yield TraceEvent(when, nodes[thread], name, target)
 
 
-def typical(moments: list[Moment], leader_id: str) -> list[Moment]:
+def median_timeline(events: list[TraceEvent], leader_id: str) -> list[TraceEvent]:
     """Return each event at its median time after the leader receives the request."""
-    asked = [m.microseconds for m in moments if m[1:] == (leader_id, _RECEIVES, CLIENT)]
+    received_at = [m.microseconds for m in events if m[1:] == (leader_id, _RECEIVES, CLIENT)]
     seen: dict[tuple[str, str, str], dict[int, float]] = defaultdict(dict)
-    for microseconds, *what in sorted(moments):
-        number = bisect_right(asked, microseconds) - 1
+    for microseconds, *what in sorted(events):
+        number = bisect_right(received_at, microseconds) - 1
         if number >= 0:
-            seen[what[0], what[1], what[2]].setdefault(number, microseconds - asked[number])
+            seen[what[0], what[1], what[2]].setdefault(number, microseconds - received_at[number])
     return sorted(
-        Moment(median(times.values()), *what)
+        TraceEvent(median(times.values()), *what)
         for what, times in seen.items()
-        if len(times) > _SEEN_IN * len(asked)
+        if len(times) > _MIN_SHARE * len(received_at)
     )
 
 
-def drawn(moments: list[Moment]) -> str:
+def draw_timeline(events: list[TraceEvent]) -> str:
     """Draw the timeline, one event per line."""
-    end = max((m.microseconds for m in moments), default=0) or 1
+    end = max((m.microseconds for m in events), default=0) or 1
     return "\n".join(
-        f"{when:6.0f} µs {'·' * round(when / end * _WIDTH):{_WIDTH}} {node} {what} {with_whom}"
-        for when, node, what, with_whom in moments
+        f"{when:6.0f} µs {'·' * round(when / end * _WIDTH):{_WIDTH}} {node} {what} {target}"
+        for when, node, what, target in events
     )

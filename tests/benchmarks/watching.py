@@ -29,29 +29,29 @@ def watching(urls: Sequence[str], count: int, keys: int) -> Iterator[None]:
         client.sendall(f"GET /watch?key={key} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n".encode())
         clients.append(client)
     for client in clients:
-        answer = client.recv(_READ_BYTES)
-        assert answer.startswith(b"HTTP/1.1 200"), answer
-    over = threading.Event()
+        response = client.recv(_READ_BYTES)
+        assert response.startswith(b"HTTP/1.1 200"), response
+    stopped = threading.Event()
     ended: list[int] = []
-    reader = threading.Thread(target=_read, args=(clients, over, ended))
+    reader = threading.Thread(target=_read, args=(clients, stopped, ended))
     reader.start()
     try:
         yield
     finally:
-        over.set()
+        stopped.set()
         reader.join()
         for client in clients:
             client.close()
     assert not ended, f"{len(ended)} watches ended early"
 
 
-def _read(clients: Sequence[socket.socket], over: threading.Event, ended: list[int]) -> None:
+def _read(clients: Sequence[socket.socket], stopped: threading.Event, ended: list[int]) -> None:
     with select.epoll() as poll:
-        of_file = {client.fileno(): client for client in clients}
-        for handle in of_file:
+        by_descriptor = {client.fileno(): client for client in clients}
+        for handle in by_descriptor:
             poll.register(handle, select.EPOLLIN)
-        while not over.is_set():
+        while not stopped.is_set():
             for handle, _ in poll.poll(0.2):
-                if not of_file[handle].recv(_READ_BYTES):
+                if not by_descriptor[handle].recv(_READ_BYTES):
                     poll.unregister(handle)
                     ended.append(handle)

@@ -14,7 +14,7 @@ from tests.cluster.processes import children_of
 _UNITS = {"us": 1e-3, "ms": 1.0, "s": 1e3}
 
 
-class Figures(NamedTuple):
+class LoadResult(NamedTuple):
     """Request count, requests per second, median and 99th percentile latency, and errors."""
 
     requests: int
@@ -24,7 +24,7 @@ class Figures(NamedTuple):
     errors: float
 
 
-def run_wrk(url: str, script: str, threads: int, clients: int, seconds: int) -> Figures:
+def run_wrk(url: str, script: str, threads: int, clients: int, seconds: int) -> LoadResult:
     """Run wrk with a Lua script."""
     with tempfile.NamedTemporaryFile("w", suffix=".lua") as file:
         file.write(script)
@@ -41,7 +41,7 @@ def run_wrk(url: str, script: str, threads: int, clients: int, seconds: int) -> 
     errors = re.search(r"Non-2xx or 3xx responses: (\d+)", output)
     assert rate, output
     requests = re.search(r"(\d+) requests in", output)
-    return Figures(
+    return LoadResult(
         int(requests[1]) if requests else 0,
         float(rate[1]),
         milliseconds(latencies["50"]),

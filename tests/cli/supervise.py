@@ -11,8 +11,8 @@ from anchor.cli import local_cluster, run
 FAKE_CHILD = str(Path(__file__).parent / "fake_child.py")
 
 if __name__ == "__main__":
-    local_cluster.node_command = lambda: [sys.executable, FAKE_CHILD]
+    local_cluster.self_command = lambda: [sys.executable, FAKE_CHILD]
     local_cluster.STOP_SECONDS = float(os.environ.get("FAKE_STOP_SECONDS", "10"))
-    from anchor.cli.parse import plan_for
+    from anchor.cli.parse import parse_command_line
 
-    sys.exit(run.carry_out(plan_for(sys.argv[1:], os.environ, "anchor")))
+    sys.exit(run.execute(parse_command_line(sys.argv[1:], os.environ, "anchor")))

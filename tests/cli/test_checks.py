@@ -69,7 +69,7 @@ def test_the_port_of_a_node_that_is_just_ending_is_waited_for(tmp_path: Path) ->
         former.stdin.close()
         time.sleep(seconds)
 
-    patience = preflight.await_predecessor(tmp_path, end_it)
+    patience = preflight.wait_for_directory_lock(tmp_path, end_it)
     preflight.check_port_free("127.0.0.1", port, "--port", patience)
     assert naps
     former.stdout.close()
@@ -80,15 +80,15 @@ def test_a_directory_that_stays_locked_is_not_waited_for_for_ever(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever opens it says who has it."""
-    monkeypatch.setattr(preflight, "PREDECESSOR_SECONDS", 0.1)
+    monkeypatch.setattr(preflight, "LOCK_WAIT_SECONDS", 0.1)
     with (tmp_path / LOCK_FILE).open("w") as holder:
         fcntl.flock(holder, fcntl.LOCK_EX)
-        assert preflight.await_predecessor(tmp_path) > 0
+        assert preflight.wait_for_directory_lock(tmp_path) > 0
 
 
 def test_where_no_node_ever_was_nobody_waits(tmp_path: Path) -> None:
     """A port in use there is a mistake, and said at once."""
-    assert preflight.await_predecessor(tmp_path) == 0
+    assert preflight.wait_for_directory_lock(tmp_path) == 0
 
 
 def test_a_port_left_in_time_wait_is_free() -> None:
@@ -168,7 +168,7 @@ def test_a_directory_that_cannot_be_written_says_why(
     def fail(directory: Path) -> None:
         raise OSError(number, os.strerror(number), str(directory))
 
-    monkeypatch.setattr(preflight, "write_nameless_file", fail)
+    monkeypatch.setattr(preflight, "check_writable", fail)
     with pytest.raises(StartError, match=said) as failure:
         preflight.check_directory(tmp_path)
     (line,) = failure.value.lines
@@ -183,7 +183,7 @@ def test_a_node_may_come_back_to_a_full_disk(
     def fail(directory: Path) -> None:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC), str(directory))
 
-    monkeypatch.setattr(preflight, "write_nameless_file", fail)
+    monkeypatch.setattr(preflight, "check_writable", fail)
     with pytest.raises(StartError, match="the disk is full"):
         preflight.check_directory(tmp_path)
     (tmp_path / LOCK_FILE).touch()
@@ -253,6 +253,6 @@ def test_a_start_over_waits_although_there_seems_to_be_room(
     monkeypatch.setattr(os, "execv", start)
     monkeypatch.setattr(Room, "free_bytes", lambda _room: next(free))
     with pytest.raises(_StartedOver):
-        run._start_over(Settings("n", 7001, tmp_path), ServiceManager({}))
+        run._restart_when_space_is_free(Settings("n", 7001, tmp_path), ServiceManager({}))
     assert len(slept) == len(looks)
     assert min(slept) >= 1

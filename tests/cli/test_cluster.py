@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Self
 
 import pytest
 
-from anchor.cli.local_cluster import arguments_for, what_is_missing
-from anchor.cli.parse import RunCluster, RunNode, plan_for
+from anchor.cli.local_cluster import node_arguments, not_ready_reason
+from anchor.cli.parse import RunCluster, RunNode, parse_command_line
 from tests.cli.processes import ROOT, environment
-from tests.ports import ports_in_a_row
+from tests.ports import consecutive_ports
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -41,7 +41,7 @@ class Supervised:
         **environ: str,
     ) -> None:
         self.directory = directory
-        self.first = first or ports_in_a_row(2 * size)
+        self.first = first or consecutive_ports(2 * size)
         self.http_port = self.first + size
         self.lines: list[str] = []
         ids = " ".join(f"node{number + 1}" for number in range(size))
@@ -162,7 +162,7 @@ def test_other_signals_to_stop_are_obeyed_too(tmp_path: Path, number: signal.Sig
 def test_a_terminals_ctrl_c_reaches_each_child_once(tmp_path: Path) -> None:
     """It goes to the foreground group, which children are not in; they get SIGTERM from us."""
     terminal, end = pty.openpty()
-    first = ports_in_a_row(4)
+    first = consecutive_ports(4)
     process = subprocess.Popen(
         [
             *SUPERVISE,
@@ -330,7 +330,7 @@ def test_a_reader_that_goes_away_stops_the_cluster(tmp_path: Path) -> None:
         cluster.until("ready")
         pids = cluster.pids()
         writer = subprocess.Popen(
-            [*SUPERVISE, "--cluster=2", f"--port={(port := ports_in_a_row(4))}",
+            [*SUPERVISE, "--cluster=2", f"--port={(port := consecutive_ports(4))}",
              f"--http-port={port + 2}", f"--dir={tmp_path / 'other'}"],
             stdout=subprocess.PIPE, cwd=ROOT, env=environment(FAKE_IDS="node1 node2"),
         )  # fmt: skip
@@ -349,7 +349,7 @@ def test_a_reader_that_goes_away_stops_the_cluster(tmp_path: Path) -> None:
 @pytest.fixture
 def taken() -> Iterator[int]:
     """A port that is in use, with enough free ones behind it."""
-    first = ports_in_a_row(6)
+    first = consecutive_ports(6)
     with socket.create_server(("127.0.0.1", first + 1)):
         yield first
 
@@ -392,7 +392,7 @@ def test_nodes_may_move_to_other_ports_between_starts(tmp_path: Path) -> None:
 
 def planned(*words: str) -> RunCluster:
     """Plan a cluster."""
-    made = plan_for(["--cluster", "3", *words], {}, "anchor")
+    made = parse_command_line(["--cluster", "3", *words], {}, "anchor")
     assert isinstance(made, RunCluster)
     return made
 
@@ -406,21 +406,23 @@ def test_a_childs_flags_mean_exactly_the_settings_planned_for_it() -> None:
         "--backup-to=b", "--backup-every=1h", "--backup-keep=2", "--backup-then=cp -t 'a b'",
     )  # fmt: skip
     node = made.nodes[1]
-    again = plan_for(arguments_for(node, []), {}, "anchor")
+    again = parse_command_line(node_arguments(node, []), {}, "anchor")
     assert isinstance(again, RunNode)
     assert again.settings == node
 
 
 def test_children_write_json_if_that_was_asked_for() -> None:
     """Else text, as the supervisor's prefix is for people."""
-    assert "--log-format=json" in arguments_for(planned("--log-format=json").nodes[0], [])
-    assert "--log-format=text" in arguments_for(planned().nodes[0], [])
+    assert "--log-format=json" in node_arguments(planned("--log-format=json").nodes[0], [])
+    assert "--log-format=text" in node_arguments(planned().nodes[0], [])
 
 
 def test_no_node_founds_a_cluster_without_the_others() -> None:
     """One whose data is gone would found a second one beside that of the others."""
     node, *others = planned().nodes
-    again = plan_for(arguments_for(node, [other.address for other in others]), {}, "anchor")
+    again = parse_command_line(
+        node_arguments(node, [other.address for other in others]), {}, "anchor"
+    )
     assert isinstance(again, RunNode)
     assert again.settings.bootstrap_expect == 1 + len(others)
     assert again.settings.peers == tuple(other.address for other in others)
@@ -432,16 +434,17 @@ def test_readiness_is_one_leader_and_every_node_a_voter() -> None:
     def answer(leader: str | None, *ids: str, role: str = "follower") -> dict[str, object]:
         return {"leader_id": leader, "role": role, "peers": [{"id": each} for each in ids]}
 
-    assert what_is_missing({"a": answer("a", "b"), "b": answer("a", "a")}) == ""
-    assert what_is_missing({"a": answer("a", "b"), "b": None}) == "no answer from b"
+    assert not_ready_reason({"a": answer("a", "b"), "b": answer("a", "a")}) == ""
+    assert not_ready_reason({"a": answer("a", "b"), "b": None}) == "no answer from b"
     assert (
-        what_is_missing({"a": answer("a", "b"), "b": answer(None, "a")}) == "no leader is seen by b"
+        not_ready_reason({"a": answer("a", "b"), "b": answer(None, "a")})
+        == "no leader is seen by b"
     )
-    assert "agree" in what_is_missing({"a": answer("a", "b"), "b": answer("b", "a")})
-    said = what_is_missing({"a": answer("a"), "b": answer("a", "a")})
+    assert "agree" in not_ready_reason({"a": answer("a", "b"), "b": answer("b", "a")})
+    said = not_ready_reason({"a": answer("a"), "b": answer("a", "a")})
     assert said == "a does not count b as a voting member"
     learner = answer("a", "a", role="learner")
-    assert "b does not count b" in what_is_missing({"a": answer("a", "b"), "b": learner})
+    assert "b does not count b" in not_ready_reason({"a": answer("a", "b"), "b": learner})
 
 
 def test_json_lines_of_children_stay_json(tmp_path: Path) -> None:

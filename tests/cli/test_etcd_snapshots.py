@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
-from anchor.cli.importers import Content, Unreadable, bbolt, content_of, etcd_snapshot
+from anchor.cli.importers import ImportFormatError, ImportSource, bbolt, etcd_snapshot, read_source
 from anchor.etcd import etcd_pb2 as pb
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, problem
-from tests.debian import wanted
+from tests.debian import require_packages
 from tests.etcd.real import running_anchor, running_etcd
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class Saved(NamedTuple):
 @pytest.fixture(scope="module", params=["bookworm", "trixie"])
 def saved(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Saved:
     """Have an etcd, 3.4 or 3.5, live through all that leaves traces in its file."""
-    programs = wanted(request.param, "etcd-server", "etcd-client") / "usr" / "bin"
+    programs = require_packages(request.param, "etcd-server", "etcd-client") / "usr" / "bin"
     directory = tmp_path_factory.mktemp("etcd")
     snapshots, gets = [], []
     with running_etcd(directory / "data", programs / "etcd") as etcd:
@@ -87,14 +87,14 @@ def _live(etcd: Stubs, chance: random.Random, keys: int) -> None:
     etcd.ask(pb.CompactionRequest(revision=revision - chance.randrange(10), physical=True))
 
 
-def content(file: bytes) -> Content:
+def content(file: bytes) -> ImportSource:
     """Take a file for what it is."""
-    return content_of(io.BytesIO(file), 1 << 20)
+    return read_source(io.BytesIO(file), 1 << 20)
 
 
-def keys_in(taken: Content) -> dict[bytes, bytes]:
+def keys_in(taken: ImportSource) -> dict[bytes, bytes]:
     """Give the keys and values that are sent."""
-    lines = [json.loads(line) for line in b"".join(taken.pieces).splitlines()]
+    lines = [json.loads(line) for line in b"".join(taken.chunks).splitlines()]
     keys = {b64decode(line["key"]): b64decode(line["value"]) for line in lines}
     assert len(keys) == len(lines)
     return keys
@@ -129,7 +129,7 @@ def test_a_file_that_was_cut_off_is_never_taken(saved: Saved) -> None:
     for file in saved.snapshots[1:3]:
         lengths = {*range(PAGE, len(file), PAGE + 9), *range(len(file) - 40, len(file))}
         for length in lengths - {len(file) - DIGEST}:
-            with pytest.raises(Unreadable, match="cut off"):
+            with pytest.raises(ImportFormatError, match="cut off"):
                 content(file[:length])
 
 
@@ -137,7 +137,7 @@ def test_a_wrong_byte_is_found_by_the_checksum(saved: Saved) -> None:
     """Before anything is written."""
     file = bytearray(saved.snapshots[2])
     file[len(file) // 2] ^= 1
-    with pytest.raises(Unreadable, match="its checksum is not that of its content"):
+    with pytest.raises(ImportFormatError, match="its checksum is not that of its content"):
         content(bytes(file))
 
 
@@ -155,7 +155,7 @@ def test_damage_without_a_checksum_never_does_more_than_to_end_it(saved: Saved) 
             file[at] = wrong
             try:
                 keys_in(content(bytes(file)))
-            except Unreadable:
+            except ImportFormatError:
                 found += 1
         file[at] = right
     assert found
@@ -173,7 +173,7 @@ def test_what_is_too_large_for_any_node_is_named_before_anything_is_written(
 ) -> None:
     """With what helps."""
     monkeypatch.setattr(etcd_snapshot, limit, 4)
-    with pytest.raises(Unreadable, match=said):
+    with pytest.raises(ImportFormatError, match=said):
         content(saved.snapshots[2])
 
 

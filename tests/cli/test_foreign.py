@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.cli.importers import Unreadable, content_of, csv_env, json_exports
+from anchor.cli.importers import ImportFormatError, csv_env, json_exports, read_source
 from tests.cli.processes import run
 from tests.client.fakes import FakeNode, json_reply
 
@@ -63,7 +63,7 @@ def _text(text: str, encoding: str | None) -> str:
 
 def made_of(content: bytes, size: int = 1 << 20) -> bytes:
     """Give all that is imported of a file."""
-    return b"".join(content_of(io.BytesIO(content), size).pieces)
+    return b"".join(read_source(io.BytesIO(content), size).chunks)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
@@ -108,12 +108,12 @@ def test_an_export_of_nothing_is_no_lines(kvs: dict[str, object]) -> None:
 )
 def test_anything_else_passes_as_it_is(content: bytes) -> None:
     """The node says what is wrong with it; or it is said where it cannot be read on."""
-    taken = content_of(io.BytesIO(content), 64)
-    if taken.is_as_written:
-        assert b"".join(taken.pieces) == content
+    taken = read_source(io.BytesIO(content), 64)
+    if taken.is_verbatim:
+        assert b"".join(taken.chunks) == content
         return
-    with contextlib.suppress(Unreadable):
-        for piece in taken.pieces:
+    with contextlib.suppress(ImportFormatError):
+        for piece in taken.chunks:
             assert piece[-1:] in {b"", b"\n"}
 
 
@@ -132,9 +132,9 @@ def test_what_cannot_be_read_is_named_by_its_place_behind_all_before_it(
 ) -> None:
     """A file that was cut off is not taken for a whole one."""
     for size in (1 << 20, 64):
-        pieces = content_of(io.BytesIO(content), size).pieces
+        pieces = read_source(io.BytesIO(content), size).chunks
         read: list[bytes] = []
-        with pytest.raises(Unreadable, match=re.escape(said)):
+        with pytest.raises(ImportFormatError, match=re.escape(said)):
             read.extend(pieces)
         assert b"".join(read).count(b"\n") == count
 
@@ -175,7 +175,7 @@ LINE = b'{"key": "a", "value": "1"}\n'
 def test_no_file_is_read_whole(beginning: bytes, again: bytes) -> None:
     """It may be larger than the memory, and is imported while it is read."""
     file = Endless(beginning, again)
-    pieces = content_of(file, 1000).pieces  # type: ignore[arg-type]
+    pieces = read_source(file, 1000).chunks  # type: ignore[arg-type]
     assert sum(len(next(pieces)) for _ in range(10)) >= 5000
     assert file.bytes_read <= 30_000
 
@@ -185,11 +185,11 @@ def test_what_does_not_end_is_given_up(
     beginning: bytes, again: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing that belongs in a line is that long."""
-    monkeypatch.setattr(json_exports, "ELEMENT_CHARACTERS_MAX", 10_000)
-    monkeypatch.setattr(csv_env, "LINE_BYTES_MAX", 10_000)
+    monkeypatch.setattr(json_exports, "MAX_ELEMENT_CHARACTERS", 10_000)
+    monkeypatch.setattr(csv_env, "MAX_LINE_BYTES", 10_000)
     file = Endless(beginning, again)
-    with pytest.raises(Unreadable):
-        list(content_of(file, 1000).pieces)  # type: ignore[arg-type]
+    with pytest.raises(ImportFormatError):
+        list(read_source(file, 1000).chunks)  # type: ignore[arg-type]
     assert file.bytes_read < 50_000
 
 

@@ -8,7 +8,14 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.parse import Mistakes, Plan, RunNode, RunSnapshot, RunVerb, plan_for
+from anchor.cli.parse import (
+    Plan,
+    RunNode,
+    RunSnapshot,
+    RunSubcommand,
+    UsageErrors,
+    parse_command_line,
+)
 from tests.cli.processes import ROOT
 
 if TYPE_CHECKING:
@@ -35,7 +42,7 @@ SERVICE_LINKS = {
 
 def plan(line: str, **environ: str) -> Plan:
     """Plan a command line whose words hold no blanks."""
-    return plan_for(line.split(), environ, "anchor")
+    return parse_command_line(line.split(), environ, "anchor")
 
 
 def node(line: str, **environ: str) -> Settings:
@@ -60,7 +67,7 @@ def test_a_kubernetes_service_that_is_called_anchor_is_no_setting() -> None:
 def test_only_what_a_service_sets_is_passed_over() -> None:
     """A port written wrongly, or a variable misspelt, is still told."""
     made = plan("--id a", ANCHOR_PORT="http://10.0.0.1:8001")
-    assert isinstance(made, Mistakes)
+    assert isinstance(made, UsageErrors)
     made = plan("--id a", ANCHOR_PORTS="tcp://10.0.0.1:8001", ANCHOR_HOST_PORT="5")
     assert isinstance(made, RunNode)
     assert len(made.warnings) == 2
@@ -79,14 +86,14 @@ def test_what_a_flag_or_a_variable_overrides_may_be_as_wrong_as_it_likes(tmp_pat
 def test_verbs_pass_over_what_a_flag_overrides_too() -> None:
     """Each of them has sources of its own."""
     made = plan("get k --timeout 3 --endpoints h:1", ANCHOR_TIMEOUT="x", ANCHOR_ENDPOINTS="y")
-    assert isinstance(made, RunVerb)
+    assert isinstance(made, RunSubcommand)
     for line, environ in (
         ("dashboard --theme dark", {"ANCHOR_THEME": "pink"}),
         ("snapshot save f --timeout 3", {"ANCHOR_TIMEOUT": "x"}),
         ("recover --dir d --show", {"ANCHOR_DIR": "\0"}),
         ("snapshot restore f --id a", {"ANCHOR_PEERS": "b", "ANCHOR_CLUSTER": "3"}),
     ):
-        assert not isinstance(plan(line, **environ), Mistakes)
+        assert not isinstance(plan(line, **environ), UsageErrors)
 
 
 @pytest.mark.parametrize("nothing", ["", " ", "\r", '""', "''"])
@@ -149,7 +156,7 @@ def test_what_is_not_clear_in_a_file_is_told(tmp_path: Path, content: str, expec
     path = tmp_path / "a.toml"
     path.write_text(content)
     made = plan(f"--id a --config {path}")
-    assert isinstance(made, Mistakes)
+    assert isinstance(made, UsageErrors)
     assert expected in made.lines[0]
 
 
@@ -163,7 +170,7 @@ def test_a_verb_asks_a_node_of_a_file_whatever_else_stands_there(tmp_path: Path)
     path = tmp_path / "a.toml"
     path.write_text('heartbeat = "soon"\nhttp-port = 5\n')
     made = plan(f"status --config {path}")
-    assert isinstance(made, RunVerb)
+    assert isinstance(made, RunSubcommand)
     assert made.endpoints == ("localhost:5",)
 
 
@@ -171,7 +178,7 @@ def test_a_verb_asks_a_node_of_a_file_whatever_else_stands_there(tmp_path: Path)
 def test_a_node_that_has_nobody_to_join_founds_no_cluster_by_mistake(flag: str) -> None:
     """An empty ``--peers $PEERS`` is none."""
     made = plan(f"--id a --peers= {flag}")
-    assert isinstance(made, Mistakes)
+    assert isinstance(made, UsageErrors)
     assert "needs --peers" in made.lines[0]
 
 

@@ -156,7 +156,7 @@ def test_an_exception_is_a_field_in_json_and_indented_lines_in_text() -> None:
 @given(st.text(), st.text())
 def test_no_message_can_forge_a_line(message: str, extra: str) -> None:
     """Keys with CRLF, escapes for the terminal, half surrogates: one line, and encodable."""
-    for formatter in (logs.TextFormatter("n", colour=False), logs.JsonFormatter("n")):
+    for formatter in (logs.TextFormatter("n", color=False), logs.JsonFormatter("n")):
         record = logging.makeLogRecord(
             {"name": "a.b", "msg": "%s", "args": (message,), "what": extra}
         )

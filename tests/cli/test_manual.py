@@ -10,7 +10,7 @@ import subprocess
 import pytest
 
 from anchor.cli import manual
-from anchor.cli.parse import Mistakes, Plan, Show, plan_for
+from anchor.cli.parse import Plan, Show, UsageErrors, parse_command_line
 from tests.cli.processes import COMMAND, environment, run
 
 PAGE = """\
@@ -53,10 +53,10 @@ See the other page (help other), here and the RFC (https://rfc.example).
 
 def plan(line: str) -> Plan:
     """Parse a command line."""
-    return plan_for(line.split(), {}, "anchor")
+    return parse_command_line(line.split(), {}, "anchor")
 
 
-def test_a_page_becomes_text_that_reads_well_as_it_stands() -> None:
+def test_markdown_is_converted_to_readable_text() -> None:
     """Tables become columns, code is unchanged, and links name a help page."""
     assert manual.as_text(PAGE) == SHOWN
 
@@ -72,26 +72,26 @@ def test_every_page_fits_a_terminal(name: str) -> None:
         assert "](" not in line, line
 
 
-def test_help_lists_the_pages_after_the_verbs() -> None:
+def test_help_lists_the_pages_after_the_subcommands() -> None:
     shown = plan("help")
     assert isinstance(shown, Show)
     assert not shown.is_page
-    _, verbs, pages = re.split(r"^(?:Verbs|Manual), .*\n", shown.text, flags=re.MULTILINE)
-    assert "\n  put KEY " in verbs
+    _, subcommands, pages = re.split(r"^(?:Verbs|Manual), .*\n", shown.text, flags=re.MULTILINE)
+    assert "\n  put KEY " in subcommands
     for name, about in manual.pages().items():
         assert re.search(rf"^  {name} +{re.escape(about)}$", pages, re.MULTILINE)
 
 
 @pytest.mark.parametrize("verb", ["get", "member add", "dashboard", "snapshot", "recover"])
-def test_help_of_a_verb_is_what_the_verb_says_itself(verb: str) -> None:
+def test_help_subcommand_equals_subcommand_help(verb: str) -> None:
     assert plan(f"help {verb}") == plan(f"{verb} --help")
 
 
 @pytest.mark.parametrize("name", ["nonsense", "../cli/manual", "member"])
-def test_an_unknown_page_names_those_there_are(name: str) -> None:
-    wrong = plan(f"help {name}")
-    assert isinstance(wrong, Mistakes)
-    (line,) = wrong.lines
+def test_an_unknown_page_gives_a_one_line_list_of_pages(name: str) -> None:
+    error = plan(f"help {name}")
+    assert isinstance(error, UsageErrors)
+    (line,) = error.lines
     assert line.startswith(f"help: {name}: is neither a page nor a verb")
     assert line.endswith(f"; the pages are {', '.join(manual.pages())}")
 
@@ -100,8 +100,8 @@ def on_a_terminal(*arguments: str, **environ: str) -> str:
     """Run the program on a pseudo-terminal and return its output."""
     terminal, end = pty.openpty()
     command = [*COMMAND, *arguments]
-    surroundings = {**environment(**environ), "TERM": "xterm"}
-    with subprocess.Popen(command, stdin=end, stdout=end, stderr=end, env=surroundings) as process:
+    variables = {**environment(**environ), "TERM": "xterm"}
+    with subprocess.Popen(command, stdin=end, stdout=end, stderr=end, env=variables) as process:
         os.close(end)
         output = b""
         while True:
@@ -114,13 +114,13 @@ def on_a_terminal(*arguments: str, **environ: str) -> str:
     return output.decode()
 
 
-def test_a_page_goes_through_the_pager_on_a_terminal_and_nowhere_else() -> None:
+def test_the_pager_is_used_only_on_a_terminal() -> None:
     shown = on_a_terminal("help", "promises", MANPAGER="", PAGER="sed s/^/paged:/")
     assert shown.startswith("paged:# Promises")
     elsewhere = run("help", "promises", MANPAGER="", PAGER="sed s/^/paged:/").stdout.decode()
     assert elsewhere == f"{manual.page('promises')}\n"
 
 
-def test_a_pager_that_is_not_there_is_passed_over() -> None:
+def test_a_missing_pager_is_skipped() -> None:
     shown = on_a_terminal("help", "promises", MANPAGER="no-such-pager", PAGER="sed s/^/paged:/")
     assert shown.startswith("paged:# Promises")

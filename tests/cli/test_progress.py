@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from anchor.cli.progress import Progress, size_text
+from anchor.cli.progress import Progress, format_size
 
 
 class Terminal(io.StringIO):
@@ -90,4 +90,4 @@ def test_a_pipe_gets_nothing() -> None:
 )
 def test_sizes_are_written_for_people(size_bytes: int, text: str) -> None:
     """In the unit that fits."""
-    assert size_text(size_bytes) == text
+    assert format_size(size_bytes) == text

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.config import address_checks
-from anchor.cli.parse import RunCluster, RunNode, RunSnapshot, plan_for
+from anchor.cli.parse import RunCluster, RunNode, RunSnapshot, parse_command_line
 from anchor.settings import CredentialFiles, Settings
 from tests.cli.processes import COMMAND, environment
 from tests.ports import free_ports
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 def warnings(line: str) -> tuple[str, ...]:
     """Give what is said of a node that can start."""
-    made = plan_for(["--id", "a", *line.split()], {}, "anchor")
+    made = parse_command_line(["--id", "a", *line.split()], {}, "anchor")
     assert isinstance(made, RunNode), made
     return made.warnings
 
@@ -70,7 +70,7 @@ def test_nothing_is_said_where_it_makes_sense(line: str) -> None:
 
 def test_a_cluster_on_one_machine_is_where_it_says() -> None:
     """Its nodes reach each other over loopback, wherever they listen."""
-    made = plan_for(["--cluster", "3", "--host", "0.0.0.0"], {}, "anchor")  # noqa: S104 - not bound
+    made = parse_command_line(["--cluster", "3", "--host", "0.0.0.0"], {}, "anchor")  # noqa: S104 - not bound
     assert isinstance(made, RunCluster)
     assert made.warnings == ()
 
@@ -78,7 +78,7 @@ def test_a_cluster_on_one_machine_is_where_it_says() -> None:
 def test_a_restored_node_is_told_of_its_address_too() -> None:
     """It goes into the new cluster's configuration, where others find it."""
     line = "snapshot restore f --id a --host :: --advertise localhost"
-    made = plan_for(line.split(), {}, "anchor")
+    made = parse_command_line(line.split(), {}, "anchor")
     assert isinstance(made, RunSnapshot)
     assert len(made.warnings) == 1
 
@@ -93,18 +93,18 @@ def test_a_name_that_means_loopback_on_its_own_host_is_seen(tmp_path: Path) -> N
         ("127.0.0.1", "localhost:7001", False),
     ):
         settings = Settings("a", 7001, tmp_path, advertise=address)
-        assert bool(address_checks.doubt_of_listening(listens_on, settings)) == said
+        assert bool(address_checks.listen_warning(listens_on, settings)) == said
 
 
 def test_a_node_that_is_open_to_others_says_what_that_means(tmp_path: Path) -> None:
     """One line, unless it knows who they are."""
     settings = Settings("a", 7001, tmp_path, http_port=8001)
     for listens_on in ("0.0.0.0", "10.0.0.1", "::"):  # noqa: S104 - not bound
-        danger = address_checks.danger_of_listening(listens_on, settings)
+        danger = address_checks.open_access_warning(listens_on, settings)
         assert danger.startswith("open to everybody: whoever reaches port 8001 or 7001 can read")
-    assert not address_checks.danger_of_listening("127.0.0.1", settings)
+    assert not address_checks.open_access_warning("127.0.0.1", settings)
     files = CredentialFiles(tmp_path, tmp_path, tmp_path)
-    assert not address_checks.danger_of_listening(
+    assert not address_checks.open_access_warning(
         "::", dataclasses.replace(settings, credentials=files)
     )
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.streams import destination
+from anchor.cli.streams import open_output
 from tests.cli.processes import COMMAND, environment
 from tests.client.fakes import FakeNode, Reply
 from tests.storage.test_backup_format import RECORDS, written
@@ -29,7 +29,7 @@ def test_a_symbolic_link_stays_and_leads_to_the_new_content(
     latest.symlink_to("far/link")
     if before is not None:
         file.write_bytes(before)
-    with destination(str(latest)) as opened:
+    with open_output(str(latest)) as opened:
         opened.write(b"new")
     assert (file.read_bytes(), latest.read_bytes()) == (b"new", b"new")
     assert not file.is_symlink()
@@ -43,7 +43,7 @@ def test_a_link_stays_as_it_was_if_there_is_no_whole_file(tmp_path: Path) -> Non
     file, link = tmp_path / "file", tmp_path / "link"
     file.write_bytes(b"old")
     link.symlink_to(file)
-    with pytest.raises(TypeError), destination(str(link)):
+    with pytest.raises(TypeError), open_output(str(link)):
         raise TypeError
     assert link.is_symlink()
     assert file.read_bytes() == b"old"

@@ -23,7 +23,7 @@ def test_durations_are_written_with_a_unit_or_as_milliseconds(text: str, expecte
 
 def test_a_plain_number_is_seconds_where_the_option_says_so() -> None:
     """``--timeout 3`` is three seconds, as for curl."""
-    assert value_types.milliseconds(1, 600_000, plain_unit_ms=1000)("3") == 3000
+    assert value_types.milliseconds(1, 600_000, default_unit_ms=1000)("3") == 3000
 
 
 @pytest.mark.parametrize(

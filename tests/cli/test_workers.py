@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from anchor.cli.config import default_workers
-from anchor.cli.local_cluster import arguments_for
-from anchor.cli.parse import RunCluster, plan_for
+from anchor.cli.local_cluster import node_arguments
+from anchor.cli.parse import RunCluster, parse_command_line
 
 GIB = 1 << 30
 
@@ -28,8 +28,8 @@ def test_half_as_many_as_cores(
     """None on small machines, and no more than pay."""
     monkeypatch.setattr(default_workers, "core_count", lambda: cores)
     monkeypatch.setattr(default_workers, "memory_bytes", lambda: memory_bytes)
-    assert default_workers.as_many_as_make_sense(nodes, "linux") == expected
-    assert default_workers.as_many_as_make_sense(nodes, "darwin") == 0
+    assert default_workers.default_worker_count(nodes, "linux") == expected
+    assert default_workers.default_worker_count(nodes, "darwin") == 0
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="front processes are Linux's")
@@ -38,6 +38,6 @@ def test_nodes_of_a_cluster_on_one_machine_share_its_cores(monkeypatch: pytest.M
     monkeypatch.setattr(default_workers, "core_count", lambda: 12)
     monkeypatch.setattr(default_workers, "memory_bytes", lambda: 64 * GIB)
     for words, flag in ([], "--workers=2"), (["--workers=1"], "--workers=1"):
-        made = plan_for(["--cluster", "3", *words], {}, "anchor")
+        made = parse_command_line(["--cluster", "3", *words], {}, "anchor")
         assert isinstance(made, RunCluster)
-        assert flag in arguments_for(made.nodes[0], [node.address for node in made.nodes[1:]])
+        assert flag in node_arguments(made.nodes[0], [node.address for node in made.nodes[1:]])

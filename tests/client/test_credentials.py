@@ -90,7 +90,7 @@ def test_whoever_is_told_anything_need_not_write_a_scheme(
 
 def test_what_secure_new_made_is_found(server: Server, plain: Server, directory: Path) -> None:
     """And a cluster on this machine that does not encrypt is found as ever."""
-    default_directory.remember(directory, os.environ)
+    default_directory.set_default_directory(directory, os.environ)
     for node in (server, plain):
         with Client(f"localhost:{node.port}") as client:
             client.put("k", b"3")
@@ -207,7 +207,7 @@ def test_what_is_told_wins_over_what_is_found(
         return credentials.proof().get("Authorization", "")
 
     assert proof() == ""
-    default_directory.remember(directory, os.environ)
+    default_directory.set_default_directory(directory, os.environ)
     assert proof() == f"Bearer {token}"
     assert proof(ca="other.crt") == ""
     copy = tmp_path / "copy.crt"
@@ -234,15 +234,15 @@ def test_the_last_folder_is_remembered_without_a_copy(directory: Path, tmp_path:
     """Whoever deletes it is not believed for ever."""
     last = tmp_path / "last"
     pki_directory.create(last, {"a": []})
-    link = default_directory.remember(directory, os.environ)
-    assert default_directory.remember(last, os.environ) == link
+    link = default_directory.set_default_directory(directory, os.environ)
+    assert default_directory.set_default_directory(last, os.environ) == link
     assert link.is_symlink()
     assert link.parent.stat().st_mode & 0o777 == 0o700
-    assert default_directory.found(os.environ) == link
+    assert default_directory.find_default_directory(os.environ) == link
     last.rename(tmp_path / "gone")
-    assert default_directory.found(os.environ) is None
+    assert default_directory.find_default_directory(os.environ) is None
     of_node = {"ANCHOR_SECURE": str(directory / "node1")}
-    assert default_directory.found(os.environ | of_node) == directory / "node1"
+    assert default_directory.find_default_directory(os.environ | of_node) == directory / "node1"
 
 
 def test_a_new_certificate_is_taken(server: Server, directory: Path, tmp_path: Path) -> None:

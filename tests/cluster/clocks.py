@@ -8,19 +8,19 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-OFF_SECONDS = 300
+MAX_SKEW_SECONDS = 300
 
 
 class HostClock:
     """The clock of one node's host."""
 
-    def __init__(self, path: Path, off_by_seconds: int) -> None:
+    def __init__(self, path: Path, offset_seconds: int) -> None:
         self.path = path
         path.write_bytes(bytes(8))
-        self.set(off_by_seconds)
+        self.set(offset_seconds)
 
-    def set(self, off_by_seconds: int) -> None:
+    def set(self, offset_seconds: int) -> None:
         """Let it jump."""
-        self.off_by_seconds = off_by_seconds
+        self.offset_seconds = offset_seconds
         with self.path.open("r+b", buffering=0) as file:
-            file.write(struct.pack("=q", off_by_seconds))
+            file.write(struct.pack("=q", offset_seconds))

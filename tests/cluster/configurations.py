@@ -15,7 +15,7 @@ SAMPLE_SECONDS = 0.1
 
 
 @dataclass(frozen=True)
-class Seen:
+class ConfigurationSample:
     """What one node went by at one moment."""
 
     node_id: str
@@ -40,7 +40,7 @@ class Seen:
         )
 
 
-def look_at(node: NodeProcess) -> Seen | None:
+def sample_node(node: NodeProcess) -> ConfigurationSample | None:
     """Ask a node; None where nobody answers."""
     try:
         code, _, body = node.request("GET", "/members", timeout=1.0)
@@ -48,20 +48,20 @@ def look_at(node: NodeProcess) -> Seen | None:
         return None
     if code != 200:
         return None
-    found = json.loads(body)
-    roles = {member["id"]: member["role"] for member in found["members"]}
-    return Seen(
+    document = json.loads(body)
+    roles = {member["id"]: member["role"] for member in document["members"]}
+    return ConfigurationSample(
         node.node_id,
-        found["configuration_index"],
-        found["committed"],
+        document["configuration_index"],
+        document["committed"],
         roles.get(node.node_id, "removed") == "removed",
-        frozenset(found["voters"]),
-        frozenset(found["voters_outgoing"]),
-        frozenset(found["learners"]),
+        frozenset(document["voters"]),
+        frozenset(document["voters_outgoing"]),
+        frozenset(document["learners"]),
     )
 
 
-class ConfigurationWatch:
+class ConfigurationMonitor:
     """Samples all nodes all the time. ``wrong`` says what must not be, ``committed`` what was.
 
     * At one index, all nodes that know it as committed have the same configuration.
@@ -77,9 +77,9 @@ class ConfigurationWatch:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, daemon=True)
         self.committed: dict[int, tuple[frozenset[str], ...]] = {}
-        self.wrong: list[str] = []
+        self.violations: list[str] = []
         self.samples = 0
-        self.joint = 0
+        self.joint_samples = 0
 
     def __enter__(self) -> Self:
         self._thread.start()
@@ -92,34 +92,36 @@ class ConfigurationWatch:
     def _run(self) -> None:
         while not self._stop.wait(SAMPLE_SECONDS):
             nodes = [node for node in list(self._cluster.nodes) if node.process is not None]
-            self.judge([seen for node in nodes if (seen := look_at(node)) is not None])
+            self.check([sample for node in nodes if (sample := sample_node(node)) is not None])
 
-    def judge(self, seen: list[Seen]) -> None:
+    def check(self, samples: list[ConfigurationSample]) -> None:
         """Take one sample of all nodes into account."""
         self.samples += 1
-        self.joint += any(each.voters_outgoing for each in seen)
-        for each in seen:
+        self.joint_samples += any(each.voters_outgoing for each in samples)
+        for each in samples:
             if each.committed and each.index:
                 known = self.committed.setdefault(each.index, each.content)
                 if known != each.content:
-                    self.wrong.append(f"two committed at {each.index}: {known}, {each}")
-        self._judge_neighbours()
-        groups: dict[int, list[Seen]] = {}
-        for each in seen:
+                    self.violations.append(f"two committed at {each.index}: {known}, {each}")
+        self._check_overlap()
+        groups: dict[int, list[ConfigurationSample]] = {}
+        for each in samples:
             if not each.removed:
                 groups.setdefault(each.index, []).append(each)
-        able = [g for g in groups.values() if g[0].is_quorum({each.node_id for each in g})]
-        if len(able) > 1 and self._still(able[0]) and self._still(able[1]):
-            self.wrong.append(f"two groups could decide, each alone: {able}")
+        quorums = [g for g in groups.values() if g[0].is_quorum({each.node_id for each in g})]
+        if len(quorums) > 1 and self._is_unchanged(quorums[0]) and self._is_unchanged(quorums[1]):
+            self.violations.append(f"two groups could decide, each alone: {quorums}")
 
-    def _judge_neighbours(self) -> None:
+    def _check_overlap(self) -> None:
         indexes = sorted(self.committed)[-2:]
         if len(indexes) == 2:
             before, after = (self.committed[index][0] for index in indexes)
             if not before & after:
-                self.wrong.append(f"no voter in common: {before} at {indexes[0]}, then {after}")
+                self.violations.append(
+                    f"no voter in common: {before} at {indexes[0]}, then {after}"
+                )
 
-    def _still(self, group: list[Seen]) -> bool:
+    def _is_unchanged(self, group: list[ConfigurationSample]) -> bool:
         by_id = {node.node_id: node for node in self._cluster.nodes}
-        again = [look_at(by_id[each.node_id]) for each in group]
-        return again == group
+        resampled = [sample_node(by_id[each.node_id]) for each in group]
+        return resampled == group

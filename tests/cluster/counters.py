@@ -21,9 +21,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.cluster.counting import Counting, Error, Tally
+from tests.cluster.counting import ClientStats, CounterClient, ServerError
 from tests.cluster.processes import Cluster, eventually, running_cluster
-from tests.cluster.strikes import Strikes
+from tests.cluster.strikes import LeaderFaults
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -32,75 +32,79 @@ CLIENTS = 16
 COUNTERS = [f"counter{number}" for number in range(4)]
 FLAGS = ("--snapshot-entries", "500")
 MIB = 1 << 20
-WRONG_SHOWN = 20
+MAX_VIOLATIONS_SHOWN = 20
 
 
 @dataclass
-class Run:
+class RunResult:
     """What came of it."""
 
     seconds: float
-    tallies: list[Tally]
-    found: dict[str, dict[str, int]]  # what each counter is, by node
+    client_stats: list[ClientStats]
+    counters_by_node: dict[str, dict[str, int]]  # what each counter is, by node
     kills: int
     pauses: int
     memory_mib: dict[str, int]
 
     @property
-    def done(self) -> Counter[str]:
+    def acknowledged(self) -> Counter[str]:
         """Increments answered as done, by counter."""
-        return Counter(counter for tally in self.tallies for counter, _, _ in tally.done)
-
-    @property
-    def off(self) -> int:
-        """By how much the counters are off, all in all, on the worst node."""
-        return max(
-            sum(abs(counters[name] - self.done[name]) for name in COUNTERS)
-            for counters in self.found.values()
+        return Counter(
+            counter for stats in self.client_stats for counter, _, _ in stats.acknowledged
         )
 
     @property
-    def errors(self) -> list[Error]:
+    def total_error(self) -> int:
+        """By how much the counters are off, all in all, on the worst node."""
+        return max(
+            sum(abs(counters[name] - self.acknowledged[name]) for name in COUNTERS)
+            for counters in self.counters_by_node.values()
+        )
+
+    @property
+    def errors(self) -> list[ServerError]:
         """What clients were answered instead of what became of their writes."""
-        return [error for tally in self.tallies for error in tally.errors]
+        return [error for stats in self.client_stats for error in stats.errors]
 
     @property
-    def complaints(self) -> list[str]:
+    def client_violations(self) -> list[str]:
         """What clients saw that must not be."""
-        return [each for tally in self.tallies for each in tally.wrong]
+        return [each for stats in self.client_stats for each in stats.violations]
 
     @property
-    def wrong(self) -> list[str]:
+    def violations(self) -> list[str]:
         """All that must not be, in sessions."""
-        wrong = []
-        for node_id, counters in self.found.items():
-            wrong += [
-                f"{name} is {value} on {node_id}; {self.done[name]} were answered as done"
+        violations = []
+        for node_id, counters in self.counters_by_node.items():
+            violations += [
+                f"{name} is {value} on {node_id}; {self.acknowledged[name]} were answered as done"
                 for name, value in counters.items()
-                if value != self.done[name]
+                if value != self.acknowledged[name]
             ]
         for name in COUNTERS:
-            wrong += wrong_values(name, [done for tally in self.tallies for done in tally.done])
-        return wrong + self.complaints
+            violations += check_values(
+                name, [done for stats in self.client_stats for done in stats.acknowledged]
+            )
+        return violations + self.client_violations
 
     @property
     def longest_gap(self) -> float:
         """Seconds in which nobody counted."""
-        times = sorted(at for tally in self.tallies for at in tally.done_at)
+        times = sorted(at for stats in self.client_stats for at in stats.acknowledged_at)
         return max((b - a for a, b in itertools.pairwise(times)), default=self.seconds)
 
 
-def wrong_values(name: str, done: list[tuple[str, int, str]]) -> list[str]:
+def check_values(name: str, done: list[tuple[str, int, str]]) -> list[str]:
     """Each value is one increment's, and their ETags rise with them."""
     values = sorted(
         (value, int(etag.strip('"'))) for counter, value, etag in done if counter == name
     )
-    wrong = [
+    violations = [
         f"{name}: {value} at {index} does not come after {before} at {before_index}"
         for (before, before_index), (value, index) in itertools.pairwise(values)
         if value != before + 1 or index <= before_index
     ]
-    return wrong[:5]
+    return violations[:5]
 
 
 def run(
@@ -111,8 +115,8 @@ def run(
     in_session: bool = True,
     one_at_a_time: bool = False,
     pause_seconds: float = 0.0,
-    is_enough: Callable[[Collection[Tally], Strikes], bool] = lambda *_: True,
-) -> Run:
+    is_enough: Callable[[Collection[ClientStats], LeaderFaults], bool] = lambda *_: True,
+) -> RunResult:
     """Count for so long, heal, settle what is open, and look at the counters.
 
     It takes longer where that was not enough by then, and clients may pause between two counts.
@@ -121,80 +125,80 @@ def run(
         for name in COUNTERS:
             assert cluster.nodes[0].request("PUT", f"/kv/{name}", b"0")[0] == 200
         clients = [
-            Counting(
+            CounterClient(
                 cluster.nodes, number, seed, COUNTERS, directory,
                 in_session=in_session, pause_seconds=pause_seconds,
             )
             for number in range(CLIENTS)
         ]  # fmt: skip
-        tallies = [client.tally for client in clients]
+        client_stats = [client.stats for client in clients]
         began = time.monotonic()
-        with Strikes(cluster, seed, one_at_a_time=one_at_a_time) as strikes:
+        with LeaderFaults(cluster, seed, one_at_a_time=one_at_a_time) as faults:
             for client in clients:
                 client.start()
             time.sleep(seconds)
-            eventually("that is enough", lambda: is_enough(tallies, strikes))
+            eventually("that is enough", lambda: is_enough(client_stats, faults))
             for client in clients:
-                client.end()
+                client.stop()
             for client in clients:
                 client.join(30)
-            took = time.monotonic() - began
-        assert not strikes.wrong, strikes.wrong
+            duration = time.monotonic() - began
+        assert not faults.violations, faults.violations
         (directory / "strikes.log").write_text(
-            "".join(f"{at:.3f} {what}\n" for at, what in strikes.log)
+            "".join(f"{at:.3f} {event}\n" for at, event in faults.log)
         )
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         for client in clients:
             client.settle()
         cluster.wait_until_caught_up()
-        return Run(
-            took,
-            tallies,
+        return RunResult(
+            duration,
+            client_stats,
             {
                 node.node_id: counters_on(cluster, number)
                 for number, node in enumerate(cluster.nodes)
             },
-            strikes.kills,
-            strikes.pauses,
+            faults.kills,
+            faults.pauses,
             {node.node_id: node.memory_bytes() // MIB for node in cluster.nodes},
         )
 
 
 def counters_on(cluster: Cluster, number: int) -> dict[str, int]:
     """What one node has, without asking the others."""
-    found = {}
+    values = {}
     for name in COUNTERS:
         stale = {"X-Consistency": "stale"}
         code, _, body = cluster.nodes[number].request("GET", f"/kv/{name}", headers=stale)
         assert code == 200
-        found[name] = int(body)
-    return found
+        values[name] = int(body)
+    return values
 
 
-def report(outcome: Run) -> None:
+def report(result: RunResult) -> None:
     """Print the figures."""
-    tallies = outcome.tallies
-    errors = Counter(error.code for error in outcome.errors)
-    done = outcome.done.total()
+    client_stats = result.client_stats
+    errors = Counter(error.code for error in result.errors)
+    done = result.acknowledged.total()
     print(
-        f"{outcome.seconds:.0f} s, {outcome.kills} leaders killed, {outcome.pauses} paused; "
-        f"nobody counted for {outcome.longest_gap:.1f} s at most"
+        f"{result.seconds:.0f} s, {result.kills} leaders killed, {result.pauses} paused; "
+        f"nobody counted for {result.longest_gap:.1f} s at most"
     )
     print(
-        f"{done} increments done ({done / outcome.seconds:.0f} a second), "
-        f"{sum(tally.met for tally in tallies)} met another's (412)"
+        f"{done} increments done ({done / result.seconds:.0f} a second), "
+        f"{sum(stats.conflicts for stats in client_stats)} met another's (412)"
     )
     print(
-        f"attempts without an answer: {sum(tally.unanswered for tally in tallies)}; "
+        f"attempts without an answer: {sum(stats.unanswered for stats in client_stats)}; "
         f"errors: {dict(errors)}; "
-        f"{sum(tally.replayed for tally in tallies)} answers were replayed to a later attempt, "
-        f"{sum(tally.again for tally in tallies)} writes sent again after their answer, "
-        f"{sum(tally.settled for tally in tallies)} settled at the end"
+        f"{sum(stats.replayed for stats in client_stats)} answers were replayed to a later attempt, "
+        f"{sum(stats.resent for stats in client_stats)} writes sent again after their answer, "
+        f"{sum(stats.settled for stats in client_stats)} settled at the end"
     )
-    print(f"memory: {outcome.memory_mib} MiB")
+    print(f"memory: {result.memory_mib} MiB")
     for name in COUNTERS:
-        values = {node_id: counters[name] for node_id, counters in outcome.found.items()}
-        print(f"{name}: {outcome.done[name]} done, {values}")
+        values = {node_id: counters[name] for node_id, counters in result.counters_by_node.items()}
+        print(f"{name}: {result.acknowledged[name]} done, {values}")
 
 
 def main() -> int:
@@ -209,7 +213,7 @@ def main() -> int:
     in_session = not arguments.without_sessions
     directory = Path(tempfile.mkdtemp(prefix="counters-"))
     try:
-        outcome = run(
+        result = run(
             directory,
             arguments.seconds,
             arguments.seed,
@@ -219,16 +223,16 @@ def main() -> int:
     except BaseException:
         print(f"seed {arguments.seed}; logs, histories and data are in {directory}")
         raise
-    report(outcome)
-    wrong = outcome.wrong if in_session else outcome.complaints
+    report(result)
+    violations = result.violations if in_session else result.client_violations
     if arguments.one_at_a_time:
-        wrong += [f"while a majority was up: {error}" for error in outcome.errors]
-    if wrong:
-        print("\n".join(wrong[:WRONG_SHOWN]))
-        print(f"{len(wrong)} things are wrong; the counters are off by {outcome.off}")
+        violations += [f"while a majority was up: {error}" for error in result.errors]
+    if violations:
+        print("\n".join(violations[:MAX_VIOLATIONS_SHOWN]))
+        print(f"{len(violations)} things are wrong; the counters are off by {result.total_error}")
         print(f"seed {arguments.seed}; logs, histories and data are in {directory}")
         return 1
-    print("exact" if in_session else f"off by {outcome.off} without sessions")
+    print("exact" if in_session else f"off by {result.total_error} without sessions")
     if arguments.keep:
         print(f"logs, histories and data are in {directory}")
     else:

@@ -18,33 +18,33 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from anchor.system.failpoints import POINTS, VARIABLE
-from tests.cluster.load import Writers, missing
+from tests.cluster.load import Writers, missing_keys
 from tests.cluster.processes import READY_SECONDS, Cluster, eventually, running_cluster
 
 if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
 
-UNSEATINGS = 3  # leaders asked to hand over until the victim leads, or dies of it
-SAMPLE = 300  # keys of each round that are looked for
+MAX_LEADER_CHANGES = 3  # leaders asked to hand over until the victim leads, or dies of it
+SAMPLE_SIZE = 300  # keys of each round that are looked for
 # Points that every write passes: they are passed some times before the crash.
-HOT = ("append", "mark", "background", "send", "promise", "apply")
+HOT_POINTS = ("append", "mark", "background", "send", "promise", "apply")
 # Points that a member passes when it takes a snapshot in, because the log it needs is gone.
-LEFT_BEHIND = ("receive", "install", "switch")
+SNAPSHOT_POINTS = ("receive", "install", "switch")
 # Points that no leader passes.
-FOLLOWERS_ONLY = (*LEFT_BEHIND, "promise")
+FOLLOWER_POINTS = (*SNAPSHOT_POINTS, "promise")
 # Points that a node passes before it is a member: tests/storage has those.
-NOT_HERE = ("create",)
+EXCLUDED_POINTS = ("create",)
 # So that a few seconds of writes need several snapshots.
 FLAGS = ("--snapshot-entries", "50", "--election-timeout", "600ms")
 
 
-def points_of_a_member() -> list[str]:
+def member_failpoints() -> list[str]:
     """Those that a member passes."""
-    return [name for name in POINTS if not name.startswith(NOT_HERE)]
+    return [name for name in POINTS if not name.startswith(EXCLUDED_POINTS)]
 
 
 @dataclass
-class Crashes:
+class CrashCampaign:
     """One cluster, and the node that keeps dying."""
 
     cluster: Cluster
@@ -55,25 +55,27 @@ class Crashes:
     def crash_at(self, name: str, *, as_leader: bool) -> str:
         """Have a node die there under load, start it again, compare; returns its role."""
         self.rounds += 1
-        victim = self._arm(name, patience=100 if as_leader else 10)
+        victim = self._arm(name, min_hits=100 if as_leader else 10)
         with Writers(self.cluster, 3, f"{name}/{self.rounds}") as writers:
-            unseat = as_leader and not name.startswith(FOLLOWERS_ONLY)
-            role = self._die(victim, unseat=unseat or name.startswith("vote"))
-            self._others_go_on(victim)
+            change_leader = as_leader and not name.startswith(FOLLOWER_POINTS)
+            role = self._wait_for_crash(
+                victim, change_leader=change_leader or name.startswith("vote")
+            )
+            self._wait_for_others(victim)
         victim.start()
-        self.cluster.wait_until_whole()
+        self.cluster.wait_until_healthy()
         self.cluster.wait_until_caught_up()
         self._check(writers.acknowledged, victim)
         self.acknowledged += len(writers.acknowledged)
         return role
 
-    def _arm(self, name: str, patience: int) -> NodeProcess:
+    def _arm(self, name: str, min_hits: int) -> NodeProcess:
         """Start a follower anew; it has some time to become leader if it needs ``patience``."""
         followers = [node for node in self.cluster.nodes if node is not self.cluster.leader()]
         victim = self.chance.choice(followers)
-        nth = patience + self.chance.randrange(200) if name.startswith(HOT) else 1
+        nth = min_hits + self.chance.randrange(200) if name.startswith(HOT_POINTS) else 1
         victim.kill()
-        if name.startswith(LEFT_BEHIND):
+        if name.startswith(SNAPSHOT_POINTS):
             self._leave_behind(victim)
         victim.start(**{VARIABLE: f"{name}:{nth}"})
         return victim
@@ -91,28 +93,28 @@ class Crashes:
         for node in others:  # a leader keeps in memory what its log has dropped
             node.kill()
             node.start()
-        eventually("somebody leads", lambda: any(_leads(node) for node in others))
+        eventually("somebody leads", lambda: any(_is_leader(node) for node in others))
 
-    def _die(self, victim: NodeProcess, *, unseat: bool) -> str:
+    def _wait_for_crash(self, victim: NodeProcess, *, change_leader: bool) -> str:
         """Wait for its death; meanwhile the others may hand their leadership over."""
         deadline = time.monotonic() + READY_SECONDS
         role = "starting"
-        attempts = UNSEATINGS if unseat else 0
-        while not victim.has_ended:
+        attempts = MAX_LEADER_CHANGES if change_leader else 0
+        while not victim.has_exited:
             status = victim.status()
             assert time.monotonic() < deadline, f"the point was never reached: {status}"
             if status is not None:
                 role = str(status["role"])
-            if attempts and role == "follower" and self._unseat(victim):
+            if attempts and role == "follower" and self._restart_leader(victim):
                 attempts -= 1
             time.sleep(0.02)
         assert victim.process is not None
         code, victim.process = victim.process.returncode, None
-        said = victim.log_path.read_text()[-2000:]
-        assert "ended by SIGKILL" in said, f"{victim.node_id} ended with {code}: {said}"
+        log_tail = victim.log_path.read_text()[-2000:]
+        assert "ended by SIGKILL" in log_tail, f"{victim.node_id} ended with {code}: {log_tail}"
         return role
 
-    def _unseat(self, victim: NodeProcess) -> bool:
+    def _restart_leader(self, victim: NodeProcess) -> bool:
         """Stop whoever leads, which hands over to another, maybe to the victim.
 
         False if the victim knows of no leader: it has just been started.
@@ -126,17 +128,17 @@ class Crashes:
                 return True
         return False
 
-    def _others_go_on(self, victim: NodeProcess) -> None:
+    def _wait_for_others(self, victim: NodeProcess) -> None:
         node = next(node for node in self.cluster.nodes if node is not victim)
         eventually("the others go on", lambda: _put(node))
 
     def _check(self, acknowledged: list[str], victim: NodeProcess) -> None:
         """Through the victim all of them, through the others some."""
         for node in self.cluster.nodes:
-            most = SAMPLE if node is victim else SAMPLE // 5
-            keys = self.chance.sample(acknowledged, min(most, len(acknowledged)))
+            sample_size = SAMPLE_SIZE if node is victim else SAMPLE_SIZE // 5
+            keys = self.chance.sample(acknowledged, min(sample_size, len(acknowledged)))
             keys += acknowledged[-20:]
-            lost = missing(node, keys)
+            lost = missing_keys(node, keys)
             assert not lost, f"{node.node_id} lost acknowledged writes: {lost[:5]}"
 
 
@@ -144,7 +146,7 @@ def _status(node: NodeProcess) -> dict[str, Any]:
     return eventually("it answers", node.status)
 
 
-def _leads(node: NodeProcess) -> bool:
+def _is_leader(node: NodeProcess) -> bool:
     status = node.status()
     return status is not None and status["role"] == "leader"
 
@@ -161,26 +163,26 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--times", type=int, default=20)
     parser.add_argument("--minutes", type=float, default=24 * 60.0, help="begin no round after")
-    parser.add_argument("--points", default=",".join(points_of_a_member()))
+    parser.add_argument("--points", default=",".join(member_failpoints()))
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
     names = arguments.points.split(",")
     began = time.monotonic()
     roles: dict[str, Counter[str]] = {name: Counter() for name in names}
     with tempfile.TemporaryDirectory() as path, running_cluster(Path(path), 3, *FLAGS) as cluster:
-        crashes = Crashes(cluster, random.Random(arguments.seed))
+        campaign = CrashCampaign(cluster, random.Random(arguments.seed))
         for number in range(arguments.times):
             for name in names:
                 if time.monotonic() - began > 60 * arguments.minutes:
                     break
-                roles[name][crashes.crash_at(name, as_leader=number % 2 == 0)] += 1
+                roles[name][campaign.crash_at(name, as_leader=number % 2 == 0)] += 1
             print(f"round {number + 1}: {time.monotonic() - began:.0f} s", flush=True)
     for name in names:
-        seen = ", ".join(f"{count} as {role}" for role, count in sorted(roles[name].items()))
-        print(f"{name:18} {roles[name].total():3} crashes ({seen}), all equal after")
+        summary = ", ".join(f"{count} as {role}" for role, count in sorted(roles[name].items()))
+        print(f"{name:18} {roles[name].total():3} crashes ({summary}), all equal after")
     print(
-        f"{crashes.rounds} crashes in {time.monotonic() - began:.0f} s, "
-        f"{crashes.acknowledged} acknowledged writes, none missing"
+        f"{campaign.rounds} crashes in {time.monotonic() - began:.0f} s, "
+        f"{campaign.acknowledged} acknowledged writes, none missing"
     )
     return 0
 

@@ -21,12 +21,12 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 
 
 @contextmanager
-def begun_by_the_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
+def cluster_from_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
     """Type the first hour of its page on security: all but the ports, which are free ones.
 
     The cluster's nodes are asked by the administrator. Each start has these ``flags`` too.
     """
-    begun, used = _blocks("The first hour")
+    setup, usage = _blocks("The first hour")
     cluster = Cluster(directory / "data", 3)
     (directory / "anchor.pyz").write_text(f'#!/bin/sh\nexec {shlex.join(command())} "$@"\n')
     (directory / "anchor.pyz").chmod(0o755)
@@ -37,24 +37,24 @@ def begun_by_the_manual(directory: Path, *flags: str) -> Iterator[Cluster]:
         "ANCHOR_ENDPOINTS": f"localhost:{cluster.nodes[0].http_port}",
     }
     try:
-        made, *started = begun
-        subprocess.run(["sh", "-c", made], cwd=directory, env=environ, check=True)
-        for node, line in zip(cluster.nodes, started, strict=True):
+        create_certificates, *start_commands = setup
+        subprocess.run(["sh", "-c", create_certificates], cwd=directory, env=environ, check=True)
+        for node, line in zip(cluster.nodes, start_commands, strict=True):
             make_secure(node, directory / "secure", *flags)
             node.directory.parent.mkdir(exist_ok=True)
-            more = shlex.join(["--http-port", str(node.http_port), *flags])
-            typed = f"exec {_with_ports_of(cluster, line)} {more}"
+            extra_flags = shlex.join(["--http-port", str(node.http_port), *flags])
+            script = f"exec {_with_ports_of(cluster, line)} {extra_flags}"
             with node.log_path.open("ab") as log:
                 node.process = subprocess.Popen(
-                    ["sh", "-c", typed], cwd=directory, env=environ, stdout=log, stderr=log
+                    ["sh", "-c", script], cwd=directory, env=environ, stdout=log, stderr=log
                 )
         if shutil.which("curl"):
-            typed = _with_ports_of(cluster, "\n".join(["set -e", *used]))
-            done = subprocess.run(
-                ["sh", "-c", typed], cwd=directory, env=environ, capture_output=True, check=False
+            script = _with_ports_of(cluster, "\n".join(["set -e", *usage]))
+            result = subprocess.run(
+                ["sh", "-c", script], cwd=directory, env=environ, capture_output=True, check=False
             )
-            assert done.stdout == b"OK\nOK19", done.stderr
-        cluster.wait_until_whole()
+            assert result.stdout == b"OK\nOK19", result.stderr
+        cluster.wait_until_healthy()
         yield cluster
     finally:
         print(cluster.logs())
@@ -65,8 +65,8 @@ def _blocks(heading: str) -> list[list[str]]:
     """Give the commands of each block below a heading."""
     page = (ROOT / "anchor/manual/security.md").read_text()
     section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    found = re.findall(r"^```sh\n(.*?)\n```$", section, re.MULTILINE | re.DOTALL)
-    return [block.replace("\\\n", "").splitlines() for block in found]
+    blocks = re.findall(r"^```sh\n(.*?)\n```$", section, re.MULTILINE | re.DOTALL)
+    return [block.replace("\\\n", "").splitlines() for block in blocks]
 
 
 def _with_ports_of(cluster: Cluster, text: str) -> str:

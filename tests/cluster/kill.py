@@ -18,13 +18,13 @@ from collections import Counter
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.cluster.load import COMMIT_UNKNOWN, WriteError, Writers, missing
+from tests.cluster.load import COMMIT_UNKNOWN, WriteError, Writers, missing_keys
 from tests.cluster.processes import Cluster, eventually, running_cluster
 
-FAILOVER_SECONDS = 3.0
+MAX_FAILOVER_SECONDS = 3.0
 REQUEST_TIMEOUT = "5s"
 CLIENTS = 6
-SAMPLE = 500  # keys of earlier rounds that are looked at again
+SAMPLE_SIZE = 500  # keys of earlier rounds that are looked at again
 
 
 @dataclass
@@ -53,11 +53,11 @@ def kill_leader_once(cluster: Cluster, run: str, clients: int = CLIENTS) -> Roun
             lambda: writers.acknowledged_after(killed_at, leader.node_id),
         )
         # Not one that was under way already: one accepted by whoever leads next.
-        gap_ends = eventually("the next leader answers", lambda: _after_gap(writers, killed_at))
-        eventually("clients go on", lambda: writers.acknowledged_after(gap_ends + 0.3, "") or None)
+        gap_end = eventually("the next leader answers", lambda: _after_gap(writers, killed_at))
+        eventually("clients go on", lambda: writers.acknowledged_after(gap_end + 0.3, "") or None)
         assert first >= killed_at
         leader.start()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
     cluster.wait_until_caught_up()
     by_others = [
         node_id
@@ -66,9 +66,9 @@ def kill_leader_once(cluster: Cluster, run: str, clients: int = CLIENTS) -> Roun
         if node_id != leader.node_id
     ]
     errors = [
-        error for error in writers.errors if error.answered or error.node_id != leader.node_id
+        error for error in writers.errors if error.has_response or error.node_id != leader.node_id
     ]
-    return Round(killed_at, gap_ends - killed_at, writers.acknowledged, len(by_others), errors)
+    return Round(killed_at, gap_end - killed_at, writers.acknowledged, len(by_others), errors)
 
 
 def _after_gap(writers: Writers, killed_at: float) -> float | None:
@@ -93,16 +93,18 @@ def kill_all_once(cluster: Cluster, run: str) -> list[str]:
         cluster.kill_all()
     for node in cluster.nodes:
         node.start()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
     cluster.wait_until_caught_up()
     return writers.acknowledged
 
 
-def check(cluster: Cluster, fresh: list[str], earlier: list[str], chance: random.Random) -> None:
+def check_no_loss(
+    cluster: Cluster, fresh: list[str], earlier: list[str], chance: random.Random
+) -> None:
     """No acknowledged write is missing, through any node."""
-    sample = fresh + chance.sample(earlier, min(SAMPLE, len(earlier)))
+    sample = fresh + chance.sample(earlier, min(SAMPLE_SIZE, len(earlier)))
     for node in cluster.nodes:
-        lost = missing(node, sample)
+        lost = missing_keys(node, sample)
         assert not lost, (
             f"{len(lost)} acknowledged writes are missing on {node.node_id}: {lost[:5]}"
         )
@@ -123,23 +125,23 @@ def main() -> int:
         running_cluster(Path(directory), 3, "--request-timeout", REQUEST_TIMEOUT) as cluster,
     ):
         for number in range(arguments.leader):
-            done = kill_leader_once(cluster, f"leader{number}", arguments.clients)
-            check(cluster, done.acknowledged, known, chance)
-            known += done.acknowledged
-            rounds.append(done)
+            result = kill_leader_once(cluster, f"leader{number}", arguments.clients)
+            check_no_loss(cluster, result.acknowledged, known, chance)
+            known += result.acknowledged
+            rounds.append(result)
             print(
-                f"leader {number + 1}: {done.gap_seconds:.2f} s, {len(known)} acknowledged, "
-                f"errors: {[str(error) for error in done.errors]}",
+                f"leader {number + 1}: {result.gap_seconds:.2f} s, {len(known)} acknowledged, "
+                f"errors: {[str(error) for error in result.errors]}",
                 flush=True,
             )
-            if done.errors or done.gap_seconds >= FAILOVER_SECONDS:
+            if result.errors or result.gap_seconds >= MAX_FAILOVER_SECONDS:
                 print(cluster.logs(), flush=True)
         for number in range(arguments.all):
             fresh = kill_all_once(cluster, f"all{number}")
-            check(cluster, fresh, known, chance)
+            check_no_loss(cluster, fresh, known, chance)
             known += fresh
             print(f"all {number + 1}: {len(known)} acknowledged, none missing", flush=True)
-        lost = missing(cluster.nodes[0], known)
+        lost = missing_keys(cluster.nodes[0], known)
         assert not lost, lost[:5]
     print(f"{len(known)} acknowledged writes, none missing")
     return report(rounds)
@@ -149,19 +151,19 @@ def report(rounds: list[Round]) -> int:
     """Print the figures of the leaders' kills; 1 if a client saw ``commit_unknown`` or waited."""
     if not rounds:
         return 0
-    gaps = [done.gap_seconds for done in rounds]
-    errors = Counter(error.code for done in rounds for error in done.errors)
+    gaps = [result.gap_seconds for result in rounds]
+    errors = Counter(error.code for result in rounds for error in result.errors)
     unknown = errors.pop(COMMIT_UNKNOWN, 0)
     print(f"failover: median {statistics.median(gaps):.2f} s, worst {max(gaps):.2f} s")
     print(
         f"{len(rounds)} leader kills, request timeout {REQUEST_TIMEOUT}, "
-        f"{sum(len(done.acknowledged) for done in rounds)} writes, "
-        f"{sum(done.through_followers for done in rounds)} of them through followers: "
+        f"{sum(len(result.acknowledged) for result in rounds)} writes, "
+        f"{sum(result.through_followers for result in rounds)} of them through followers: "
         f"{unknown} {COMMIT_UNKNOWN} while a majority was up, other errors: {dict(errors)}"
     )
-    late = [f"{gap:.2f} s" for gap in gaps if gap >= FAILOVER_SECONDS]
+    late = [f"{gap:.2f} s" for gap in gaps if gap >= MAX_FAILOVER_SECONDS]
     if late:
-        print(f"{len(late)} kept clients waiting for over {FAILOVER_SECONDS} s: {late}")
+        print(f"{len(late)} kept clients waiting for over {MAX_FAILOVER_SECONDS} s: {late}")
     return 1 if unknown or late else 0
 
 

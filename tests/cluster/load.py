@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol, Self
 
-from tests.cluster.processes import ANSWER_SECONDS
+from tests.cluster.processes import RESPONSE_SECONDS
 
 if TYPE_CHECKING:
     import ssl
@@ -29,14 +29,14 @@ class WriteError(NamedTuple):
     code: str  # or the exception's name, where there was no answer
     node_id: str
     seconds: float  # that it took
-    answered: bool = True
+    has_response: bool = True
 
     def __str__(self) -> str:
         return f"{self.code} from {self.node_id} after {self.seconds:.2f} s"
 
 
 @dataclass
-class Record:
+class WriterRecord:
     """What one client saw. Keys are its own, so each is written once."""
 
     acknowledged: list[str] = field(default_factory=list)
@@ -45,7 +45,7 @@ class Record:
     errors: list[WriteError] = field(default_factory=list)
 
 
-class Front(Protocol):
+class NodeSet(Protocol):
     """Where clients may write: a cluster, or who is a member of it now."""
 
     @property
@@ -61,21 +61,21 @@ class Writers:
 
     def __init__(
         self,
-        cluster: Front,
+        cluster: NodeSet,
         count: int,
-        run: str,
+        prefix: str,
         *,
         pause_seconds: float = PAUSE_SECONDS,
-        trust: ssl.SSLContext | None = None,
+        tls_context: ssl.SSLContext | None = None,
         token: str = "",
     ) -> None:
         self._cluster = cluster
-        self._trust = trust
+        self._tls_context = tls_context
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
         self._pause_seconds = pause_seconds
-        self._run = run
+        self._prefix = prefix
         self._stop = threading.Event()
-        self.records = [Record() for _ in range(count)]
+        self.records = [WriterRecord() for _ in range(count)]
         self._threads = [
             threading.Thread(target=self._write, args=(number,), daemon=True)
             for number in range(count)
@@ -101,21 +101,23 @@ class Writers:
         """All that was said instead of 200."""
         return [error for record in self.records for error in record.errors]
 
-    def acknowledged_after(self, moment: float, not_by: str) -> float | None:
+    def acknowledged_after(self, after: float, except_node: str) -> float | None:
         """When a write was first answered after ``moment``, by another node."""
         times = [
             at
             for record in self.records
             for at, node_id in record.acknowledged_at[-2000:]
-            if at > moment and node_id != not_by
+            if at > after and node_id != except_node
         ]
         return min(times, default=None)
 
     def _connect(self, node: NodeProcess) -> http.client.HTTPConnection:
-        where = "127.0.0.1", node.http_port
-        if self._trust is None:
-            return http.client.HTTPConnection(*where, timeout=ANSWER_SECONDS)
-        return http.client.HTTPSConnection(*where, timeout=ANSWER_SECONDS, context=self._trust)
+        address = "127.0.0.1", node.http_port
+        if self._tls_context is None:
+            return http.client.HTTPConnection(*address, timeout=RESPONSE_SECONDS)
+        return http.client.HTTPSConnection(
+            *address, timeout=RESPONSE_SECONDS, context=self._tls_context
+        )
 
     def _next(self, node: NodeProcess) -> NodeProcess:
         nodes = list(self._cluster.nodes)
@@ -128,7 +130,7 @@ class Writers:
         for sequence in itertools.count():
             if self._stop.is_set():
                 break
-            key = f"{self._run}/{number}/{sequence}"
+            key = f"{self._prefix}/{number}/{sequence}"
             began = time.monotonic()
             try:
                 if connection is None:
@@ -139,7 +141,7 @@ class Writers:
             except (OSError, http.client.HTTPException) as error:
                 seconds = time.monotonic() - began
                 code = type(error).__name__
-                record.errors.append(WriteError(code, node.node_id, seconds, answered=False))
+                record.errors.append(WriteError(code, node.node_id, seconds, has_response=False))
                 record.unknown.append(key)
                 if connection is not None:
                     connection.close()
@@ -164,9 +166,9 @@ class Writers:
             connection.close()
 
 
-def missing(node: NodeProcess, keys: list[str]) -> list[str]:
+def missing_keys(node: NodeProcess, keys: list[str]) -> list[str]:
     """Those of the keys that a linearizable read through this node does not find."""
-    connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=ANSWER_SECONDS)
+    connection = http.client.HTTPConnection("127.0.0.1", node.http_port, timeout=RESPONSE_SECONDS)
     lost = []
     try:
         for key in keys:

@@ -16,7 +16,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Self
 
 from tests.debian import NotFoundError
-from tests.nftables import RefusedError, nft
+from tests.nftables import RulesRejectedError, nft
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -31,7 +31,7 @@ class Network:
     """A range of addresses. As a context: with rules of its own, gone at the end."""
 
     def __init__(self) -> None:
-        self._lock, self._range = _take_any_range()
+        self._lock, self._range = _lock_any_range()
         self._cuts: list[frozenset[Link]] = []
         self._table = _table(self._range)
         self._has_table = False
@@ -42,7 +42,7 @@ class Network:
 
     def __enter__(self) -> Self:
         """Make the table, where that may be done, and remove those that others left behind."""
-        if obstacle() is None:
+        if unavailable_reason() is None:
             _remove_abandoned()
             nft(f"""
                 table ip {self._table}
@@ -66,7 +66,7 @@ class Network:
     @contextmanager
     def cut(self, links: Iterable[Link]) -> Iterator[None]:
         """Drop whatever goes from the first to the second address of each. Cuts add up."""
-        assert self._has_table, obstacle()
+        assert self._has_table, unavailable_reason()
         cut = frozenset(links)
         self._cuts.append(cut)
         self._apply()
@@ -86,7 +86,7 @@ class Network:
 
 
 @cache
-def obstacle() -> str | None:
+def unavailable_reason() -> str | None:
     """Why packets cannot be dropped here; None if they can.
 
     In CI it is an error to have no nftables: whoever cuts no links finds no fault in a network.
@@ -97,20 +97,20 @@ def obstacle() -> str | None:
         if "CI" in os.environ:
             raise
         return str(error)
-    except RefusedError:
+    except RulesRejectedError:
         return "may not change the packet filter here"
     return None
 
 
-def _take_any_range() -> tuple[socket.socket, str]:
+def _lock_any_range() -> tuple[socket.socket, str]:
     while True:
         name = random.SystemRandom().choice(RANGES)
-        lock = _take(name)
+        lock = _lock_range(name)
         if lock is not None:
             return lock, name
 
 
-def _take(name: str) -> socket.socket | None:
+def _lock_range(name: str) -> socket.socket | None:
     """Take a range, until the socket is closed or this process has ended; None if it is taken."""
     lock = socket.socket(socket.AF_UNIX)
     try:
@@ -125,9 +125,9 @@ def _remove_abandoned() -> None:
     """Remove the tables of those who were killed before they could."""
     for x, y in re.findall(rf"table ip {TABLE}127_(\d+)_(\d+)", nft("list tables")):
         name = f"127.{x}.{y}"
-        lock = _take(name)
+        lock = _lock_range(name)
         if lock is not None:
-            with lock, suppress(RefusedError):  # others may be about it too
+            with lock, suppress(RulesRejectedError):  # others may be about it too
                 nft(f"delete table ip {_table(name)}")
 
 

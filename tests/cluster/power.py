@@ -17,7 +17,7 @@ from tests.cluster.processes import eventually
 
 # linux/ext4.h: EXT4_IOC_SHUTDOWN, _IOR('X', 125, __u32), and EXT4_GOING_FLAGS_NOLOGFLUSH.
 SHUTDOWN = 2 << 30 | 4 << 16 | ord("X") << 8 | 125
-WITHOUT_FLUSHING_THE_JOURNAL = 2
+NO_JOURNAL_FLUSH = 2
 
 
 class Disk:
@@ -49,7 +49,7 @@ class Disk:
         """From now on nothing reaches it, and every call fails until it is mounted again."""
         handle = os.open(self.path, os.O_RDONLY)
         try:
-            flags = WITHOUT_FLUSHING_THE_JOURNAL.to_bytes(4, "little")
+            flags = NO_JOURNAL_FLUSH.to_bytes(4, "little")
             fcntl.ioctl(handle, SHUTDOWN, flags)
         finally:
             os.close(handle)
@@ -61,14 +61,14 @@ class Disk:
         back as it was, without power.
         """
         eventually("nobody uses the disk", self._unmount)
-        eventually("it is mounted nowhere else", self._is_out)
+        eventually("it is mounted nowhere else", self._is_detached)
 
-    def _is_out(self) -> bool:
+    def _is_detached(self) -> bool:
         """Whether its loop device has gone, which it does with the last mount."""
-        found = subprocess.run(
+        result = subprocess.run(
             ["losetup", "--associated", self._image], check=True, capture_output=True
         )
-        return not found.stdout
+        return not result.stdout
 
     def _unmount(self) -> bool:
         try:
@@ -95,7 +95,7 @@ def run(*command: str | Path) -> None:
 
 
 @cache
-def obstacle() -> str | None:
+def unavailable_reason() -> str | None:
     """Why there can be no such disk here; None if there can."""
     for program in ("mkfs.ext4", "mount"):
         if shutil.which(program) is None:

@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 # Nothing takes that long unless it hangs, however busy the machine is.
 READY_SECONDS = 240.0
-ANSWER_SECONDS = 60.0
+RESPONSE_SECONDS = 60.0
 PAUSED_SECONDS = 2.0  # of which nobody expects an answer
 POLL_SECONDS = 0.05  # each look at three nodes takes some ms of a processor
 
@@ -47,19 +47,19 @@ def command(sources: Path | None = None) -> list[str]:
 
 
 def eventually(
-    what: str,
-    look: Callable[[], T | None],
+    description: str,
+    poll: Callable[[], T | None],
     seconds: float = READY_SECONDS,
     poll_seconds: float = POLL_SECONDS,
 ) -> T:
     """Poll another process until it has what we wait for; it cannot tell us by itself."""
     deadline = time.monotonic() + seconds
     while True:
-        found = look()
-        if found:
-            return found
+        result = poll()
+        if result:
+            return result
         if time.monotonic() > deadline:
-            raise AssertionError(f"not within {seconds} s: {what}")
+            raise AssertionError(f"not within {seconds} s: {description}")
         time.sleep(poll_seconds)
 
 
@@ -85,7 +85,7 @@ def is_running(process_id: int) -> bool:
 class NodeProcess:
     """One node: its command line, its process while it runs, and how to talk to it."""
 
-    hears_ctrl_c = True  # that is typed where the tests run
+    receives_ctrl_c = True  # that is typed where the tests run
 
     def __init__(
         self,
@@ -106,7 +106,7 @@ class NodeProcess:
         self.sources: Path | None = None  # of another version; it is started from these then
         self.process: subprocess.Popen[bytes] | None = None
         self._is_paused = False
-        self.trust: ssl.SSLContext | None = None  # where it is asked by HTTPS
+        self.tls_context: ssl.SSLContext | None = None  # where it is asked by HTTPS
         self.token = ""  # that who asks brings
 
     @property
@@ -128,17 +128,17 @@ class NodeProcess:
                 stdout=log,
                 stderr=log,
                 stdin=subprocess.DEVNULL,
-                start_new_session=not self.hears_ctrl_c,
+                start_new_session=not self.receives_ctrl_c,
             )
 
     @property
-    def has_ended(self) -> bool:
+    def has_exited(self) -> bool:
         """Whether it ended by itself."""
         return self.process is not None and self.process.poll() is not None
 
     def kill(self) -> None:
         """Kill -9, as the power would."""
-        self._end(signal.SIGKILL)
+        self._terminate(signal.SIGKILL)
 
     def lose_disk(self) -> None:
         """Kill it and take all that it has. Who starts there then is somebody else."""
@@ -177,12 +177,12 @@ class NodeProcess:
 
     def stop(self) -> int:
         """SIGTERM; returns the exit code."""
-        return self._end(signal.SIGTERM)
+        return self._terminate(signal.SIGTERM)
 
-    def _end(self, how: signal.Signals) -> int:
+    def _terminate(self, signal_number: signal.Signals) -> int:
         assert self.process is not None
-        self.process.send_signal(how)
-        code = self.process.wait(ANSWER_SECONDS)
+        self.process.send_signal(signal_number)
+        code = self.process.wait(RESPONSE_SECONDS)
         self.process, self._is_paused = None, False
         return code
 
@@ -201,7 +201,7 @@ class NodeProcess:
         path: str,
         body: bytes | None = None,
         headers: dict[str, str] | None = None,
-        timeout: float = ANSWER_SECONDS,
+        timeout: float = RESPONSE_SECONDS,
     ) -> tuple[int, dict[str, str], bytes]:
         """One HTTP request; raises OSError or HTTPException where there is no answer."""
         connection = self.connection(timeout)
@@ -215,33 +215,33 @@ class NodeProcess:
 
     def connection(self, timeout: float) -> http.client.HTTPConnection:
         """A way to ask it."""
-        where = self.host, self.http_port
-        if self.trust is None:
-            return http.client.HTTPConnection(*where, timeout=timeout)
-        return http.client.HTTPSConnection(*where, timeout=timeout, context=self.trust)
+        address = self.host, self.http_port
+        if self.tls_context is None:
+            return http.client.HTTPConnection(*address, timeout=timeout)
+        return http.client.HTTPSConnection(*address, timeout=timeout, context=self.tls_context)
 
     def status(self) -> dict[str, Any] | None:
         """GET /status, or None where nobody answers."""
         try:
-            timeout = PAUSED_SECONDS if self._is_paused else ANSWER_SECONDS
+            timeout = PAUSED_SECONDS if self._is_paused else RESPONSE_SECONDS
             code, _, body = self.request("GET", "/status", timeout=timeout)
         except (OSError, http.client.HTTPException):
             return None
-        found: dict[str, Any] = json.loads(body)
-        return found if code == 200 else None
+        document: dict[str, Any] = json.loads(body)
+        return document if code == 200 else None
 
 
-def found_alone(node: NodeProcess, protocol_version: int = NEWEST_PROTOCOL) -> None:
+def bootstrap_single_node(node: NodeProcess, protocol_version: int = NEWEST_PROTOCOL) -> None:
     """Make it the only member of a new cluster: left to itself it would listen first, for long."""
     from anchor.storage import DataDirectory  # noqa: PLC0415 - it brings RocksDB
 
     with closing(DataDirectory.open(node.directory, node.node_id)) as directory:
         http_address = f"{node.host}:{node.http_port}"
-        itself = Member(node.node_id, node.address, http_address, directory.identity.incarnation)
-        only = Configuration(
-            {itself.id: itself}, frozenset({itself.id}), protocol_version=protocol_version
+        member = Member(node.node_id, node.address, http_address, directory.identity.incarnation)
+        configuration = Configuration(
+            {member.id: member}, frozenset({member.id}), protocol_version=protocol_version
         )
-        directory.bootstrap(uuid.uuid4().hex, only)
+        directory.bootstrap(uuid.uuid4().hex, configuration)
 
 
 class Cluster:
@@ -271,16 +271,16 @@ class Cluster:
     def start(self, seconds: float = READY_SECONDS) -> None:
         """Start all and wait until all are voters."""
         if len(self.nodes) == 1:
-            found_alone(self.nodes[0])
+            bootstrap_single_node(self.nodes[0])
         for node in self.nodes:
             node.start()
-        self.wait_until_whole(seconds)
+        self.wait_until_healthy(seconds)
 
-    def wait_until_whole(self, seconds: float = READY_SECONDS) -> None:
+    def wait_until_healthy(self, seconds: float = READY_SECONDS) -> None:
         """One leader, known to all, and everybody a member in everybody's eyes."""
-        eventually("the cluster is whole", self.is_whole, seconds)
+        eventually("the cluster is whole", self.is_healthy, seconds)
 
-    def is_whole(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether it is so now."""
         statuses = [node.status() for node in self.nodes]
         if any(status is None for status in statuses):
@@ -303,14 +303,14 @@ class Cluster:
         return eventually("somebody leads", self._find_leader)
 
     def _find_leader(self) -> NodeProcess | None:
-        leading = [
+        leaders = [
             (status["term"], node)
             for node in self.nodes
             if node.process is not None
             and (status := node.status()) is not None
             and status["role"] == "leader"
         ]
-        return max(leading, key=lambda pair: pair[0])[1] if leading else None
+        return max(leaders, key=lambda pair: pair[0])[1] if leaders else None
 
     def wait_until_caught_up(self, seconds: float = READY_SECONDS) -> None:
         """All nodes have applied the same, and have the same digest."""

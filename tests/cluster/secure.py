@@ -17,27 +17,27 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def running_secure_cluster(folder: Path, count: int, *flags: str) -> Iterator[Cluster]:
+def running_secure_cluster(certificates: Path, count: int, *flags: str) -> Iterator[Cluster]:
     """Run nodes that were never open, asked by the administrator. Their logs are printed."""
-    found = Cluster(folder.parent, count)
-    for node in found.nodes:
-        make_secure(node, folder, *flags)
+    cluster = Cluster(certificates.parent, count)
+    for node in cluster.nodes:
+        make_secure(node, certificates, *flags)
     try:
-        found.start()
-        yield found
+        cluster.start()
+        yield cluster
     finally:
-        print(found.logs())
-        found.kill_all()
+        print(cluster.logs())
+        cluster.kill_all()
 
 
-def make_secure(node: NodeProcess, folder: Path, *flags: str) -> None:
+def make_secure(node: NodeProcess, certificates: Path, *flags: str) -> None:
     """Have a node start with its certificate, and ask it as the administrator."""
-    node._flags = (*node._flags, f"--secure={folder / node.node_id}", *flags)
-    node.trust = ssl.create_default_context(cafile=folder / "ca.crt")
-    node.token = (folder / "admin.token").read_text().strip()
+    node._flags = (*node._flags, f"--secure={certificates / node.node_id}", *flags)
+    node.tls_context = ssl.create_default_context(cafile=certificates / "ca.crt")
+    node.token = (certificates / "admin.token").read_text().strip()
 
 
-def ask(node: NodeProcess, token: str, method: str, path: str, body: str = "") -> int:
+def request_as(node: NodeProcess, token: str, method: str, path: str, body: str = "") -> int:
     """Ask as whoever has this token; gives the status."""
     return node.request(method, path, body.encode(), {"Authorization": f"Bearer {token}"})[0]
 
@@ -48,19 +48,19 @@ def new_token(
     """Have one made that may read and write below these prefixes."""
     grants = [{"prefix": prefix} for prefix in prefixes]
     body = json.dumps({"read": grants, "write": grants, "state": sees_state}).encode()
-    status, _, answer = node.request("POST", f"/users/{name}/tokens", body)
-    assert status == 201, answer
-    made: dict[str, str] = json.loads(answer)
-    return made
+    status, _, response = node.request("POST", f"/users/{name}/tokens", body)
+    assert status == 201, response
+    created: dict[str, str] = json.loads(response)
+    return created
 
 
-def cut_log(node: NodeProcess) -> None:
+def compact_log(node: NodeProcess) -> None:
     """Write until a snapshot has taken the place of all that its log has now."""
     before = eventually("it answers", node.status)["last_log_index"]
 
-    def is_cut() -> bool:
+    def is_compacted() -> bool:
         assert node.request("PUT", "/kv/filler", b"x")[0] == 200
         status = node.status()
         return status is not None and status["first_log_index"] > before
 
-    eventually("a snapshot takes the log's place", is_cut)
+    eventually("a snapshot takes the log's place", is_compacted)

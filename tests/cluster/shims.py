@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 
-def compiled(name: str, directory: Path) -> Path:
+def compile_shim(name: str, directory: Path) -> Path:
     """Compile ``tests/cluster/<name>.c``; the test is skipped where that cannot be done."""
     compiler = shutil.which("cc") or shutil.which("gcc")
     if compiler is None:

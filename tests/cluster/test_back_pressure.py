@@ -7,8 +7,8 @@ import random
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
-from tests.cluster.processes import Cluster, eventually, found_alone
-from tests.cluster.shims import compiled
+from tests.cluster.processes import Cluster, bootstrap_single_node, eventually
+from tests.cluster.shims import compile_shim
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,9 +25,9 @@ def test_large_writes_wait_for_hung_flushes_while_probes_and_small_writes_succee
     (node,) = cluster.nodes
     with ExitStack() as stack:
         stack.callback(cluster.kill_all)
-        found_alone(node)
-        node.start(LD_PRELOAD=str(compiled("hung_flushes", tmp_path)), HUNG_FLUSHES=str(fault))
-        cluster.wait_until_whole()
+        bootstrap_single_node(node)
+        node.start(LD_PRELOAD=str(compile_shim("hung_flushes", tmp_path)), HUNG_FLUSHES=str(fault))
+        cluster.wait_until_healthy()
         fault.touch()
         keys = (f"/kv/{number}" for number in range(MAX_ACCEPTED_MIB))
         responses = ((key, node.request("PUT", key, value)) for key in keys)

@@ -58,7 +58,7 @@ def assert_key_is_readable(node: NodeProcess) -> None:
     """Check the result of the first read that the node can serve."""
     response = eventually(
         "a read is served",
-        lambda: found if (found := send(node, "GET", "/kv/first"))[0] in {200, 404} else None,
+        lambda: result if (result := send(node, "GET", "/kv/first"))[0] in {200, 404} else None,
     )
     assert response == (200, "v")
 
@@ -76,7 +76,7 @@ def cluster_ids(cluster: Cluster) -> set[str]:
     return {status["cluster_id"] for node in cluster.nodes if (status := node.status())}
 
 
-def test_the_first_acknowledged_write_survives_the_loss_of_the_founder(tmp_path: Path) -> None:
+def test_first_acknowledged_write_survives_the_loss_of_the_bootstrap_node(tmp_path: Path) -> None:
     """The client starts first, and the founder loses its disk right after its first response."""
     with stopped_cluster(tmp_path) as cluster, ThreadPoolExecutor() as clients:
         first, second, third = cluster.nodes
@@ -92,13 +92,15 @@ def test_the_first_acknowledged_write_survives_the_loss_of_the_founder(tmp_path:
         first.lose_disk()
         first.start()
         assert_key_is_readable(second)
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         assert_key_is_readable(first)
         assert len(cluster_ids(cluster)) == 1
         assert "another cluster" not in second.log_path.read_text() + third.log_path.read_text()
 
 
-def test_the_bootstrap_finishes_after_crashes_and_the_loss_of_the_founder(tmp_path: Path) -> None:
+def test_bootstrap_finishes_after_crashes_and_the_loss_of_the_bootstrap_node(
+    tmp_path: Path,
+) -> None:
     """One node has only the first entry, one has nothing, and the founder's disk is gone."""
     with stopped_cluster(tmp_path) as cluster:
         first, second, third = cluster.nodes
@@ -107,20 +109,20 @@ def test_the_bootstrap_finishes_after_crashes_and_the_loss_of_the_founder(tmp_pa
         # A node writes the directory format, the first entry and the cluster id, in this order.
         second.start(**{failpoints.VARIABLE: "append.before:3"})
         third.start(**{failpoints.VARIABLE: "append.before:1"})
-        eventually("both have crashed", lambda: second.has_ended and third.has_ended)
+        eventually("both have crashed", lambda: second.has_exited and third.has_exited)
         assert_waits_for(first, "a majority of node1, node2, node3 to elect the first leader")
-        founded = cluster_ids(cluster)
+        original_ids = cluster_ids(cluster)
         first.lose_disk()
         second.start()
         third.start()
         put_until_acknowledged(third)
         assert "resumed the interrupted bootstrap" in second.log_path.read_text()
         first.start()
-        cluster.wait_until_whole()
-        assert cluster_ids(cluster) == founded
+        cluster.wait_until_healthy()
+        assert cluster_ids(cluster) == original_ids
 
 
-def run(*arguments: object) -> None:
+def run_cli(*arguments: object) -> None:
     """Run a subcommand that must succeed."""
     subprocess.run([*command(), *map(str, arguments)], check=True, timeout=READY_SECONDS)
 
@@ -129,12 +131,12 @@ def test_a_restored_cluster_waits_for_all_voters_once(tmp_path: Path) -> None:
     """The wait survives a restart. After the cluster is shrunk, the same flags do not renew it."""
     backup = tmp_path / "all.backup"
     with running_cluster(tmp_path, 1) as old:
-        run("snapshot", "save", backup, "--endpoints", f"127.0.0.1:{old.nodes[0].http_port}")
+        run_cli("snapshot", "save", backup, "--endpoints", f"127.0.0.1:{old.nodes[0].http_port}")
     (tmp_path / "new").mkdir()
     with stopped_cluster(tmp_path / "new") as cluster:
         first, second, third = cluster.nodes
         ports = ("--port", first.port, "--http-port", first.http_port)
-        run("snapshot", "restore", backup, "--id", "node1", *ports, "--dir", first.directory)
+        run_cli("snapshot", "restore", backup, "--id", "node1", *ports, "--dir", first.directory)
         first.start()
         second.start()
         assert_waits_for(first, "accepts writes once 3 members vote; 2 of them are up to date")
@@ -149,9 +151,9 @@ def test_a_restored_cluster_waits_for_all_voters_once(tmp_path: Path) -> None:
         assert send(second, "GET", "/kv/early")[0] != 200
 
         first.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         for node in (third, second):
-            run("member", "remove", node.node_id, "--endpoints", f"127.0.0.1:{first.http_port}")
+            run_cli("member", "remove", node.node_id, "--endpoints", f"127.0.0.1:{first.http_port}")
             node.kill()
         first.kill()
         first.start()

@@ -99,13 +99,13 @@ class Program:
         assert self._process.stdout is not None
         self._process.stdout.close()
 
-    def prints(self, start: str) -> str:
+    def wait_for_line(self, prefix: str) -> str:
         """Wait for a line that starts so, and return what follows there."""
-        found = eventually(
-            f"a line {start!r}",
-            lambda: next((line for line in self.lines if line.startswith(start)), None),
+        line_found = eventually(
+            f"a line {prefix!r}",
+            lambda: next((line for line in self.lines if line.startswith(prefix)), None),
         )
-        return found.removeprefix(start)
+        return line_found.removeprefix(prefix)
 
 
 # --------------------------------------------------------------------- the client
@@ -137,7 +137,7 @@ def test_keys_conditions_and_indexes(cluster: Cluster) -> None:
             assert client.entry(b"\xffk") is None
 
 
-def test_a_client_that_knows_one_node_finds_the_others(cluster: Cluster) -> None:
+def test_client_discovers_other_nodes_and_fails_over(cluster: Cluster) -> None:
     """And goes on when that one is gone."""
     node = cluster.nodes[0]
     with Client(f"127.0.0.1:{node.http_port}") as client:
@@ -145,97 +145,97 @@ def test_a_client_that_knows_one_node_finds_the_others(cluster: Cluster) -> None
         with restarted(node):
             client.put("found", "2")
             assert client.get("found") == b"2"
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
 
 
-@pytest.mark.parametrize("happening", [paused, restarted])
+@pytest.mark.parametrize("fault", [paused, restarted])
 def test_threads_count_exactly_while_leaders_fail(
-    cluster: Cluster, happening: Callable[[NodeProcess], AbstractContextManager[None]]
+    cluster: Cluster, fault: Callable[[NodeProcess], AbstractContextManager[None]]
 ) -> None:
     """No increment is lost, none counts twice, and none is unknown."""
-    key = f"counter {happening.__name__}"
-    over = threading.Event()
+    key = f"counter {fault.__name__}"
+    stopped = threading.Event()
     with Client(endpoints(cluster), timeout=20) as client:
         client.delete(key)  # the other client's test may have been here before
 
         def increment() -> int:
-            done = 0
-            while not over.wait(PAUSE_SECONDS):
+            increments = 0
+            while not stopped.wait(PAUSE_SECONDS):
                 entry = client.entry(key)
                 count, mod_index = (int(entry.value), entry.mod_index) if entry else (0, 0)
                 try:
                     client.put_if(key, str(count + 1), mod_index)
                 except PreconditionFailed:
                     continue
-                done += 1
-            return done
+                increments += 1
+            return increments
 
         with ThreadPoolExecutor(4) as pool:
-            counting = [pool.submit(increment) for _ in range(4)]
+            futures = [pool.submit(increment) for _ in range(4)]
             try:
                 for _ in range(3):
-                    with happening(cluster.leader()):
+                    with fault(cluster.leader()):
                         before = int(client.get(key) or b"0")
                         eventually("it goes on", lambda: int(client.get(key) or b"0") > before + 5)  # noqa: B023
-                    cluster.wait_until_whole()
+                    cluster.wait_until_healthy()
             finally:
-                over.set()
-            done = sum(each.result() for each in counting)
+                stopped.set()
+            done = sum(each.result() for each in futures)
         assert int(client.get(key) or b"0") == done
 
 
-@pytest.mark.parametrize("happening", [paused, restarted])
+@pytest.mark.parametrize("fault", [paused, restarted])
 def test_watches_miss_and_repeat_nothing_while_leaders_fail(
     cluster: Cluster,
-    happening: Callable[[NodeProcess], AbstractContextManager[None]],
+    fault: Callable[[NodeProcess], AbstractContextManager[None]],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Of transactions on two keys, by clients that know one node each, and that one fails."""
     monkeypatch.setattr(watching, "SILENCE_SECONDS_MAX", 2.0)  # there is something all the time
-    prefix = f"watched {happening.__name__}/"
+    prefix = f"watched {fault.__name__}/"
     ann, bob, end = (Key(prefix + name) for name in ("ann", "bob", "end"))
-    over = threading.Event()
+    stopped = threading.Event()
 
     def write(client: Client) -> list[tuple[int, bytes]]:
         written: list[tuple[int, bytes]] = []
-        while not over.wait(PAUSE_SECONDS):
+        while not stopped.wait(PAUSE_SECONDS):
             value = str(len(written))
             outcome = client.txn(then=[ann.put(value), bob.put(value)])
             written += [(outcome.revision, value.encode())] * 2
         client.txn(then=[end.put("")])
         return written
 
-    def follow(watch: Watch) -> list[tuple[int, bytes]]:
-        seen: list[tuple[int, bytes]] = []
+    def collect(watch: Watch) -> list[tuple[int, bytes]]:
+        received: list[tuple[int, bytes]] = []
         for change in watch:
             if change.key.endswith(b"end"):
                 break
             assert change.key.endswith(b"ann" if change.more else b"bob")
             assert change.value is not None
-            seen.append((change.revision, change.value))
-        return seen
+            received.append((change.revision, change.value))
+        return received
 
     with ExitStack() as stack:
-        knowing = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]
-        clients = [stack.enter_context(Client(each, timeout=20)) for each in knowing]
+        addresses = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]
+        clients = [stack.enter_context(Client(each, timeout=20)) for each in addresses]
         watches = [stack.enter_context(each.watch(prefix=prefix)) for each in clients]
         pool = stack.enter_context(ThreadPoolExecutor(len(watches) + 1))
-        following = [pool.submit(follow, watch) for watch in watches]
+        watcher = [pool.submit(collect, watch) for watch in watches]
         writing = pool.submit(write, clients[0])
         try:
             for _ in range(3):
-                with happening(cluster.leader()):
+                with fault(cluster.leader()):
                     before = watches[0].revision
                     eventually("it goes on", lambda: watches[0].revision > before + 5)  # noqa: B023
-                cluster.wait_until_whole()
+                cluster.wait_until_healthy()
         finally:
-            over.set()
+            stopped.set()
         written = writing.result()
         assert len(written) > 30
-        assert [each.result() for each in following] == [written] * 3
+        assert [each.result() for each in watcher] == [written] * 3
 
 
-def test_what_was_is_there_until_it_is_compacted(cluster: Cluster) -> None:
+def test_history_is_readable_until_compacted(cluster: Cluster) -> None:
     """A watch that wants what is forgotten says so."""
     with Client(endpoints(cluster)) as client:
         client.delete_prefix("past/")  # the other client's test may have been here before
@@ -272,15 +272,15 @@ def test_what_was_is_there_until_it_is_compacted(cluster: Cluster) -> None:
 @pytest.mark.blocking
 def test_example_counter_counts_every_increment_once(cluster: Cluster) -> None:
     """Two programs at once, a node killed meanwhile."""
-    at = endpoints(cluster)
+    address = endpoints(cluster)
     with (
-        Program("counter.py", at, "visits", "60") as one,
-        Program("counter.py", at, "visits", "60") as other,
+        Program("counter.py", address, "visits", "60") as one,
+        Program("counter.py", address, "visits", "60") as other,
         restarted(cluster.leader()),
     ):
         assert [one.finish(), other.finish()] == [0, 0], (one.lines, other.lines)
-    cluster.wait_until_whole()
-    with Client(at) as client:
+    cluster.wait_until_healthy()
+    with Client(address) as client:
         assert client.get("visits") == b"120"
     assert "visits: we added 60, the last of them made it 120" in one.lines + other.lines
 
@@ -288,65 +288,65 @@ def test_example_counter_counts_every_increment_once(cluster: Cluster) -> None:
 @pytest.mark.blocking
 def test_example_leader_is_succeeded_by_one_with_a_higher_token(cluster: Cluster) -> None:
     """Killed, its time runs out."""
-    at = endpoints(cluster)
-    with Program("leader_election.py", at, "ann") as ann:
-        first = int(ann.prints("ann leads, token "))
-        with Program("leader_election.py", at, "bob") as bob, Client(at) as client:
+    address = endpoints(cluster)
+    with Program("leader_election.py", address, "ann") as ann:
+        first = int(ann.wait_for_line("ann leads, token "))
+        with Program("leader_election.py", address, "bob") as bob, Client(address) as client:
             eventually("ann works", lambda: b"ann" in (client.get("work") or b""))
             assert bob.lines == []
             ann.kill()
-            assert int(bob.prints("bob leads, token ")) > first
+            assert int(bob.wait_for_line("bob leads, token ")) > first
             eventually("bob works", lambda: b"bob" in (client.get("work") or b""))
 
 
 @pytest.mark.blocking
-def test_example_registry_knows_who_is_there(cluster: Cluster) -> None:
+def test_example_registry_tracks_instances(cluster: Cluster) -> None:
     """Who comes is told at once; who is killed, once its time is up."""
-    at = endpoints(cluster)
-    with Program("registry.py", at, "follow", "web", "db") as following:
-        following.prints("web: nobody")
-        following.prints("db: nobody")
+    address = endpoints(cluster)
+    with Program("registry.py", address, "follow", "web", "db") as watcher:
+        watcher.wait_for_line("web: nobody")
+        watcher.wait_for_line("db: nobody")
         with (
-            Program("registry.py", at, "register", "web", "10.0.0.7:80"),
-            Program("registry.py", at, "register", "web", "10.0.0.8:80"),
+            Program("registry.py", address, "register", "web", "10.0.0.7:80"),
+            Program("registry.py", address, "register", "web", "10.0.0.8:80"),
         ):
-            following.prints("web: 10.0.0.7:80, 10.0.0.8:80")
-            with Program("registry.py", at, "instances", "web") as asking:
-                assert asking.finish() == 0
-                assert asking.lines == ["10.0.0.7:80", "10.0.0.8:80"]
-        eventually("they are gone", lambda: following.lines.count("web: nobody") == 2)
+            watcher.wait_for_line("web: 10.0.0.7:80, 10.0.0.8:80")
+            with Program("registry.py", address, "instances", "web") as query:
+                assert query.finish() == 0
+                assert query.lines == ["10.0.0.7:80", "10.0.0.8:80"]
+        eventually("they are gone", lambda: watcher.lines.count("web: nobody") == 2)
 
 
 @pytest.mark.blocking
-def test_example_follows_a_configuration_through_everything(cluster: Cluster) -> None:
+def test_example_watches_a_configuration_through_changes_and_failover(cluster: Cluster) -> None:
     """Made, changed, spoilt, deleted; a node killed in between."""
-    at = endpoints(cluster)
-    with Client(at) as client, Program("watch_config.py", at, "config") as watching:
-        watching.prints("there is no configuration")
+    address = endpoints(cluster)
+    with Client(address) as client, Program("watch_config.py", address, "config") as watching:
+        watching.wait_for_line("there is no configuration")
         client.put("config", '{"workers": 4}')
-        watching.prints("version 1: {'workers': 4}")
+        watching.wait_for_line("version 1: {'workers': 4}")
         client.put("config", "{")
-        watching.prints("version 2 is no JSON, ignored")
+        watching.wait_for_line("version 2 is no JSON, ignored")
         with restarted(cluster.leader()):
             client.put("config", '{"workers": 5}')
-            watching.prints("version 3: {'workers': 5}")
+            watching.wait_for_line("version 3: {'workers': 5}")
         client.delete("config")
         eventually("it says so", lambda: watching.lines.count("there is no configuration") == 2)
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
 
 
 @pytest.mark.blocking
-def test_example_speaks_grpc_with_stubs_of_its_own(cluster: Cluster, tmp_path: Path) -> None:
+def test_example_uses_grpc_with_generated_stubs(cluster: Cluster, tmp_path: Path) -> None:
     """They are made and used as it says."""
     program = ROOT / "examples" / "over_grpc.py"
     shutil.copytree(ROOT / "proto", tmp_path / "proto")
     (tmp_path / "examples").mkdir()
     shutil.copy(program, tmp_path / "examples")
     commands = re.findall("^    (?!pip)(.*)", program.read_text().split('"""')[1], re.MULTILINE)
-    at = endpoints(cluster).partition(",")[0]
-    script = "\n".join(commands).replace("localhost:8001", at)
+    address = endpoints(cluster).partition(",")[0]
+    script = "\n".join(commands).replace("localhost:8001", address)
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-    ran = subprocess.run(
+    result = subprocess.run(
         ["sh", "-euc", script],
         cwd=tmp_path,
         env=os.environ | {"PATH": path},
@@ -354,8 +354,8 @@ def test_example_speaks_grpc_with_stubs_of_its_own(cluster: Cluster, tmp_path: P
         text=True,
         check=False,
     )
-    assert ran.returncode == 0, ran.stderr
-    assert ran.stdout.splitlines()[1:] == [
+    assert result.returncode == 0, result.stderr
+    assert result.stdout.splitlines()[1:] == [
         "found jobs/7 = paint the fence",
         "the job is ours",
         "PUT jobs/7",
@@ -365,7 +365,7 @@ def test_example_speaks_grpc_with_stubs_of_its_own(cluster: Cluster, tmp_path: P
 
 
 @pytest.mark.blocking
-def test_a_load_outlives_the_leader(cluster: Cluster) -> None:
+def test_bulk_load_survives_a_leader_failure(cluster: Cluster) -> None:
     """What it was to write is there, in order, as if nothing had happened; and can be listed."""
     lines = b"".join(b'{"key":"load/%06d","value":"%d"}\n' % (i, i) for i in range(60_000))
     leader = cluster.leader()
@@ -375,8 +375,8 @@ def test_a_load_outlives_the_leader(cluster: Cluster) -> None:
         return int((witness.status() or {}).get("applied_index", 0))
 
     began = applied_index()
-    front_door = f"127.0.0.1:{witness.http_port}"
-    with Client(front_door, timeout=20) as client, ThreadPoolExecutor(1) as pool:
+    endpoint = f"127.0.0.1:{witness.http_port}"
+    with Client(endpoint, timeout=20) as client, ThreadPoolExecutor(1) as pool:
         loading = pool.submit(client.load, lines)
         eventually("some of it is applied", lambda: applied_index() > began + 5)
         with restarted(leader):
@@ -387,4 +387,4 @@ def test_a_load_outlives_the_leader(cluster: Cluster) -> None:
             page = client.keys("load/", after="load/000998", limit=2)
         assert [entry.key for entry in page.entries] == [b"load/000999", b"load/001000"]
         assert page.next == b"load/001000"
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()

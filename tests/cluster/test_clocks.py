@@ -7,9 +7,9 @@ import time
 from email.utils import parsedate_to_datetime
 from typing import TYPE_CHECKING
 
-from tests.cluster.clocks import OFF_SECONDS, HostClock
+from tests.cluster.clocks import MAX_SKEW_SECONDS, HostClock
 from tests.cluster.processes import Cluster, NodeProcess, eventually
-from tests.cluster.shims import compiled
+from tests.cluster.shims import compile_shim
 from tests.cluster.test_exactly_once import open_session, sessions
 from tests.stopwatch import Stopwatch
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import pytest
 
 # An end is looked for twice a second, at whole seconds of the sessions' clock.
-LATE_SECONDS = 15.0
+EXPIRY_SLACK_SECONDS = 15.0
 
 
 class User:
@@ -56,54 +56,56 @@ def after(seconds: float) -> Callable[[], bool]:
     return lambda: time.monotonic() > due
 
 
-def dated(node: NodeProcess) -> float:
+def wall_clock_of(node: NodeProcess) -> float:
     """What a node takes for the time."""
     return parsedate_to_datetime(node.request("GET", "/status")[1]["Date"]).timestamp()
 
 
-def test_sessions_end_in_time_and_alike_whatever_the_clocks_of_the_hosts_do(
+def test_sessions_expire_on_time_despite_clock_skew(
     tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:
     """Minutes apart and jumping, through changes of the leader and a restart."""
-    library = compiled("clock_jumps", tmp_path_factory.mktemp("shim"))
+    library = compile_shim("clock_jumps", tmp_path_factory.mktemp("shim"))
     chance = random.Random(1)
     cluster = Cluster(tmp_path, 3, "--snapshot-entries", "100")
     clocks = [
-        HostClock(tmp_path / f"clock{number}", off_by_seconds)
-        for number, off_by_seconds in enumerate((OFF_SECONDS, 0, -OFF_SECONDS))
+        HostClock(tmp_path / f"clock{number}", offset_seconds)
+        for number, offset_seconds in enumerate((MAX_SKEW_SECONDS, 0, -MAX_SKEW_SECONDS))
     ]
     environments = [
         {"LD_PRELOAD": str(library), "CLOCK_OFF_BY": str(clock.path)} for clock in clocks
     ]
 
     def jump() -> None:
-        chance.choice(clocks).set(chance.randint(-OFF_SECONDS, OFF_SECONDS))
+        chance.choice(clocks).set(chance.randint(-MAX_SKEW_SECONDS, MAX_SKEW_SECONDS))
 
-    def use_until(what: str, look: Callable[[], bool]) -> None:
-        def look_and_use() -> bool:
+    def use_until(description: str, condition: Callable[[], bool]) -> None:
+        def use_and_check() -> bool:
             jump()
             user.use()
-            return look()
+            return condition()
 
-        eventually(what, look_and_use)
+        eventually(description, use_and_check)
 
     try:
         for node, environment in zip(cluster.nodes, environments, strict=True):
             node.start(**environment)
-        cluster.wait_until_whole()
-        early, now, late = (dated(node) - time.time() for node in reversed(cluster.nodes))
-        assert early < -OFF_SECONDS / 2 < now < OFF_SECONDS / 2 < late  # they are off indeed
+        cluster.wait_until_healthy()
+        early, now, late = (wall_clock_of(node) - time.time() for node in reversed(cluster.nodes))
+        assert (
+            early < -MAX_SKEW_SECONDS / 2 < now < MAX_SKEW_SECONDS / 2 < late
+        )  # they are off indeed
 
         by_key = {"Idempotency-Key": "once"}
         user = User(cluster.nodes, 3)
         etag = cluster.nodes[0].request("PUT", "/kv/by-key", b"x", by_key)[1]["ETag"]
         opened_at = time.monotonic()
-        with Stopwatch() as watch:
+        with Stopwatch() as stopwatch:
             open_session(cluster.nodes[1], 2)
             # On all: one that is a little behind does not know of it yet.
             use_until("the idle one ends", lambda: sessions(cluster) == [1, 1, 1])
         assert time.monotonic() - opened_at >= 2
-        assert watch.seconds < 2 + LATE_SECONDS
+        assert stopwatch.seconds < 2 + EXPIRY_SLACK_SECONDS
 
         for node in cluster.nodes:  # each leads, by its own clock
             cluster.leader().request("POST", "/leader", b'{"id": "%s"}' % node.node_id.encode())
@@ -111,19 +113,19 @@ def test_sessions_end_in_time_and_alike_whatever_the_clocks_of_the_hosts_do(
         leader = cluster.leader()
         number = cluster.nodes.index(leader)
         leader.kill()
-        clocks[number].set(-OFF_SECONDS)
+        clocks[number].set(-MAX_SKEW_SECONDS)
         leader.start(**environments[number])
         user.nodes = [node for node in cluster.nodes if node is not leader]
         use_until("it is back, and has the session", lambda: sessions(cluster) == [1, 1, 1])
 
-        with Stopwatch() as watch:
+        with Stopwatch() as stopwatch:
             eventually("the user's ends too", lambda: 0 in sessions(cluster))
         assert time.monotonic() - user.used_at >= user.ttl_seconds
-        assert watch.seconds < user.ttl_seconds + LATE_SECONDS
+        assert stopwatch.seconds < user.ttl_seconds + EXPIRY_SLACK_SECONDS
         eventually("it has ended on all", lambda: sessions(cluster) == [0, 0, 0])
         for node in cluster.nodes:
-            _, found, _ = node.request("PUT", "/kv/by-key", b"x", by_key)
-            assert (found["ETag"], found["X-Replayed"]) == (etag, "true")
+            _, headers, _ = node.request("PUT", "/kv/by-key", b"x", by_key)
+            assert (headers["ETag"], headers["X-Replayed"]) == (etag, "true")
         cluster.wait_until_caught_up()
     except BaseException:
         print(cluster.logs())

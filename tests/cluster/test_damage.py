@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def has_died(node: NodeProcess) -> bool:
+def has_exited(node: NodeProcess) -> bool:
     """Whether the node ended by itself."""
     assert node.process is not None
     return node.process.poll() is not None
@@ -28,7 +28,7 @@ def flip_a_byte(path: Path, position: int) -> None:
     path.write_bytes(content)
 
 
-def others_go_on(cluster: Cluster, damaged: NodeProcess) -> bool:
+def others_accept_writes(cluster: Cluster, damaged: NodeProcess) -> bool:
     """Two of three are enough."""
     return all(
         node.request("PUT", "/kv/goes-on", b"x")[0] == 200
@@ -42,7 +42,7 @@ def last_line(node: NodeProcess) -> str:
     return node.log_path.read_text().strip().splitlines()[-1]
 
 
-def test_a_node_that_applied_something_else_stops(tmp_path: Path) -> None:
+def test_node_with_a_diverged_digest_exits(tmp_path: Path) -> None:
     """Its digest differs from the majority's: it says so and exits, the others go on."""
     with running_cluster(tmp_path, 3) as cluster:
         assert cluster.nodes[0].request("PUT", "/kv/k", b"v")[0] == 200
@@ -53,30 +53,30 @@ def test_a_node_that_applied_something_else_stops(tmp_path: Path) -> None:
             record = directory.state.get(records.APPLIED_KEY)
             assert record is not None
             applied = records.decode_applied(record)
-            wrong = applied._replace(digest=b"?" * records.DIGEST_BYTES)
-            directory.state.write({records.APPLIED_KEY: records.encode_applied(wrong)})
+            diverged = applied._replace(digest=b"?" * records.DIGEST_BYTES)
+            directory.state.write({records.APPLIED_KEY: records.encode_applied(diverged)})
             directory.state.flush()
         finally:
             directory.close()
         victim.start()
-        eventually("somebody notices", lambda: write_and_look(cluster, victim))
+        eventually("somebody notices", lambda: write_and_check(cluster, victim))
         assert victim.process is not None
         assert victim.process.returncode == 1
         assert "differs from the majority" in last_line(victim)
-        assert others_go_on(cluster, victim)
+        assert others_accept_writes(cluster, victim)
         victim.process = None
 
 
-def write_and_look(cluster: Cluster, victim: NodeProcess) -> bool:
+def write_and_check(cluster: Cluster, victim: NodeProcess) -> bool:
     """Digests are compared where something was applied since."""
     assert cluster.nodes[0].request("PUT", "/kv/more", b"x")[0] == 200
-    return has_died(victim)
+    return has_exited(victim)
 
 
-def read_or_dead(node: NodeProcess) -> bool:
+def read_until_exit(node: NodeProcess) -> bool:
     """Read everything, until the node has died of it; what is answered is right."""
     for number in range(200):
-        if has_died(node):
+        if has_exited(node):
             return True
         try:
             code, _, body = node.request(
@@ -86,13 +86,11 @@ def read_or_dead(node: NodeProcess) -> bool:
             return False  # not up yet, or no more
         if code == 200:
             assert body == b"%d" % number * 100
-    return has_died(node)
+    return has_exited(node)
 
 
-@pytest.mark.parametrize("look", [read_or_dead, has_died])  # by a read, by the scrub
-def test_a_flipped_byte_in_a_table_is_never_served(
-    tmp_path: Path, look: Callable[[NodeProcess], bool]
-) -> None:
+@pytest.mark.parametrize("look", [read_until_exit, has_exited])  # by a read, by the scrub
+def test_corrupt_table_is_never_served(tmp_path: Path, look: Callable[[NodeProcess], bool]) -> None:
     """Whoever meets it: one line that names the file, exit 1."""
     with running_cluster(tmp_path, 3) as cluster:
         for number in range(200):
@@ -109,5 +107,5 @@ def test_a_flipped_byte_in_a_table_is_never_served(
         assert victim.process.wait(READY_SECONDS) == 1
         assert table.name in last_line(victim)
         assert "Traceback" not in victim.log_path.read_text()
-        assert others_go_on(cluster, victim)
+        assert others_accept_writes(cluster, victim)
         victim.process = None

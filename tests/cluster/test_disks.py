@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.storage.disk_space import BALLAST_FILE, MINIMUM_BYTES
-from tests.cluster.crash import FLAGS, Crashes
+from tests.cluster.crash import FLAGS, CrashCampaign
 from tests.cluster.processes import READY_SECONDS, Cluster, NodeProcess, eventually, running_cluster
-from tests.cluster.shims import compiled
+from tests.cluster.shims import compile_shim
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -54,7 +54,7 @@ def fill(node: NodeProcess) -> Path:
             return path
 
 
-def answer(node: NodeProcess, method: str, path: str, **headers: str) -> tuple[int, str]:
+def outcome_of(node: NodeProcess, method: str, path: str, **headers: str) -> tuple[int, str]:
     """The status and, of an error, its code."""
     status, _, body = node.request(method, path, b"v" if method == "PUT" else None, headers)
     return status, json.loads(body)["code"] if status >= 400 else ""
@@ -62,7 +62,7 @@ def answer(node: NodeProcess, method: str, path: str, **headers: str) -> tuple[i
 
 def is_deleted(node: NodeProcess, key: str) -> bool:
     """Delete it; whether that was done."""
-    return answer(node, "DELETE", key) == (200, "")
+    return outcome_of(node, "DELETE", key) == (200, "")
 
 
 def status_of(node: NodeProcess) -> dict[str, Any]:
@@ -70,7 +70,7 @@ def status_of(node: NodeProcess) -> dict[str, Any]:
     return eventually("it answers", node.status)
 
 
-def test_a_leader_with_a_full_disk_hands_over_serves_what_it_has_and_comes_back(
+def test_leader_with_a_full_disk_transfers_leadership_and_recovers(
     tmp_path: Path,
 ) -> None:
     """507 for writes, stale reads as ever, a vote when it is needed, and all by itself."""
@@ -81,33 +81,33 @@ def test_a_leader_with_a_full_disk_hands_over_serves_what_it_has_and_comes_back(
         disks.callback(cluster.kill_all)
         cluster.start()
         full = cluster.leader()
-        assert answer(full, "PUT", "/kv/k") == (200, "")
+        assert outcome_of(full, "PUT", "/kv/k") == (200, "")
         cluster.wait_until_caught_up()
         eventually("all have kept room for votes", lambda: all(map(has_ballast, cluster.nodes)))
-        filling = fill(full)
-        eventually("it is full, and another leads", lambda: has_handed_over(full))
-        eventually("it knows how full", lambda: has_next_to_nothing(full))
+        filler = fill(full)
+        eventually("it is full, and another leads", lambda: has_transferred_leadership(full))
+        eventually("it knows how full", lambda: is_out_of_space(full))
         code, headers, body = full.request("PUT", "/kv/k", b"v")
         problem = json.loads(body)
         assert (code, problem["code"], problem["retryable"]) == (507, "disk_full", True)
         assert headers["Content-Type"] == "application/problem+json"
         other = cluster.leader()
-        assert answer(other, "PUT", "/kv/k2") == (200, "")
-        assert answer(full, "GET", "/kv/k", **{"X-Consistency": "stale"}) == (200, "")
+        assert outcome_of(other, "PUT", "/kv/k2") == (200, "")
+        assert outcome_of(full, "GET", "/kv/k", **{"X-Consistency": "stale"}) == (200, "")
         # It has not got k2 and cannot: it says so rather than answer without it.
-        assert answer(full, "GET", "/kv/k2") == (503, "overloaded")
-        assert answer(full, "GET", "/watch?key=k2&since=1") == (503, "overloaded")
+        assert outcome_of(full, "GET", "/kv/k2") == (503, "overloaded")
+        assert outcome_of(full, "GET", "/watch?key=k2&since=1") == (503, "overloaded")
         # Its vote is one of the two that a new leader needs.
         other.kill()
         third = next(node for node in cluster.nodes if node not in {full, other})
         eventually("its vote elects", lambda: status_of(third)["role"] == "leader")
         eventually("it follows", lambda: status_of(full)["leader_id"] == third.node_id)
         other.start()
-        filling.unlink()
-        cluster.wait_until_whole()
+        filler.unlink()
+        cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
-        eventually("it takes values again", lambda: answer(full, "PUT", "/kv/k3") == (200, ""))
-        assert answer(full, "GET", "/kv/k2") == (200, "")
+        eventually("it takes values again", lambda: outcome_of(full, "PUT", "/kv/k3") == (200, ""))
+        assert outcome_of(full, "GET", "/kv/k2") == (200, "")
 
 
 def has_ballast(node: NodeProcess) -> bool:
@@ -116,13 +116,13 @@ def has_ballast(node: NodeProcess) -> bool:
     return ballast.exists() and ballast.stat().st_size > 0
 
 
-def has_handed_over(node: NodeProcess) -> bool:
+def has_transferred_leadership(node: NodeProcess) -> bool:
     """Whether its disk is full, and another leads."""
     status = status_of(node)
     return status["disk"]["full"] and status["leader_id"] not in {None, node.node_id}
 
 
-def has_next_to_nothing(node: NodeProcess) -> bool:
+def is_out_of_space(node: NodeProcess) -> bool:
     """Whether it has seen that its disk has no room for a command.
 
     It may look while the disk is filling up, and then has a little room until it looks again.
@@ -155,7 +155,7 @@ def fill_with_values(cluster: Cluster) -> list[str]:
     return keys
 
 
-def test_a_cluster_full_of_values_takes_deletions_which_make_room(tmp_path: Path) -> None:
+def test_full_cluster_accepts_deletes_that_free_space(tmp_path: Path) -> None:
     """All disks fill up together. Reads, too, are served on all nodes; also after a restart."""
     cluster = Cluster(tmp_path, 3)
     with ExitStack() as disks:
@@ -169,38 +169,41 @@ def test_a_cluster_full_of_values_takes_deletions_which_make_room(tmp_path: Path
         for node in cluster.nodes:
             node.kill()
             node.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         for node in cluster.nodes:
             for consistency in ("linearizable", "lease", "stale"):
-                assert answer(node, "GET", keys[0], **{"X-Consistency": consistency}) == (200, "")
+                assert outcome_of(node, "GET", keys[0], **{"X-Consistency": consistency}) == (
+                    200,
+                    "",
+                )
         for number, key in enumerate(keys[1::2]):
             # Compactions may need nearly all that is left, until they end.
             node = cluster.nodes[number % 3]
             eventually("it is deleted", partial(is_deleted, node, key))
-        missing = keys[1::4]
+        remaining = keys[1::4]
 
         def is_written() -> bool:
-            if write_value(cluster.nodes[0], missing[-1]) == 200:
-                missing.pop()
-            return not missing
+            if write_value(cluster.nodes[0], remaining[-1]) == 200:
+                remaining.pop()
+            return not remaining
 
         eventually("half of that is written again", is_written, 120)
 
 
 @contextmanager
-def alone_on_small_disk(tmp_path: Path, size_mib: int = 160) -> Iterator[NodeProcess]:
+def single_node_on_small_disk(tmp_path: Path, size_mib: int = 160) -> Iterator[NodeProcess]:
     """A cluster of one node, which has the key ``k``."""
     cluster = Cluster(tmp_path, 1)
     (node,) = cluster.nodes
     with small_disk(node.directory, size_mib), ExitStack() as stack:
         stack.callback(cluster.kill_all)
         cluster.start()
-        assert answer(node, "PUT", "/kv/k") == (200, "")
+        assert outcome_of(node, "PUT", "/kv/k") == (200, "")
         yield node
 
 
 @contextmanager
-def telling_what_takes_room(node: NodeProcess) -> Iterator[None]:
+def reporting_disk_usage(node: NodeProcess) -> Iterator[None]:
     """If this fails, add what the node says of its disk, and what lies on it."""
     try:
         yield
@@ -212,96 +215,96 @@ def telling_what_takes_room(node: NodeProcess) -> Iterator[None]:
 
 
 @pytest.mark.parametrize("left_mib", [69, 34])
-def test_deletions_make_room_on_a_disk_that_others_have_filled(
+def test_deletes_free_space_on_a_disk_that_another_program_filled(
     tmp_path: Path, left_mib: int
 ) -> None:
     """Though there is none for all of the state once more, and the second time for no slice of it.
 
     It may be that a compaction has run out of room then, and RocksDB has given up.
     """
-    with alone_on_small_disk(tmp_path, 400) as node:
+    with single_node_on_small_disk(tmp_path, 400) as node:
         keys = [f"/kv/{number}" for number in range(200)]
         for key in keys:
             assert write_value(node, key) == 200
-        with (node.directory / "filling").open("wb", buffering=0) as filling:
+        with (node.directory / "filling").open("wb", buffering=0) as filler:
 
             def is_full() -> bool:
                 # Also with what the node gives back meanwhile: old snapshots, and its log.
                 while shutil.disk_usage(node.directory).free > left_mib * MIB:
-                    filling.write(bytes(MIB))
+                    filler.write(bytes(MIB))
                 return bool(status_of(node)["disk"]["full"])
 
             eventually("it is full", is_full)
         for key in keys[5:]:
             # A compaction that had begun before may need nearly all that is left, until it ends.
             eventually("it is deleted", partial(is_deleted, node, key))
-        with telling_what_takes_room(node):
+        with reporting_disk_usage(node):
             # What gives it back may have to rest in between, the log and the state half a minute.
             eventually("there is room again", lambda: write_value(node, keys[5]) == 200, 120)
 
 
-def test_a_node_alone_with_a_full_disk_still_answers_reads(tmp_path: Path) -> None:
+def test_single_node_with_a_full_disk_serves_reads(tmp_path: Path) -> None:
     """There is nobody to hand over to, and what it has it can vouch for."""
-    with alone_on_small_disk(tmp_path) as node:
-        filling = fill(node)
-        eventually("it notices", lambda: answer(node, "PUT", "/kv/k") == (507, "disk_full"))
+    with single_node_on_small_disk(tmp_path) as node:
+        filler = fill(node)
+        eventually("it notices", lambda: outcome_of(node, "PUT", "/kv/k") == (507, "disk_full"))
         for consistency in ("linearizable", "lease", "stale"):
-            assert answer(node, "GET", "/kv/k", **{"X-Consistency": consistency}) == (200, "")
-        filling.unlink()
-        eventually("it has room again", lambda: answer(node, "PUT", "/kv/k") == (200, ""))
+            assert outcome_of(node, "GET", "/kv/k", **{"X-Consistency": consistency}) == (200, "")
+        filler.unlink()
+        eventually("it has room again", lambda: outcome_of(node, "PUT", "/kv/k") == (200, ""))
 
 
-def test_a_node_comes_back_to_a_disk_that_was_filled_meanwhile(tmp_path: Path) -> None:
+def test_node_restarts_on_a_disk_that_filled_up_meanwhile(tmp_path: Path) -> None:
     """With the room that it had kept for itself; and it takes writes once there is more."""
-    with alone_on_small_disk(tmp_path) as node:
+    with single_node_on_small_disk(tmp_path) as node:
         eventually("it has kept room", lambda: has_ballast(node))
         node.kill()
-        filling = fill(node)
+        filler = fill(node)
         node.start()
         assert status_of(node)["disk"]["full"]
-        assert answer(node, "PUT", "/kv/k2") == (507, "disk_full")
-        filling.unlink()
-        eventually("it has room again", lambda: answer(node, "PUT", "/kv/k2") == (200, ""))
-        assert answer(node, "GET", "/kv/k") == (200, "")
+        assert outcome_of(node, "PUT", "/kv/k2") == (507, "disk_full")
+        filler.unlink()
+        eventually("it has room again", lambda: outcome_of(node, "PUT", "/kv/k2") == (200, ""))
+        assert outcome_of(node, "GET", "/kv/k") == (200, "")
 
 
-def test_a_node_that_found_no_room_to_start_does_so_before_there_is_room_for_values(
+def test_node_waiting_for_space_starts_before_it_can_accept_writes(
     tmp_path: Path,
 ) -> None:
     """What it has can be read, and deleted, which makes more room."""
-    with alone_on_small_disk(tmp_path) as node:
+    with single_node_on_small_disk(tmp_path) as node:
         node.kill()
         (node.directory / BALLAST_FILE).unlink(missing_ok=True)
-        filling = fill(node)
+        filler = fill(node)
         node.start()
         eventually("it waits", lambda: "waits until 10 MiB are free" in node.log_path.read_text())
-        os.truncate(filling, filling.stat().st_size - 15 * MIB)
+        os.truncate(filler, filler.stat().st_size - 15 * MIB)
         status_of(node)
-        eventually("it leads", lambda: answer(node, "GET", "/kv/k") == (200, ""))
-        assert answer(node, "PUT", "/kv/k2") == (507, "disk_full")
-        assert answer(node, "DELETE", "/kv/k") == (200, "")
+        eventually("it leads", lambda: outcome_of(node, "GET", "/kv/k") == (200, ""))
+        assert outcome_of(node, "PUT", "/kv/k2") == (507, "disk_full")
+        assert outcome_of(node, "DELETE", "/kv/k") == (200, "")
 
 
-def test_a_disk_that_does_not_say_how_large_it_is_is_not_a_full_one(tmp_path: Path) -> None:
+def test_disk_of_unknown_size_is_not_considered_full(tmp_path: Path) -> None:
     """A file system in memory without a limit says that it has no blocks at all."""
-    with alone_on_small_disk(tmp_path, 0) as node:
+    with single_node_on_small_disk(tmp_path, 0) as node:
         assert status_of(node)["disk"]["free_bytes"] > 1 << 40
 
 
-def test_a_quota_refuses_writes_lets_deletions_through_and_lifts_by_itself(tmp_path: Path) -> None:
+def test_quota_rejects_writes_allows_deletes_and_clears_automatically(tmp_path: Path) -> None:
     """Long before the disk is full; ``/status`` says how things are."""
     with running_cluster(tmp_path, 1, "--quota-bytes", "4MiB") as cluster:
         (node,) = cluster.nodes
         written = 0
 
-        def refused() -> bool:
+        def is_rejected() -> bool:
             nonlocal written
             code, _, body = node.request("PUT", f"/kv/{written}", random.randbytes(100_000))
             written += code == 200
             assert code == 200 or json.loads(body)["code"] == "quota_exceeded"
             return code == 507
 
-        eventually("the quota is reached", refused)
+        eventually("the quota is reached", is_rejected)
         disk = status_of(node)["disk"]
         assert disk["over_quota"]
         assert disk["used_bytes"] >= disk["quota_bytes"] == 4 * MIB
@@ -309,27 +312,27 @@ def test_a_quota_refuses_writes_lets_deletions_through_and_lifts_by_itself(tmp_p
         assert node.request("GET", "/kv/0")[0] == 200
         for key in range(written):
             assert node.request("DELETE", f"/kv/{key}")[0] == 200
-        eventually("it lifts", lambda: answer(node, "PUT", "/kv/again") == (200, ""))
+        eventually("it lifts", lambda: outcome_of(node, "PUT", "/kv/again") == (200, ""))
 
 
 @pytest.fixture(scope="module")
 def fsync_faults(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A library to preload."""
-    return compiled("fsync_faults", tmp_path_factory.mktemp("shim"))
+    return compile_shim("fsync_faults", tmp_path_factory.mktemp("shim"))
 
 
-def test_a_failed_fsync_stops_the_node_with_one_line(tmp_path: Path, fsync_faults: Path) -> None:
+def test_failed_fsync_stops_the_node_with_one_log_line(tmp_path: Path, fsync_faults: Path) -> None:
     """It is never retried: nobody knows what the disk holds. The others go on."""
     fault = tmp_path / "fsync-fault"
     with running_cluster(tmp_path, 3) as cluster:
         victim = cluster.leader()
         victim.kill()
         victim.start(LD_PRELOAD=str(fsync_faults), FSYNC_FAULT=str(fault))
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         before = len(victim.log_path.read_text().splitlines())
         fault.write_text("fail")
         other = next(node for node in cluster.nodes if node is not victim)
-        eventually("it stops", lambda: put(other) and victim.has_ended)
+        eventually("it stops", lambda: put(other) and victim.has_exited)
         assert victim.process is not None
         assert victim.process.returncode == 1
         lines = victim.log_path.read_text().splitlines()[before:]
@@ -340,18 +343,18 @@ def test_a_failed_fsync_stops_the_node_with_one_line(tmp_path: Path, fsync_fault
         victim.process = None
         fault.unlink()
         victim.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
 
 
 @pytest.fixture(scope="module")
 def poor_disk(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A library to preload."""
-    return compiled("poor_disk", tmp_path_factory.mktemp("shim"))
+    return compile_shim("poor_disk", tmp_path_factory.mktemp("shim"))
 
 
 @pytest.mark.parametrize("kind", ["flock", "fcntl"])
-def test_a_disk_without_locks_is_refused_in_one_line(
+def test_file_system_without_locks_is_rejected_with_one_log_line(
     tmp_path: Path, poor_disk: Path, kind: str
 ) -> None:
     """Two nodes in one directory would destroy it. The second start says the same as the first."""
@@ -361,11 +364,11 @@ def test_a_disk_without_locks_is_refused_in_one_line(
         node.start(LD_PRELOAD=str(poor_disk), DISK_LACKS=kind)
         assert node.process is not None
         assert node.process.wait(READY_SECONDS) == 1
-        started, refused = map(json.loads, node.log_path.read_text().splitlines())
+        started, failure = map(json.loads, node.log_path.read_text().splitlines())
         assert started["message"].startswith("starts: ")
-        assert refused["level"] == "critical"
-        assert f"{node.directory}" in refused["message"]
-        assert "cannot be locked (No locks available), and two nodes" in refused["message"]
+        assert failure["level"] == "critical"
+        assert f"{node.directory}" in failure["message"]
+        assert "cannot be locked (No locks available), and two nodes" in failure["message"]
 
 
 @contextmanager
@@ -386,7 +389,7 @@ def without_links(kind: str, path: Path, poor_disk: Path) -> Iterator[dict[str, 
 
 
 @pytest.mark.parametrize("kind", ["preloaded", "exfat"])
-def test_a_disk_without_hard_links_is_one_to_serve_from(
+def test_file_system_without_hard_links_is_supported(
     tmp_path: Path, poor_disk: Path, kind: str
 ) -> None:
     """Snapshots are copies there, of which it warns once; others join by them."""
@@ -399,30 +402,30 @@ def test_a_disk_without_hard_links_is_one_to_serve_from(
         first.start(**environment)
         eventually("it leads", lambda: (first.status() or {}).get("role") == "leader")
         for number in range(100):
-            assert answer(first, "PUT", f"/kv/{number}") == (200, "")
+            assert outcome_of(first, "PUT", f"/kv/{number}") == (200, "")
         eventually("the log is cut", lambda: status_of(first)["first_log_index"] > 1)
         second.start(**environment)
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
-        assert answer(second, "GET", "/kv/0", **{"X-Consistency": "stale"}) == (200, "")
+        assert outcome_of(second, "GET", "/kv/0", **{"X-Consistency": "stale"}) == (200, "")
         for node in cluster.nodes:
             assert node.stop() == 0
             assert node.log_path.read_text().count("has no hard links") == 1
             node.start(**environment)
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
 
 
 def put(node: NodeProcess) -> bool:
     """Write something; whether that was done."""
-    return answer(node, "PUT", "/kv/k") == (200, "")
+    return outcome_of(node, "PUT", "/kv/k") == (200, "")
 
 
 @pytest.mark.long
-def test_a_crash_at_a_named_point_loses_nothing(tmp_path: Path) -> None:
+def test_crash_at_a_failpoint_loses_nothing(tmp_path: Path) -> None:
     """A slice of what ``python -m tests.cluster.crash`` does with all of them."""
     with running_cluster(tmp_path, 3, *FLAGS) as cluster:
-        crashes = Crashes(cluster, random.Random(1))
+        campaign = CrashCampaign(cluster, random.Random(1))
         for name in ("sync.before", "background.after", "vote.after", "rename.after"):
-            crashes.crash_at(name, as_leader=False)
-        crashes.crash_at("switch.after", as_leader=False)
-        assert crashes.acknowledged > 0
+            campaign.crash_at(name, as_leader=False)
+        campaign.crash_at("switch.after", as_leader=False)
+        assert campaign.acknowledged > 0

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 TTL_SECONDS = 4
 # With an election in it.
-LATE_SECONDS = 15.0
+EXPIRY_SLACK_SECONDS = 15.0
 
 
 def write_all(node: NodeProcess) -> None:
@@ -30,36 +30,36 @@ def write_all(node: NodeProcess) -> None:
     assert node.request("POST", "/txn", json.dumps({"then": puts}).encode())[0] == 200
 
 
-def test_no_key_ends_before_its_time_though_the_leader_dies(tmp_path: Path) -> None:
+def test_no_key_expires_early_when_the_leader_dies(tmp_path: Path) -> None:
     """The next one gives each a grace period, and then all end, on all members."""
     cluster = Cluster(tmp_path, 3)
     try:
         for node in cluster.nodes:
             node.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         leader = cluster.leader()
         others = [node for node in cluster.nodes if node is not leader]
         assert others[0].request("PUT", "/kv/stays", b"x")[0] == 200
 
-        def ended() -> int:
+        def expired_count() -> int:
             code, _, body = others[1].request("GET", "/kv", headers={"X-Consistency": "stale"})
             assert code == 200
             return 41 - body.count(b'"key"')
 
-        def are_new() -> bool:
+        def write_quickly() -> bool:
             began = time.monotonic()
             write_all(others[0])
-            return ended() == 0 and time.monotonic() < began + TTL_SECONDS / 4
+            return expired_count() == 0 and time.monotonic() < began + TTL_SECONDS / 4
 
-        eventually("all are there, and next to nothing of their time is over", are_new)
+        eventually("all are there, and next to nothing of their time is over", write_quickly)
         time.sleep(TTL_SECONDS - GRACE_MS / 1000)  # at most a grace period is left
         leader.kill()
         killed_at = time.monotonic()
-        with Stopwatch() as watch:
-            eventually("some have ended", ended)
+        with Stopwatch() as stopwatch:
+            eventually("some have ended", expired_count)
             assert time.monotonic() - killed_at >= GRACE_MS / 1000
-            eventually("all have", lambda: ended() == 40)
-        assert watch.seconds < TTL_SECONDS + LATE_SECONDS
+            eventually("all have", lambda: expired_count() == 40)
+        assert stopwatch.seconds < TTL_SECONDS + EXPIRY_SLACK_SECONDS
         leader.start()
         cluster.wait_until_caught_up()
         for node in cluster.nodes:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from typing import TYPE_CHECKING
 
-from tests.cluster.kill import FAILOVER_SECONDS, check, kill_all_once, kill_leader_once
+from tests.cluster.kill import MAX_FAILOVER_SECONDS, check_no_loss, kill_all_once, kill_leader_once
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
 from tests.stopwatch import Stopwatch
 
@@ -13,37 +13,37 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_killed_leaders_and_power_cuts_lose_nothing(tmp_path: Path) -> None:
+def test_killing_the_leader_or_all_nodes_loses_nothing(tmp_path: Path) -> None:
     """Kill -9 of the leader, twice, then of everybody, while clients write through all nodes."""
     chance = random.Random(1)
     # Nobody is told that there is no leader only because the machine has others to serve, too.
     with running_cluster(tmp_path, 3, "--request-timeout", "30s") as cluster:
         known: list[str] = []
         for number in range(2):
-            with Stopwatch() as watch:
-                done = kill_leader_once(cluster, f"leader{number}")
-            check(cluster, done.acknowledged, known, chance)
-            known += done.acknowledged
-            gap_ended = done.killed_at + done.gap_seconds
-            assert watch.seconds_between(done.killed_at, gap_ended) < FAILOVER_SECONDS
-            assert done.errors == []  # whoever writes through a follower gets its real answer
+            with Stopwatch() as stopwatch:
+                result = kill_leader_once(cluster, f"leader{number}")
+            check_no_loss(cluster, result.acknowledged, known, chance)
+            known += result.acknowledged
+            gap_ended = result.killed_at + result.gap_seconds
+            assert stopwatch.seconds_between(result.killed_at, gap_ended) < MAX_FAILOVER_SECONDS
+            assert result.errors == []  # whoever writes through a follower gets its real answer
         fresh = kill_all_once(cluster, "all")
-        check(cluster, fresh, known, chance)
+        check_no_loss(cluster, fresh, known, chance)
 
 
-def test_a_stopped_leader_hands_over_first(tmp_path: Path) -> None:
+def test_leader_transfers_leadership_on_sigterm(tmp_path: Path) -> None:
     """SIGTERM: exit 0 within 5 s, and the others need no election timeout to go on."""
     with running_cluster(tmp_path, 3) as cluster:
         leader = cluster.leader()
         others = [node for node in cluster.nodes if node is not leader]
-        with Stopwatch() as watch:
+        with Stopwatch() as stopwatch:
             assert leader.stop() == 0
-        assert watch.seconds < 5
+        assert stopwatch.seconds < 5
         assert others[0].request("PUT", "/kv/after", b"x")[0] == 200
         assert "hands over to" in leader.log_path.read_text()
 
 
-def test_the_leader_can_be_removed_and_the_last_voter_cannot(tmp_path: Path) -> None:
+def test_leader_can_be_removed_but_the_last_voter_cannot(tmp_path: Path) -> None:
     """Down to a cluster of one, which stays."""
     with running_cluster(tmp_path, 3) as cluster:
         first = cluster.leader()
@@ -73,7 +73,7 @@ def role(node: NodeProcess) -> str:
     return str(status["role"]) if status else ""
 
 
-def test_without_a_quorum_nothing_is_promised(tmp_path: Path) -> None:
+def test_minority_serves_only_stale_reads(tmp_path: Path) -> None:
     """A minority answers no write and no linearizable read; a stale read it can give."""
     flags = ("--request-timeout", "1s")
     with running_cluster(tmp_path, 3, *flags) as cluster:
@@ -91,7 +91,7 @@ def test_without_a_quorum_nothing_is_promised(tmp_path: Path) -> None:
         assert stale[0] == 200
         for node in cluster.nodes[1:]:
             node.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         assert survivor.request("GET", "/kv/alone")[0] == 404
 
 

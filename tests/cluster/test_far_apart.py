@@ -52,7 +52,7 @@ def far_apart(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
             cluster.kill_all()
 
 
-def test_a_quorum_with_a_slow_link_commits_what_is_large(far_apart: Cluster) -> None:
+def test_large_value_commits_over_a_slow_link(far_apart: Cluster) -> None:
     """At the first attempt: the leader stays, and so does its connection."""
     near, far = far_apart.nodes
     before = near.status()
@@ -65,16 +65,16 @@ def test_a_quorum_with_a_slow_link_commits_what_is_large(far_apart: Cluster) -> 
     assert "lost node2" not in near.log_path.read_text()
 
 
-def test_no_write_waits_for_those_that_are_under_way(far_apart: Cluster) -> None:
+def test_writes_are_pipelined(far_apart: Cluster) -> None:
     """Several are in the leader's log before the first is acknowledged, an entry each."""
     near = far_apart.nodes[0]
-    seen = threading.Event()
+    stopped = threading.Event()
 
     def write(key: str) -> None:
-        while not seen.is_set():
+        while not stopped.is_set():
             assert near.request("PUT", f"/kv/{key}", b"v", timeout=60)[0] == 200
 
-    def under_way() -> int:
+    def in_flight() -> int:
         status = near.status()
         assert status is not None
         return int(status["last_log_index"]) - int(status["commit_index"])
@@ -83,14 +83,14 @@ def test_no_write_waits_for_those_that_are_under_way(far_apart: Cluster) -> None
     with ThreadPoolExecutor() as pool:
         writers = [pool.submit(write, f"small{number}") for number in range(4)]
         try:
-            eventually("several are under way", lambda: under_way() > 2)
+            eventually("several are under way", lambda: in_flight() > 2)
         finally:
-            seen.set()
+            stopped.set()
         for writer in writers:
             writer.result()
 
 
-def test_nodes_whose_election_timeouts_differ_say_so(far_apart: Cluster) -> None:
+def test_nodes_warn_about_different_election_timeouts(far_apart: Cluster) -> None:
     """Each names the flag, the other's value and its own, in its events and in its log."""
     near, far = far_apart.nodes
     for node, theirs in ((near, "2s on node2 and 1s"), (far, "1s on node1 and 2s")):

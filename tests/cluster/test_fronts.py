@@ -15,14 +15,14 @@ from tests.cluster.secure import new_token, running_secure_cluster
 
 # These run here once more, on the cluster below.
 from tests.cluster.test_exactly_once import (  # noqa: F401
-    test_a_write_whose_answer_was_lost_can_be_sent_again,
+    test_write_with_a_lost_response_can_be_retried,
 )
 from tests.cluster.test_serving import (  # noqa: F401
-    test_a_key_written_through_any_node_is_read_from_any_other,
-    test_a_large_value_travels_through_a_follower,
-    test_an_etag_is_the_index_of_the_last_write,
-    test_keys_come_back_byte_for_byte,
-    test_status_tells_who_leads_and_how_far_everybody_is,
+    test_etag_is_the_index_of_the_last_write,
+    test_keys_round_trip_byte_for_byte,
+    test_largest_value_is_forwarded_by_a_follower,
+    test_status_reports_the_leader_and_replication_progress,
+    test_write_through_any_node_is_readable_on_every_other,
 )
 from tests.detours import VARIABLE
 from tests.kubernetes.clients import Clients
@@ -52,59 +52,59 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
         yield running
 
 
-def kill_a_front(node: NodeProcess) -> None:
+def kill_frontend(node: NodeProcess) -> None:
     """Kill one, and wait until another has its place."""
     assert node.process is not None
-    owner, *fronts = children_of(node.process.pid)
-    os.kill(fronts[0], signal.SIGKILL)
+    main_process, *frontends = children_of(node.process.pid)
+    os.kill(frontends[0], signal.SIGKILL)
 
     def is_replaced() -> bool:
         assert node.process is not None
-        there = children_of(node.process.pid)
-        return len(there) == 3 and fronts[0] not in there and owner in there
+        children = children_of(node.process.pid)
+        return len(children) == 3 and frontends[0] not in children and main_process in children
 
     eventually("another has its place", is_replaced)
 
 
-def test_what_clients_are_told_is_linearizable_while_front_processes_die(cluster: Cluster) -> None:
+def test_history_is_linearizable_while_frontends_die_and_leadership_moves(cluster: Cluster) -> None:
     """And while their node stops leading: each answer has its place in one order."""
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
     with Clients(leader, 6) as clients:
-        clients.go_on()
-        kill_a_front(leader)
-        clients.go_on()
+        clients.wait_for_progress()
+        kill_frontend(leader)
+        clients.wait_for_progress()
         body = json.dumps({"id": follower.node_id}).encode()
         assert leader.request("POST", "/leader", body)[0] == 200
-        clients.go_on()
-        kill_a_front(leader)
-        clients.go_on()
-    assert clients.complaints() == []
+        clients.wait_for_progress()
+        kill_frontend(leader)
+        clients.wait_for_progress()
+    assert clients.violations() == []
 
 
-def test_rights_are_gone_at_once_in_all_processes(tmp_path: Path) -> None:
+def test_revoked_token_is_rejected_immediately_by_all_processes(tmp_path: Path) -> None:
     """A front process judges by what its node knows, and that by what the leader knows."""
-    folder = made_in(tmp_path / "secure", "node1", "node2", "node3")
-    with running_secure_cluster(folder, 3, "--workers", "2") as cluster:
+    certificates = made_in(tmp_path / "secure", "node1", "node2", "node3")
+    with running_secure_cluster(certificates, 3, "--workers", "2") as cluster:
         node, other, _ = cluster.nodes
-        made = new_token(node, "bob", "app/")
-        by_token = {"Authorization": f"Bearer {made['token']}"}
+        created = new_token(node, "bob", "app/")
+        by_token = {"Authorization": f"Bearer {created['token']}"}
         connections = [each.connection(10.0) for each in cluster.nodes for _ in range(4)]
 
-        def ask(method: str, path: str) -> list[int]:
-            found = []
+        def request_all(method: str, path: str) -> list[int]:
+            statuses = []
             for connection in connections:
                 body = b"x" if method == "PUT" else None
                 connection.request(method, path, body, by_token)
                 response = connection.getresponse()
                 response.read()
-                found.append(response.status)
-            return found
+                statuses.append(response.status)
+            return statuses
 
-        assert ask("PUT", "/kv/app/a") == ask("GET", "/kv/app/a") == [200] * 12
-        assert ask("PUT", "/kv/other") == ask("GET", "/kv/other") == [403] * 12
-        assert other.request("DELETE", f"/tokens/{made['id']}")[0] == 200
-        assert ask("PUT", "/kv/app/a") == [401] * 12
-        assert ask("GET", "/kv/app/a") == [401] * 12
+        assert request_all("PUT", "/kv/app/a") == request_all("GET", "/kv/app/a") == [200] * 12
+        assert request_all("PUT", "/kv/other") == request_all("GET", "/kv/other") == [403] * 12
+        assert other.request("DELETE", f"/tokens/{created['id']}")[0] == 200
+        assert request_all("PUT", "/kv/app/a") == [401] * 12
+        assert request_all("GET", "/kv/app/a") == [401] * 12
         for connection in connections:
             connection.close()

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.client import Client
-from tests.cluster.processes import ANSWER_SECONDS, Cluster, eventually
-from tests.cluster.shims import compiled
+from tests.cluster.processes import RESPONSE_SECONDS, Cluster, eventually
+from tests.cluster.shims import compile_shim
 from tests.etcd.test_go_client import told
 from tests.etcd.test_leases_of_a_cluster import LEASE, keep_alive
 
@@ -29,12 +29,12 @@ STALLED = "etcdserver: this member cannot apply committed entries"
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Three nodes with front-end processes, each with a disk that a test can hang."""
     directory = tmp_path_factory.mktemp("hung")
-    shim = compiled("fsync_faults", directory)
+    shim = compile_shim("fsync_faults", directory)
     nodes = Cluster(directory, 3, "--workers", "2")
     try:
         for node in nodes.nodes:
             node.start(LD_PRELOAD=str(shim), FSYNC_FAULT=str(fault_file(node)))
-        nodes.wait_until_whole()
+        nodes.wait_until_healthy()
         yield nodes
     finally:
         nodes.kill_all()
@@ -78,7 +78,7 @@ def stream(
     node: NodeProcess, method: str, path: str, body: object = None
 ) -> Iterator[HTTPResponse]:
     """Open a streaming response."""
-    with closing(node.connection(ANSWER_SECONDS)) as connection:
+    with closing(node.connection(RESPONSE_SECONDS)) as connection:
         connection.request(method, path, json.dumps(body) if body else None)
         response = connection.getresponse()
         assert response.status == 200
@@ -98,7 +98,7 @@ def test_a_stalled_follower_ends_watches_and_fails_requests(cluster: Cluster) ->
     with (
         stream(node, "GET", "/watch?key=k") as native,
         stream(node, "POST", "/v3/watch", watch) as gateway,
-        closing(node.connection(ANSWER_SECONDS)) as waiting,
+        closing(node.connection(RESPONSE_SECONDS)) as waiting,
     ):
         assert json.loads(gateway.readline())["result"]["created"]
         waiting.request("GET", "/kv/k?wait=50s")
@@ -150,7 +150,7 @@ def test_anchors_client_fails_over_and_keeps_its_lock(cluster: Cluster, role: st
     with (
         Client(endpoints_of(node, *others)) as watcher,
         Client(endpoints_of(node, *others)) as holder,
-        Client(endpoints_of(*others), timeout=ANSWER_SECONDS) as writer,
+        Client(endpoints_of(*others), timeout=RESPONSE_SECONDS) as writer,
         watcher.watch(prefix=f"{role}/") as changes,
         holder.lock(f"lock-{role}") as lock,
         hung(node),
@@ -171,7 +171,7 @@ def test_the_go_client_fails_over_and_keeps_its_lease(
     others = [each for each in cluster.nodes if each is not node]
     arguments = endpoints_of(*cluster.nodes), endpoints_of(node), str(KEYS), str(ttl_seconds)
     with (
-        Client(endpoints_of(*others), timeout=ANSWER_SECONDS) as writer,
+        Client(endpoints_of(*others), timeout=RESPONSE_SECONDS) as writer,
         told("stalled", *arguments) as program,
     ):
         assert program.stdin is not None
@@ -181,4 +181,4 @@ def test_the_go_client_fails_over_and_keeps_its_lease(
             print(file=program.stdin, flush=True)
             for number in range(KEYS):
                 writer.put(f"stalled/{number}", "v")
-            program.wait(ANSWER_SECONDS)
+            program.wait(RESPONSE_SECONDS)

@@ -48,7 +48,7 @@ def node(
         assert "Traceback" not in cluster.logs()
 
 
-def _ask(node: NodeProcess, method: str, path: str, body: str = "") -> bytes:
+def _request(node: NodeProcess, method: str, path: str, body: str = "") -> bytes:
     status, _, response = node.request(method, path, body.encode(), timeout=TIMEOUT_SECONDS)
     assert status == 200, response
     return response
@@ -67,9 +67,11 @@ def _stall(node: NodeProcess, stack: ExitStack, method: str, path: str, body: st
 def _range_by_grpc(node: NodeProcess) -> list[bytes]:
     address, options = f"{node.host}:{node.http_port}", [("grpc.max_receive_message_length", -1)]
     channel = grpc.insecure_channel(address, options)
-    if node.trust is not None:
-        authority = (node.directory.parent / "secure" / "ca.crt").read_bytes()
-        channel = grpc.secure_channel(address, grpc.ssl_channel_credentials(authority), options)
+    if node.tls_context is not None:
+        ca_certificate = (node.directory.parent / "secure" / "ca.crt").read_bytes()
+        channel = grpc.secure_channel(
+            address, grpc.ssl_channel_credentials(ca_certificate), options
+        )
     with channel:
         call = channel.unary_unary(
             "/etcdserverpb.KV/Range", pb.RangeRequest.SerializeToString, pb.RangeResponse.FromString
@@ -82,16 +84,16 @@ def _range_by_grpc(node: NodeProcess) -> list[bytes]:
     return [each.value for each in response.kvs]
 
 
-def test_clients_that_stop_reading_take_little_memory_and_starve_nobody(node: NodeProcess) -> None:
+def test_clients_that_stop_reading_use_little_memory_and_starve_no_other(node: NodeProcess) -> None:
     """Their responses add up to more than 700 MB."""
     before = node.memory_bytes()
     with ExitStack() as stack:
         for _ in range(15):
             _stall(node, stack, "POST", "/v3/kv/range", RANGE)
             _stall(node, stack, "POST", "/txn", GETS)
-        found = json.loads(_ask(node, "POST", "/v3/kv/range", RANGE))["kvs"]
-        assert [b64decode(each["value"]) for each in found] == VALUES
-        results = json.loads(_ask(node, "POST", "/txn", GETS))["results"]
+        kvs = json.loads(_request(node, "POST", "/v3/kv/range", RANGE))["kvs"]
+        assert [b64decode(each["value"]) for each in kvs] == VALUES
+        results = json.loads(_request(node, "POST", "/txn", GETS))["results"]
         assert [each["value"].encode() for each in results] == VALUES
         assert _range_by_grpc(node) == VALUES
         assert node.memory_bytes() - before < 150 * MIB
@@ -105,14 +107,14 @@ def test_gets_of_large_values_wait_for_memory_instead_of_failing(node: NodeProce
         paths = [f"/kv/k{number:02}" for number in range(len(VALUES))]
         with ThreadPoolExecutor(len(VALUES)) as pool:
             for _ in range(5):
-                assert list(pool.map(lambda path: _ask(node, "GET", path), paths)) == VALUES
+                assert list(pool.map(lambda path: _request(node, "GET", path), paths)) == VALUES
 
 
 def test_many_listings_of_large_values_take_the_memory_of_a_few(node: NodeProcess) -> None:
     """Each listing pins the values that it passes over."""
     before = peak = node.memory_bytes()
     with ThreadPoolExecutor(100) as pool:
-        listings = [pool.submit(_ask, node, "GET", "/kv?prefix=k") for _ in range(100)]
+        listings = [pool.submit(_request, node, "GET", "/kv?prefix=k") for _ in range(100)]
         while wait(listings, timeout=0.01).not_done:
             peak = max(peak, node.memory_bytes())
     assert {json.loads(each.result())["entries"][0]["key"] for each in listings} == {"k00"}

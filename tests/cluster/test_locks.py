@@ -25,13 +25,13 @@ if TYPE_CHECKING:
 __all__ = ["pytest_generate_tests", "waits"]  # both clients are under these tests
 
 
-def line(client: Client, name: str) -> list[bytes]:
+def lock_queue(client: Client, name: str) -> list[bytes]:
     """Who has the lock, and who waits, in order."""
-    places = sorted(client.keys(f"{name}/").entries, key=lambda each: each.create_revision)
-    return [client.get(each.key) or b"" for each in places]
+    entries = sorted(client.keys(f"{name}/").entries, key=lambda each: each.create_revision)
+    return [client.get(each.key) or b"" for each in entries]
 
 
-def test_first_come_is_first_served(cluster: Cluster) -> None:
+def test_lock_is_granted_in_queue_order_with_increasing_tokens(cluster: Cluster) -> None:
     """Each with a higher token than the one before; and nobody is there at the end."""
     held: list[tuple[str, int]] = []
     with Client(endpoints(cluster)) as client, ThreadPoolExecutor(5) as pool:
@@ -40,14 +40,14 @@ def test_first_come_is_first_served(cluster: Cluster) -> None:
             with client.lock("served", value=name) as lock:
                 assert not lock.lost
                 held.append((name, lock.token))
-                assert line(client, "served")[0] == name.encode()
+                assert lock_queue(client, "served")[0] == name.encode()
 
         names = [f"w{number}" for number in range(5)]
         with client.lock("served") as first:
             waiting = []
             for name in names:
                 waiting.append(pool.submit(hold, name))
-                eventually(f"{name} waits", lambda: name.encode() in line(client, "served"))  # noqa: B023
+                eventually(f"{name} waits", lambda: name.encode() in lock_queue(client, "served"))  # noqa: B023
             assert held == []
         for each in waiting:
             each.result()
@@ -55,28 +55,28 @@ def test_first_come_is_first_served(cluster: Cluster) -> None:
         tokens = [first_token := held[0][1], *(token for _, token in held[1:])]
         assert first.token == 0 < first_token
         assert tokens == sorted(set(tokens))
-        assert line(client, "served") == []
+        assert lock_queue(client, "served") == []
 
 
-def test_a_lock_that_nobody_wants_changes_hands_in_three_round_trips(
+def test_uncontended_lock_takes_three_round_trips(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A session, a place in line that is the first one, and the end of the session."""
-    asked: list[str] = []
+    requests: list[str] = []
     call = Calls.call
 
     async def counted(calls: Calls, request: Request, span: Span) -> Answer:
-        asked.append(f"{request.method} {request.path[:9]}")
+        requests.append(f"{request.method} {request.path[:9]}")
         return await call(calls, request, span)
 
     monkeypatch.setattr(Calls, "call", counted)
     with Client(endpoints(cluster)) as client:
         with client.lock("unwanted") as lock:
             assert lock.token
-        assert asked == ["POST /sessions", "POST /txn", "DELETE /sessions"]
+        assert requests == ["POST /sessions", "POST /txn", "DELETE /sessions"]
 
 
-def test_who_does_not_wait_is_told_who_has_it(cluster: Cluster) -> None:
+def test_timed_out_waiter_learns_the_holder_and_leaves_no_entry(cluster: Cluster) -> None:
     """And leaves nothing behind; what else lies below the name is in nobody's way."""
     with Client(endpoints(cluster)) as client:
         client.put("busy/settings", "1")
@@ -89,31 +89,31 @@ def test_who_does_not_wait_is_told_who_has_it(cluster: Cluster) -> None:
                 ):
                     pass
                 assert locked.value.holder == b"ann"
-            assert sorted(line(client, "busy")) == [b"0", b"1", b"ann"]
+            assert sorted(lock_queue(client, "busy")) == [b"0", b"1", b"ann"]
         with client.lock("busy", wait=0) as lock:
             assert lock.token
 
 
 @pytest.mark.blocking
-def test_who_gives_up_just_when_its_turn_comes_has_the_lock(
+def test_waiter_that_times_out_as_the_lock_is_released_acquires_it(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It was told that it holds the lock itself, and had it no more."""
-    ask = Lines.first
+    original_first = Lines.first
 
-    async def ask_once_it_is_free(lines: Lines) -> Entry | None:
+    async def first_after_release(lines: Lines) -> Entry | None:
         other.release()
-        return await ask(lines)
+        return await original_first(lines)
 
     with Client(endpoints(cluster)) as client:
         other = client.lock("just then", value="ann")
         other.acquire()
-        monkeypatch.setattr(Lines, "first", ask_once_it_is_free)
+        monkeypatch.setattr(Lines, "first", first_after_release)
         with client.lock("just then", wait=0, value="bob") as lock:
             assert lock.token
 
 
-def test_a_lock_is_lost_with_its_key(cluster: Cluster) -> None:
+def test_lock_is_lost_when_its_key_is_deleted(cluster: Cluster) -> None:
     """Whoever deletes that takes it away, and the holder learns of it at its next renewal."""
     lost = threading.Event()
     with (
@@ -129,25 +129,25 @@ def test_a_lock_is_lost_with_its_key(cluster: Cluster) -> None:
 
 
 @pytest.mark.blocking
-def test_the_next_one_has_the_lock_of_a_dead_holder(cluster: Cluster) -> None:
+def test_lock_of_a_dead_holder_is_released_after_its_ttl(cluster: Cluster) -> None:
     """After its time. A child process holds nothing that its parent does."""
     with Client(endpoints(cluster)) as client:
-        told, tells = os.pipe()
+        read_end, write_end = os.pipe()
         child = os.fork()
         if not child:
             lock = client.lock("dead", ttl=5)
             lock.acquire()
             grandchild = os.fork()
             if not grandchild:
-                os.write(tells, b"held" if not lock.lost else b"lost")
+                os.write(write_end, b"held" if not lock.lost else b"lost")
                 lock.release()  # which is nothing to its parent
                 os._exit(0)
             os.waitpid(grandchild, 0)
-            os.write(tells, b"lost" if lock.lost else b"held")
+            os.write(write_end, b"lost" if lock.lost else b"held")
             os._exit(0)
         os.waitpid(child, 0)
-        assert os.read(told, 8) == b"lostheld"
-        for end in (told, tells):
+        assert os.read(read_end, 8) == b"lostheld"
+        for end in (read_end, write_end):
             os.close(end)
         with pytest.raises(Locked):
             client.lock("dead", wait=0).acquire()
@@ -155,24 +155,26 @@ def test_the_next_one_has_the_lock_of_a_dead_holder(cluster: Cluster) -> None:
             assert lock.token
 
 
-def test_a_holder_who_hears_of_nobody_has_lost_it_in_time(cluster: Cluster) -> None:
+def test_holder_without_a_quorum_reports_the_loss_before_the_lock_is_regranted(
+    cluster: Cluster,
+) -> None:
     """Before the cluster can give it to the next one, which it does when it is back."""
     lost = threading.Event()
     with Client(endpoints(cluster), timeout=3) as client, ThreadPoolExecutor(1) as pool:
         with client.lock("cut off", ttl=6, on_lost=lost.set) as lock:
             other = client.lock("cut off", ttl=30)
             waiting = pool.submit(other.acquire)
-            eventually("it waits", lambda: len(line(client, "cut off")) == 2)
+            eventually("it waits", lambda: len(lock_queue(client, "cut off")) == 2)
             with paused(cluster.nodes[0]), paused(cluster.nodes[1]):
                 assert lost.wait(30)
                 assert lock.lost
                 assert not waiting.done()
             waiting.result()
         other.release()
-        assert line(client, "cut off") == []
+        assert lock_queue(client, "cut off") == []
 
 
-def test_one_leads_and_the_others_know_who(cluster: Cluster) -> None:
+def test_election_is_observable_and_the_successor_has_a_higher_token(cluster: Cluster) -> None:
     """Until it resigns; then the next one does, with a higher token."""
     with Client(endpoints(cluster)) as client, ThreadPoolExecutor(1) as pool:
         election, other = client.election("leader"), client.election("leader")
@@ -182,7 +184,7 @@ def test_one_leads_and_the_others_know_who(cluster: Cluster) -> None:
             assert next(leaders) == other.leader()
             waiting = pool.submit(other.campaign, "bob")
             token = first.token
-            eventually("bob campaigns", lambda: b"bob" in line(client, "leader"))
+            eventually("bob campaigns", lambda: b"bob" in lock_queue(client, "leader"))
             election.resign()
             election.resign()
             assert first.lost

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from tests.cluster.membership import get, is_removed, run
+from tests.cluster.membership import get_json, is_removed, run
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
 from tests.ports import free_ports
 
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 def post(node: NodeProcess, path: str, body: object = None) -> tuple[int, dict[str, Any]]:
     """POST JSON; the problem, or nothing."""
     encoded = b"" if body is None else json.dumps(body).encode()
-    code, headers, answer = node.request("POST", path, encoded, timeout=40)
+    code, headers, response = node.request("POST", path, encoded, timeout=40)
     is_json = "json" in headers.get("Content-Type", "")
-    return code, json.loads(answer) if is_json else {}
+    return code, json.loads(response) if is_json else {}
 
 
-def another(directory: Path, number: int, cluster: Cluster, *flags: str) -> NodeProcess:
+def new_node(directory: Path, number: int, cluster: Cluster, *flags: str) -> NodeProcess:
     """One node more."""
     ports = free_ports(2)
     peers = [node.address for node in cluster.nodes]
@@ -32,35 +32,35 @@ def another(directory: Path, number: int, cluster: Cluster, *flags: str) -> Node
     return NodeProcess(name, (ports[0], ports[1]), directory / name, peers, *flags)
 
 
-def test_random_changes_under_load_lose_nothing_and_split_nothing(tmp_path: Path) -> None:
+def test_random_changes_under_load_lose_no_write_and_split_no_quorum(tmp_path: Path) -> None:
     """A slice of what ``tests.cluster.membership`` does for hours."""
-    soak = run(5, 3, tmp_path, "--snapshot-entries", "200")
-    assert sum(soak.done.values()) == 5
+    campaign = run(5, 3, tmp_path, "--snapshot-entries", "200")
+    assert sum(campaign.change_counts.values()) == 5
 
 
-def test_a_member_removed_while_it_was_down_finds_out(tmp_path: Path) -> None:
+def test_member_removed_while_down_learns_of_its_removal(tmp_path: Path) -> None:
     """It says so in its log and its status, answers 410, and stays out when started again."""
     with running_cluster(tmp_path, 3, "--election-timeout", "600ms") as cluster:
         leader = cluster.leader()
-        away, other = (node for node in cluster.nodes if node is not leader)
-        away.kill()
-        assert post(other, "/remove", {"id": away.node_id})[0] == 200
+        stopped, other = (node for node in cluster.nodes if node is not leader)
+        stopped.kill()
+        assert post(other, "/remove", {"id": stopped.node_id})[0] == 200
         assert post(leader, "/leader", {"id": other.node_id})[0] == 200  # who removed it is gone
         leader.kill()
         leader.start()
         for _ in range(2):
-            away.start()
-            eventually("it knows", lambda: is_removed(away))
-            status = away.status()
+            stopped.start()
+            eventually("it knows", lambda: is_removed(stopped))
+            status = stopped.status()
             assert status is not None
             assert status["role"] == "removed"
-            away.kill()
-        found = get(other, "/members")
-        assert found is not None
-        assert len(found["voters"]) == 2
+            stopped.kill()
+        members = get_json(other, "/members")
+        assert members is not None
+        assert len(members["voters"]) == 2
 
 
-def test_a_member_that_is_gone_is_taken_out(tmp_path: Path) -> None:
+def test_remove_dead_after_removes_a_dead_member(tmp_path: Path) -> None:
     """By itself, with ``--remove-dead-after``. If it comes back it is told."""
     with running_cluster(tmp_path, 3, "--remove-dead-after", "3s") as cluster:
         leader = cluster.leader()
@@ -68,7 +68,7 @@ def test_a_member_that_is_gone_is_taken_out(tmp_path: Path) -> None:
         gone.kill()
 
         def voters() -> set[str]:
-            return set((get(leader, "/members") or {}).get("voters", ()))
+            return set((get_json(leader, "/members") or {}).get("voters", ()))
 
         others = {node.node_id for node in cluster.nodes} - {gone.node_id}
         eventually("it is taken out", lambda: voters() == others)
@@ -77,7 +77,7 @@ def test_a_member_that_is_gone_is_taken_out(tmp_path: Path) -> None:
         assert voters() == others
 
 
-def test_a_wiped_node_is_refused_until_it_says_that_it_replaces(tmp_path: Path) -> None:
+def test_wiped_node_is_rejected_until_started_with_replace(tmp_path: Path) -> None:
     """In its own log too; with ``--replace`` it becomes a voter again."""
     with running_cluster(tmp_path, 3) as cluster:
         wiped = next(node for node in cluster.nodes[1:] if node is not cluster.leader())
@@ -86,28 +86,28 @@ def test_a_wiped_node_is_refused_until_it_says_that_it_replaces(tmp_path: Path) 
         wiped.lose_disk()
         wiped.start()
         eventually("it is told why", lambda: "could vote twice" in wiped.log_path.read_text())
-        code, told = post(other, "/join", {"id": wiped.node_id, "addr": wiped.address})
-        assert (code, told["code"]) == (409, "incarnation_conflict")
+        code, problem = post(other, "/join", {"id": wiped.node_id, "addr": wiped.address})
+        assert (code, problem["code"]) == (409, "incarnation_conflict")
         wiped.kill()
         wiped._flags += ("--replace",)  # to what starts it every day
         wiped.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         assert wiped.request("GET", "/kv/k")[2] == b"v"
 
 
-def test_a_lost_disk_is_replaced_by_who_is_started_as_every_day(tmp_path: Path) -> None:
+def test_replace_lost_replaces_a_wiped_leader_without_new_flags(tmp_path: Path) -> None:
     """With ``--replace-lost``, and though it led."""
     with running_cluster(tmp_path, 3, "--replace-lost") as cluster:
         leader = cluster.leader()
         assert leader.request("PUT", "/kv/k", b"v")[0] == 200
         leader.lose_disk()
         leader.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         assert leader.request("GET", "/kv/k")[2] == b"v"
         assert "founded cluster" not in leader.log_path.read_text().rpartition("no log yet")[2]
 
 
-def test_disks_are_replaced_one_after_the_other(tmp_path: Path) -> None:
+def test_disks_are_replaced_in_sequence(tmp_path: Path) -> None:
     """The second one learns of the first from a log that still speaks of the old disks."""
     with running_cluster(tmp_path, 3) as cluster:
         for number in range(3):  # more than fits into one message
@@ -116,7 +116,7 @@ def test_disks_are_replaced_one_after_the_other(tmp_path: Path) -> None:
             node.lose_disk()
             node._flags = ("--replace",)
             node.start()
-            cluster.wait_until_whole()
+            cluster.wait_until_healthy()
             assert post(node, "/leader", {"id": node.node_id})[0] == 200
         assert cluster.nodes[0].request("PUT", "/kv/k", b"v")[0] == 200
 
@@ -124,22 +124,22 @@ def test_disks_are_replaced_one_after_the_other(tmp_path: Path) -> None:
 def test_all_members_but_one_are_replaced_at_once(tmp_path: Path) -> None:
     """From any node; the removed ones say that they are; a second time nothing is left to do."""
     with running_cluster(tmp_path, 3) as cluster:
-        newcomers = [another(tmp_path, number, cluster, "--learner") for number in (4, 5)]
-        stays = cluster.nodes[2]
+        new_nodes = [new_node(tmp_path, number, cluster, "--learner") for number in (4, 5)]
+        staying = cluster.nodes[2]
         leaving = cluster.nodes[:2]  # the leader among them: the first node founded the cluster
-        cluster.nodes += newcomers  # so that they are killed at the end
-        for node in newcomers:
+        cluster.nodes += new_nodes  # so that they are killed at the end
+        for node in new_nodes:
             node.start()
             eventually("it is a learner", lambda node=node: _role(node) == "learner")  # type: ignore[misc]
-        target = [{"id": n.node_id, "addr": n.address} for n in (stays, *newcomers)]
+        target = [{"id": n.node_id, "addr": n.address} for n in (staying, *new_nodes)]
         for _ in range(2):
-            assert post(leaving[1] if _ == 0 else stays, "/members", target)[0] == 200
+            assert post(leaving[1] if _ == 0 else staying, "/members", target)[0] == 200
         for node in leaving:
             eventually("it is told", lambda node=node: is_removed(node))  # type: ignore[misc]
-        found = get(stays, "/members")
-        assert found is not None
-        assert found["voters"] == ["node3", "node4", "node5"]
-        assert stays.request("PUT", "/kv/k", b"v")[0] == 200
+        members = get_json(staying, "/members")
+        assert members is not None
+        assert members["voters"] == ["node3", "node4", "node5"]
+        assert staying.request("PUT", "/kv/k", b"v")[0] == 200
 
 
 def _role(node: NodeProcess) -> object:
@@ -147,11 +147,11 @@ def _role(node: NodeProcess) -> object:
     return status and status["role"]
 
 
-def test_a_learner_gets_all_and_decides_nothing_until_promoted(tmp_path: Path) -> None:
+def test_learner_replicates_but_does_not_vote_until_promoted(tmp_path: Path) -> None:
     """It stays one across a restart."""
     with running_cluster(tmp_path, 1) as cluster:
         (first,) = cluster.nodes
-        learner = another(tmp_path, 2, cluster, "--learner")
+        learner = new_node(tmp_path, 2, cluster, "--learner")
         cluster.nodes.append(learner)
         learner.start()
         eventually("it is a learner", lambda: _role(learner) == "learner")
@@ -162,13 +162,13 @@ def test_a_learner_gets_all_and_decides_nothing_until_promoted(tmp_path: Path) -
         assert learner.request("GET", "/kv/k")[2] == b"v"
         assert post(learner, f"/members/{learner.node_id}/promote")[0] == 200
         eventually("it is a voter", lambda: _role(learner) == "follower")
-        found = get(first, "/members")
-        assert found is not None
-        assert found["voters"] == ["node1", "node2"]
+        members = get_json(first, "/members")
+        assert members is not None
+        assert members["voters"] == ["node1", "node2"]
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_nodes_started_alike_found_one_cluster(tmp_path: Path, seed: int) -> None:
+def test_nodes_with_the_same_flags_bootstrap_one_cluster(tmp_path: Path, seed: int) -> None:
     """In any order, one of them killed and started again in the middle; a fourth one joins it."""
     chance = random.Random(seed)
     ports = free_ports(8)
@@ -191,12 +191,12 @@ def test_nodes_started_alike_found_one_cluster(tmp_path: Path, seed: int) -> Non
         victim.kill()
         victim.start()
         late = cluster.nodes.pop()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         cluster.nodes.append(late)
         late.start()
-        cluster.wait_until_whole()
-        found = {status["cluster_id"] for node in cluster.nodes if (status := node.status())}
-        assert len(found) == 1
+        cluster.wait_until_healthy()
+        cluster_ids = {status["cluster_id"] for node in cluster.nodes if (status := node.status())}
+        assert len(cluster_ids) == 1
         text = "".join(node.log_path.read_text() for node in cluster.nodes)
         assert text.count("founded cluster") == 1
         assert victim.request("PUT", "/kv/k", b"v")[0] == 200

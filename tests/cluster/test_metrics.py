@@ -25,7 +25,7 @@ LARGE_VALUES = 18  # together more than a leader keeps in memory for members tha
 
 # What stays as it is while a node runs, or is somebody else's; those of a node are tried in
 # tests/node/monitoring/test_health.py.
-ELSEWHERE = {
+NOT_EXERCISED = {
     "anchor_disk_free_bytes",
     "anchor_disk_full",
     "anchor_disk_reserve_bytes",
@@ -42,7 +42,7 @@ ELSEWHERE = {
 }
 
 
-class Watch:
+class MetricTracker:
     """Scrapes nodes, and remembers which families were seen to change."""
 
     def __init__(self) -> None:
@@ -53,42 +53,44 @@ class Watch:
         """The samples of each family together; of a histogram, how many there were."""
         code, _, body = node.request("GET", "/metrics")
         assert code == 200
-        found: dict[str, float] = {}
+        values: dict[str, float] = {}
         for family in text_string_to_metric_families(body.decode()):
             self.families.add(family.name)
-            ends = "_count" if family.type == "histogram" else ""
-            found[family.name] = sum(
-                sample.value for sample in family.samples if sample.name.endswith(ends)
+            suffix = "_count" if family.type == "histogram" else ""
+            values[family.name] = sum(
+                sample.value for sample in family.samples if sample.name.endswith(suffix)
             )
-        return found
+        return values
 
     @contextmanager
     def rising(self, node: NodeProcess, *names: str) -> Iterator[None]:
         """All of these are higher on the node, soon after what happens meanwhile."""
-        with self._moving(node, names, 1):
+        with self._changing(node, names, 1):
             yield
 
     @contextmanager
     def falling(self, node: NodeProcess, *names: str) -> Iterator[None]:
         """All of these are lower."""
-        with self._moving(node, names, -1):
+        with self._changing(node, names, -1):
             yield
 
     @contextmanager
-    def _moving(self, node: NodeProcess, names: tuple[str, ...], way: int) -> Iterator[None]:
+    def _changing(
+        self, node: NodeProcess, names: tuple[str, ...], direction: int
+    ) -> Iterator[None]:
         before = self.scrape(node)
         yield
         waiting = set(names)
 
-        def have_moved() -> bool:
+        def have_changed() -> bool:
             now = self.scrape(node)
             waiting.difference_update(
-                [name for name in waiting if way * (now[name] - before[name]) > 0]
+                [name for name in waiting if direction * (now[name] - before[name]) > 0]
             )
             return not waiting
 
         try:
-            eventually("they have moved", have_moved)
+            eventually("they have moved", have_changed)
         except AssertionError:
             raise AssertionError(f"on {node.node_id} these did not move: {waiting}") from None
         self.changed.update(names)
@@ -100,16 +102,16 @@ def write(node: NodeProcess, count: int = 30, value: bytes = b"v") -> None:
         assert node.request("PUT", f"/kv/{number}", value)[0] == 200
 
 
-def figure(node: NodeProcess, name: str) -> int:
+def status_field(node: NodeProcess, name: str) -> int:
     """Give what ``GET /status`` says under this name."""
     status = node.status()
     assert status is not None
     return int(status[name])
 
 
-def serve_clients(watch: Watch, leader: NodeProcess) -> None:
+def serve_clients(tracker: MetricTracker, leader: NodeProcess) -> None:
     """What clients do shows on the node they do it on."""
-    with watch.rising(
+    with tracker.rising(
         leader,
         "anchor_server_proposals_committed",
         "anchor_server_proposals_applied",
@@ -128,39 +130,39 @@ def serve_clients(watch: Watch, leader: NodeProcess) -> None:
         "process_cpu_seconds",
     ):
         write(leader)
-    with watch.rising(leader, "anchor_http_refusals"):
+    with tracker.rising(leader, "anchor_http_refusals"):
         page = {"Origin": "https://elsewhere.example"}
         assert leader.request("PUT", "/kv/0", b"v", page)[0] == 403
-    with watch.rising(leader, "anchor_server_sessions"):
+    with tracker.rising(leader, "anchor_server_sessions"):
         assert leader.request("POST", "/sessions")[0] == 201
-    with watch.rising(leader, "anchor_mvcc_compact_revision"):
-        body = json.dumps({"revision": figure(leader, "revision")}).encode()
+    with tracker.rising(leader, "anchor_mvcc_compact_revision"):
+        body = json.dumps({"revision": status_field(leader, "revision")}).encode()
         assert leader.request("POST", "/compact", body)[0] == 200
-    follower = HTTPConnection(leader.host, leader.http_port)
-    with closing(follower), watch.rising(leader, "anchor_mvcc_watchers"):
-        follower.request("GET", "/watch")
-        told = follower.getresponse()
-    told.close()
+    watcher = HTTPConnection(leader.host, leader.http_port)
+    with closing(watcher), tracker.rising(leader, "anchor_mvcc_watchers"):
+        watcher.request("GET", "/watch")
+        response = watcher.getresponse()
+    response.close()
     # Else its file would be counted before, and not after.
-    eventually("its end is noticed", lambda: watch.scrape(leader)["anchor_http_connections"] == 1)
+    eventually("its end is noticed", lambda: tracker.scrape(leader)["anchor_http_connections"] == 1)
     last = json.loads(leader.request("GET", "/events")[2])["next"]
     listener = threading.Thread(target=leader.request, args=("GET", f"/events?wait=1&since={last}"))
-    with watch.rising(
+    with tracker.rising(
         leader, "anchor_http_event_listeners", "anchor_http_connections", "process_open_fds"
     ):
         listener.start()
     listener.join()
 
 
-def miss_a_member(watch: Watch, leader: NodeProcess, away: NodeProcess) -> None:
+def restart_member(tracker: MetricTracker, leader: NodeProcess, stopped: NodeProcess) -> None:
     """One that is away is seen to be, and gets a snapshot when it is back."""
     with (
-        watch.falling(leader, "anchor_network_active_peers", "anchor_server_quorum_margin"),
-        watch.rising(leader, "anchor_network_peer_last_contact_seconds"),
+        tracker.falling(leader, "anchor_network_active_peers", "anchor_server_quorum_margin"),
+        tracker.rising(leader, "anchor_network_peer_last_contact_seconds"),
     ):
-        away.kill()
-    missed = figure(leader, "last_log_index") + 1
-    with watch.rising(
+        stopped.kill()
+    missed = status_field(leader, "last_log_index") + 1
+    with tracker.rising(
         leader,
         "anchor_network_peer_lag_entries",
         "anchor_snapshot_save_duration_seconds",
@@ -174,52 +176,52 @@ def miss_a_member(watch: Watch, leader: NodeProcess, away: NodeProcess) -> None:
     ):
         write(leader, LARGE_VALUES, LARGE)
     # Snapshots rest in between, the longer the slower the disk is.
-    eventually("the log is compacted", lambda: figure(leader, "first_log_index") > missed)
-    with watch.rising(leader, "anchor_network_snapshot_send_success"):
-        away.start()
-        eventually("it is back", away.status)
+    eventually("the log is compacted", lambda: status_field(leader, "first_log_index") > missed)
+    with tracker.rising(leader, "anchor_network_snapshot_send_success"):
+        stopped.start()
+        eventually("it is back", stopped.status)
     received = "anchor_network_snapshot_receive_success"
-    eventually("it got a snapshot", lambda: watch.scrape(away)[received])
-    watch.changed.add(received)
+    eventually("it got a snapshot", lambda: tracker.scrape(stopped)[received])
+    tracker.changed.add(received)
 
 
-def hand_over(watch: Watch, leader: NodeProcess) -> None:
+def transfer_leadership(tracker: MetricTracker, leader: NodeProcess) -> None:
     """Another one leads, in a term of its own."""
     with (
-        watch.falling(leader, "anchor_server_is_leader"),
-        watch.rising(leader, "anchor_server_term", "anchor_server_leader_changes_seen"),
+        tracker.falling(leader, "anchor_server_is_leader"),
+        tracker.rising(leader, "anchor_server_term", "anchor_server_leader_changes_seen"),
     ):
         assert leader.request("POST", "/leader", b"{}")[0] == 200
 
 
-def lose_the_quorum(watch: Watch, cluster: Cluster, leader: NodeProcess) -> None:
+def lose_the_quorum(tracker: MetricTracker, cluster: Cluster, leader: NodeProcess) -> None:
     """A leader that is left alone leads no more, and writes fail."""
     others = [node for node in cluster.nodes if node is not leader]
     with (
-        watch.falling(leader, "anchor_server_has_leader", "anchor_server_ready"),
-        watch.rising(leader, "anchor_server_leaderless_seconds"),
+        tracker.falling(leader, "anchor_server_has_leader", "anchor_server_ready"),
+        tracker.rising(leader, "anchor_server_leaderless_seconds"),
     ):
         for node in others:
             node.kill()
     client = threading.Thread(target=leader.request, args=("PUT", "/kv/late", b"v"))
-    with watch.rising(leader, "anchor_server_proposals_failed"):
-        with watch.rising(leader, "anchor_server_proposals_pending"):
+    with tracker.rising(leader, "anchor_server_proposals_failed"):
+        with tracker.rising(leader, "anchor_server_proposals_pending"):
             client.start()
         client.join()
 
 
 def test_every_metric_changes_with_what_it_measures(tmp_path: Path) -> None:
     """None is a constant, and none is forgotten here."""
-    watch = Watch()
+    tracker = MetricTracker()
     with running_cluster(tmp_path, 3, *FLAGS, "--workers=0") as cluster:
         leader = cluster.leader()
-        away = next(node for node in cluster.nodes if node is not leader)
-        serve_clients(watch, leader)
-        miss_a_member(watch, leader, away)
+        stopped = next(node for node in cluster.nodes if node is not leader)
+        serve_clients(tracker, leader)
+        restart_member(tracker, leader, stopped)
         cluster.wait_until_caught_up()
-        hand_over(watch, leader)
-        lose_the_quorum(watch, cluster, cluster.leader())
-    assert watch.families - watch.changed == ELSEWHERE
+        transfer_leadership(tracker, leader)
+        lose_the_quorum(tracker, cluster, cluster.leader())
+    assert tracker.families - tracker.changed == NOT_EXERCISED
 
 
 def test_a_paused_node_reports_a_stall_on_the_wall_clock_only(tmp_path: Path) -> None:

@@ -22,7 +22,7 @@ def move(*nodes: NodeProcess) -> None:
         node._peers = [other.address for other in nodes if other is not node]
 
 
-def places(node: NodeProcess) -> dict[str, tuple[str, str]]:
+def addresses_known_to(node: NodeProcess) -> dict[str, tuple[str, str]]:
     """Where this node knows the members, once that is committed."""
     known: dict[str, Any] = json.loads(node.request("GET", "/members")[2])
     if not known["committed"]:
@@ -30,7 +30,7 @@ def places(node: NodeProcess) -> dict[str, tuple[str, str]]:
     return {each["id"]: (each["address"], each["http_address"]) for each in known["members"]}
 
 
-def test_all_members_move_at_once_and_find_each_other(tmp_path: Path) -> None:
+def test_all_members_change_addresses_at_once(tmp_path: Path) -> None:
     """By their peers. All know where all are then, clients included."""
     with running_cluster(tmp_path, 3) as cluster:
         assert cluster.nodes[0].request("PUT", "/kv/k", b"v")[0] == 200
@@ -39,14 +39,14 @@ def test_all_members_move_at_once_and_find_each_other(tmp_path: Path) -> None:
         move(*cluster.nodes)
         for node in cluster.nodes:
             node.start()
-        cluster.wait_until_whole()
-        where = {n.node_id: (n.address, f"{n.host}:{n.http_port}") for n in cluster.nodes}
+        cluster.wait_until_healthy()
+        expected = {n.node_id: (n.address, f"{n.host}:{n.http_port}") for n in cluster.nodes}
         for node in cluster.nodes:
-            eventually("it knows", lambda node=node: places(node) == where)  # type: ignore[misc]
+            eventually("it knows", lambda node=node: addresses_known_to(node) == expected)  # type: ignore[misc]
             assert node.request("GET", "/kv/k")[2] == b"v"
 
 
-def test_one_member_moves_and_a_copy_of_its_disk_does_not_start_beside_it(tmp_path: Path) -> None:
+def test_member_changes_address_but_a_copy_of_it_cannot_start(tmp_path: Path) -> None:
     """It tells the others, which it finds where they were. Both would vote with one voice."""
     with running_cluster(tmp_path, 3) as cluster:
         moved, other = cluster.nodes[1], cluster.nodes[2]
@@ -54,14 +54,16 @@ def test_one_member_moves_and_a_copy_of_its_disk_does_not_start_beside_it(tmp_pa
         shutil.copytree(moved.directory, tmp_path / "copy")
         moved.port, moved.http_port = free_ports(2)
         moved.start()
-        cluster.wait_until_whole()
-        here = (moved.address, f"{moved.host}:{moved.http_port}")
-        eventually("others know", lambda: places(other).get(moved.node_id) == here)
+        cluster.wait_until_healthy()
+        new_addresses = (moved.address, f"{moved.host}:{moved.http_port}")
+        eventually(
+            "others know", lambda: addresses_known_to(other).get(moved.node_id) == new_addresses
+        )
         ports = free_ports(2)
         peers = [node.address for node in cluster.nodes]
         copy = NodeProcess(moved.node_id, (ports[0], ports[1]), tmp_path / "copy", peers)
         copy.log_path = tmp_path / "copy.log"
         cluster.nodes.append(copy)
         copy.start()
-        eventually("it has ended", lambda: copy.has_ended)
+        eventually("it has ended", lambda: copy.has_exited)
         assert f"runs at {moved.address} already" in copy.log_path.read_text()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.peer_handler import Listener
+from anchor.node.peer_handler import PeerHandler
 from anchor.storage.recovery import examine
 from anchor.transport import LocalMember, Transport
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def put_back(node: NodeProcess, copies: Path) -> Iterator[None]:
+def rolled_back(node: NodeProcess, copies: Path) -> Iterator[None]:
     """Copy a node's directory, and put the copy back after what happens meanwhile."""
     copy = copies / f"copy of {node.node_id}"
     assert node.stop() == 0
@@ -41,14 +41,14 @@ def write(node: NodeProcess, value: bytes) -> None:
 def refuses_to_start(node: NodeProcess) -> str:
     """Start a node that stops by itself; gives its last line."""
     node.start()
-    eventually("it has ended", lambda: node.has_ended)
+    eventually("it has ended", lambda: node.has_exited)
     assert node.process is not None
     assert node.process.returncode == 1
     node.process = None
     return node.log_path.read_text().strip().splitlines()[-1]
 
 
-def test_an_older_copy_of_a_directory_takes_no_part_until_it_replaces_the_member(
+def test_rolled_back_node_exits_until_started_with_replace(
     tmp_path: Path,
 ) -> None:
     """It says who remembers what, each time; with ``--replace`` it catches up, and votes again."""
@@ -57,8 +57,8 @@ def test_an_older_copy_of_a_directory_takes_no_part_until_it_replaces_the_member
         victim = next(node for node in cluster.nodes[1:] if node is not leader)
         others = [node for node in cluster.nodes if node is not victim]
         write(leader, b"old")
-        with put_back(victim, tmp_path):
-            cluster.wait_until_whole()
+        with rolled_back(victim, tmp_path):
+            cluster.wait_until_healthy()
             write(leader, b"new")
             cluster.wait_until_caught_up()  # it has confirmed all of it
         for _ in range(2):
@@ -68,21 +68,21 @@ def test_an_older_copy_of_a_directory_takes_no_part_until_it_replaces_the_member
             assert "--replace --peers " + ",".join(node.address for node in others) in line
         victim._flags = ("--replace",)
         victim.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         assert victim.request("GET", "/kv/1")[2] == b"new"
         victim.stop()
         victim._flags = ()
         victim.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
 
 
 @pytest.mark.parametrize("led", [False, True], ids=["a follower's disk", "the leader's disk"])
-def test_who_followed_remembers_when_the_leader_is_gone(tmp_path: Path, *, led: bool) -> None:
+def test_follower_detects_a_rollback_when_the_leader_is_down(tmp_path: Path, *, led: bool) -> None:
     """Whoever leads tells the others whose disks have what, its own among them."""
     with running_cluster(tmp_path, 3) as cluster:
         victim, leader, witness = cluster.nodes
-        with put_back(victim, tmp_path):
-            cluster.wait_until_whole()
+        with rolled_back(victim, tmp_path):
+            cluster.wait_until_healthy()
             if led:
                 leader = victim
             assert post(leader, "/leader", {"id": leader.node_id})[0] == 200
@@ -93,7 +93,7 @@ def test_who_followed_remembers_when_the_leader_is_gone(tmp_path: Path, *, led: 
             incarnation = examine(tmp_path / f"copy of {victim.node_id}").identity.incarnation
             eventually(
                 "the leader has told the others",
-                lambda: remembers(witness, incarnation) >= status["applied_index"],
+                lambda: known_index(witness, incarnation) >= status["applied_index"],
             )
         if not led:
             leader.kill()
@@ -101,11 +101,11 @@ def test_who_followed_remembers_when_the_leader_is_gone(tmp_path: Path, *, led: 
         assert f"remembers that {victim.node_id} had entry" in line
 
 
-def remembers(node: NodeProcess, incarnation: int) -> int:
+def known_index(node: NodeProcess, incarnation: int) -> int:
     """The last committed entry that a node knows to be on this disk."""
     gevent.get_hub().loop.update_now()  # it has stood still, and the call would be late at once
-    asker = Transport(LocalMember("nobody", incarnation), "", Listener())
+    transport = Transport(LocalMember("nobody", incarnation), "", PeerHandler())
     try:
-        return asker.identify(node.address, 5.0).remembered.committed_index
+        return transport.identify(node.address, 5.0).remembered.committed_index
     finally:
-        asker.stop(0)
+        transport.stop(0)

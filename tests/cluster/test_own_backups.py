@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.node.backups.directory import look_into
+from anchor.node.backups.directory import list_backups
 from anchor.storage.backup_reader import BackupReader
 from tests.cluster.processes import eventually, running_cluster
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from anchor.node.backups.directory import BackupFile
     from tests.cluster.processes import NodeProcess
 
-EVERY_SECONDS = 5
+INTERVAL_SECONDS = 5
 
 
 def age_seconds(node: NodeProcess) -> float | None:
@@ -25,35 +25,39 @@ def age_seconds(node: NodeProcess) -> float | None:
     return age
 
 
-def test_one_node_makes_them_and_another_one_when_it_is_gone(tmp_path: Path) -> None:
+def test_another_node_takes_over_scheduled_backups(tmp_path: Path) -> None:
     """All see them in the folder that they share; the command takes each elsewhere.
 
     On a busy machine a backup's process, of the lowest priority, may get nothing done for long, and
     another node rightly steps in: so what is asked is that none does before two are due.
     """
-    folder, taken_to = tmp_path / "backups", tmp_path / "elsewhere"
-    folder.mkdir()
-    taken_to.mkdir()
-    flags = f"--backup-to={folder}", f"--backup-every={EVERY_SECONDS}s", "--backup-keep=1000"
-    with running_cluster(tmp_path, 3, *flags, f"--backup-then=ln -t '{taken_to}'") as cluster:
+    directory, copies = tmp_path / "backups", tmp_path / "elsewhere"
+    directory.mkdir()
+    copies.mkdir()
+    flags = f"--backup-to={directory}", f"--backup-every={INTERVAL_SECONDS}s", "--backup-keep=1000"
+    with running_cluster(tmp_path, 3, *flags, f"--backup-then=ln -t '{copies}'") as cluster:
         first, *others = cluster.nodes
         assert first.request("PUT", "/kv/key", b"value")[0] == 200
         cluster_id = eventually("it tells its status", first.status)["cluster_id"]
 
-        def made(where: Path) -> tuple[BackupFile, ...]:
-            return look_into(where, cluster_id, "", time.time()).files
+        def backups_in(path: Path) -> tuple[BackupFile, ...]:
+            return list_backups(path, cluster_id, "", time.time()).files
 
-        eventually("it has made two", lambda: sum(f.node_id == "node1" for f in made(taken_to)) > 1)
+        eventually(
+            "it has made two", lambda: sum(f.node_id == "node1" for f in backups_in(copies)) > 1
+        )
         eventually("others see them", lambda: all(age_seconds(node) is not None for node in others))
-        oldest, *later = made(folder)
-        early = [file for file in later if file.made_at < oldest.made_at + 2 * EVERY_SECONDS]
+        oldest, *later = backups_in(directory)
+        early = [
+            file for file in later if file.started_at < oldest.started_at + 2 * INTERVAL_SECONDS
+        ]
         assert {file.node_id for file in (oldest, *early)} == {"node1"}
 
         first.kill()
         killed_at = time.time()
         newest, *_ = eventually(
             "another one makes them",
-            lambda: [file.path for file in made(taken_to) if file.made_at > killed_at],
+            lambda: [file.path for file in backups_in(copies) if file.started_at > killed_at],
         )
         with newest.open("rb") as file:
             records = [

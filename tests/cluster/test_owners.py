@@ -19,8 +19,8 @@ import pytest
 from anchor.client import Client
 from anchor.etcd import etcd_pb2 as pb
 from tests.cluster.processes import NodeProcess, eventually
-from tests.cluster.secure import ask, cut_log, new_token, running_secure_cluster
-from tests.cluster.test_backups import run
+from tests.cluster.secure import compact_log, new_token, request_as, running_secure_cluster
+from tests.cluster.test_backups import run_cli
 from tests.etcd.real import program
 from tests.ports import free_ports
 from tests.security.folders import made_in
@@ -39,7 +39,7 @@ class User(NamedTuple):
     token: str
 
 
-class Pair(NamedTuple):
+class UserPair(NamedTuple):
     """Two users who have nothing yet, and the number of a lease that nobody has."""
 
     owner: User
@@ -67,28 +67,30 @@ _NUMBERS = itertools.count(1)
 
 
 @pytest.fixture
-def pair(cluster: Cluster) -> Pair:
+def pair(cluster: Cluster) -> UserPair:
     """Give two whom no other test knows: what those have left is not theirs."""
     number = next(_NUMBERS)
     owner, other = (
         User(name, new_token(cluster.nodes[0], name, "app/")["token"])
         for name in (f"billing{number}", f"deploy{number}")
     )
-    return Pair(owner, other, 7_000_000 + number)
+    return UserPair(owner, other, 7_000_000 + number)
 
 
 def etcd(node: NodeProcess, user: User, call: str, **fields: object) -> dict[str, Any]:
     """Ask by etcd's JSON gateway; gives the answer, or its ``code``."""
     body = json.dumps(fields).encode()
-    answer = node.request("POST", f"/v3/{call}", body, {"Authorization": user.token})[2]
-    found: dict[str, Any] = json.loads(answer)
-    return found
+    response = node.request("POST", f"/v3/{call}", body, {"Authorization": user.token})[2]
+    document: dict[str, Any] = json.loads(response)
+    return document
 
 
 DENIED = 7
 
 
-def test_a_session_is_its_users_on_every_node_at_once(cluster: Cluster, pair: Pair) -> None:
+def test_session_ownership_is_enforced_immediately_on_every_node(
+    cluster: Cluster, pair: UserPair
+) -> None:
     """Also on one that has not heard of it yet."""
     for number in range(9):
         first, second, third = cluster.nodes[number % 3 :] + cluster.nodes[: number % 3]
@@ -100,11 +102,13 @@ def test_a_session_is_its_users_on_every_node_at_once(cluster: Cluster, pair: Pa
             ("POST", "/txn", json.dumps({"then": [{**PUT, "session": session}]})),
             ("DELETE", f"/sessions/{session}", ""),
         ):
-            assert ask(second, pair.other.token, method, path, body) == 403, path
-            assert ask(third, pair.owner.token, method, path, body) == 200, path
+            assert request_as(second, pair.other.token, method, path, body) == 403, path
+            assert request_as(third, pair.owner.token, method, path, body) == 200, path
 
 
-def test_a_lease_is_its_users_on_every_node_at_once(cluster: Cluster, pair: Pair) -> None:
+def test_lease_ownership_is_enforced_immediately_on_every_node(
+    cluster: Cluster, pair: UserPair
+) -> None:
     """Though its number is known; the number may be another's the next time."""
     own, others, lease = pair
     for number in range(9):
@@ -122,20 +126,20 @@ def test_a_lease_is_its_users_on_every_node_at_once(cluster: Cluster, pair: Pair
         assert etcd(third, own, "lease/keepalive", ID=lease)["result"]["TTL"] == "60"
         assert etcd(third, own, "lease/leases")["leases"] == [{"ID": str(lease)}]
         assert "code" not in etcd(second, own, "lease/revoke", ID=lease)
-        assert ask(first, own.token, "GET", "/kv/app/lock") == 404
+        assert request_as(first, own.token, "GET", "/kv/app/lock") == 404
         own, others = others, own
 
 
-def test_nobody_keeps_a_lock_that_another_user_has_left(
-    cluster: Cluster, folder: Path, pair: Pair
+def test_other_user_cannot_keep_a_dead_holders_lock_alive(
+    cluster: Cluster, folder: Path, pair: UserPair
 ) -> None:
     """By gRPC, for as long as he likes: its holder is dead, and the next one gets it."""
     node = cluster.nodes[0]
-    endpoint, authority = f"https://localhost:{node.http_port}", folder / "ca.crt"
-    trust = grpc.ssl_channel_credentials(authority.read_bytes())
+    endpoint, ca_file = f"https://localhost:{node.http_port}", folder / "ca.crt"
+    credentials = grpc.ssl_channel_credentials(ca_file.read_bytes())
     with (
-        grpc.secure_channel(f"localhost:{node.http_port}", trust) as channel,
-        Client(endpoint, ca=authority, token=pair.other.token) as waiting,
+        grpc.secure_channel(f"localhost:{node.http_port}", credentials) as channel,
+        Client(endpoint, ca=ca_file, token=pair.other.token) as waiting,
     ):
         granted = json.loads(
             node.request(
@@ -146,8 +150,8 @@ def test_nobody_keeps_a_lock_that_another_user_has_left(
             )[2]
         )
         session = granted["session"]
-        place = f"/kv/app/nightly/{session[:16]}?session={session}"
-        assert ask(node, pair.owner.token, "PUT", place, "held") == 200
+        entry_path = f"/kv/app/nightly/{session[:16]}?session={session}"
+        assert request_as(node, pair.owner.token, "PUT", entry_path, "held") == 200
 
         def requests() -> Iterator[pb.LeaseKeepAliveRequest]:
             while True:
@@ -168,43 +172,43 @@ def test_nobody_keeps_a_lock_that_another_user_has_left(
         call.cancel()  # type: ignore[no-untyped-call]
 
 
-def test_a_lock_of_etcdctl_is_its_users_alone(cluster: Cluster, folder: Path, pair: Pair) -> None:
+def test_etcdctl_lock_belongs_to_its_user(cluster: Cluster, folder: Path, pair: UserPair) -> None:
     """It keeps a session of etcd's Go client. Others can wait for its end, and not bring it on."""
     owner, other, _ = pair
     endpoint = f"https://localhost:{cluster.nodes[0].http_port}"
-    asked = program("etcdctl"), f"--cacert={folder / 'ca.crt'}", f"--endpoints={endpoint}"
+    base_command = program("etcdctl"), f"--cacert={folder / 'ca.crt'}", f"--endpoints={endpoint}"
 
     @contextmanager
-    def typed(user: User, *words: str) -> Iterator[subprocess.Popen[str]]:
-        command = [*asked, f"--user={user.name}:{user.token}", *words]
+    def etcdctl(user: User, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+        command = [*base_command, f"--user={user.name}:{user.token}", *arguments]
         with subprocess.Popen(command, stdout=PIPE, stderr=STDOUT, text=True) as process:
             try:
                 yield process
             finally:
                 process.kill()
 
-    def said(user: User, *words: str) -> str:
-        with typed(user, *words) as process:
+    def output_of(user: User, *arguments: str) -> str:
+        with etcdctl(user, *arguments) as process:
             return process.communicate(timeout=60)[0]
 
     lock = "lock", "--ttl=600", "app/etcdctl"
-    with typed(owner, *lock) as holding:
+    with etcdctl(owner, *lock) as holding:
         assert holding.stdout is not None
         lease = holding.stdout.readline().strip().rpartition("/")[2]
-        assert lease in said(owner, "lease", "list")
-        assert lease not in said(other, "lease", "list")
-        assert "permission denied" in said(other, "lease", "revoke", lease)
-        assert "permission denied" in said(other, "put", f"--lease={lease}", "app/k", "x")
-        assert "lease not found" in said(other, "lease", "keep-alive", "--once", lease)
-        with typed(other, *lock) as waiting:
+        assert lease in output_of(owner, "lease", "list")
+        assert lease not in output_of(other, "lease", "list")
+        assert "permission denied" in output_of(other, "lease", "revoke", lease)
+        assert "permission denied" in output_of(other, "put", f"--lease={lease}", "app/k", "x")
+        assert "lease not found" in output_of(other, "lease", "keep-alive", "--once", lease)
+        with etcdctl(other, *lock) as waiting:
             assert waiting.stdout is not None
             holding.kill()
-            assert "revoked" in said(owner, "lease", "revoke", lease)
+            assert "revoked" in output_of(owner, "lease", "revoke", lease)
             assert waiting.stdout.readline().startswith("app/etcdctl/")
 
 
-def test_a_client_goes_on_writing_with_the_token_of_another_user(
-    cluster: Cluster, folder: Path, pair: Pair, tmp_path: Path
+def test_client_continues_after_switching_to_another_users_token(
+    cluster: Cluster, folder: Path, pair: UserPair, tmp_path: Path
 ) -> None:
     """It brings it on its next connection. Its sessions were the first one's: it opens others."""
     file = tmp_path / "token"
@@ -219,18 +223,18 @@ def test_a_client_goes_on_writing_with_the_token_of_another_user(
         client.put("app/k", b"second")
         assert client.get("app/k") == b"second"
     node.start()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
 
 
-def test_an_idempotency_key_is_its_users_on_every_node(cluster: Cluster, pair: Pair) -> None:
+def test_idempotency_keys_are_scoped_to_their_user(cluster: Cluster, pair: UserPair) -> None:
     """Who calls his request the same has it done, and learns nothing of the other."""
     owner, other, _ = pair
 
     def write(node: NodeProcess, user: User, key: str) -> str:
         headers = {"Authorization": f"Bearer {user.token}", "Idempotency-Key": key}
-        status, found, _ = node.request("PUT", "/kv/app/once", b"paid", headers)
+        status, response_headers, _ = node.request("PUT", "/kv/app/once", b"paid", headers)
         assert status == 200
-        return found.get("X-Replayed", "")
+        return response_headers.get("X-Replayed", "")
 
     for number in range(3):
         first, second, third = cluster.nodes[number % 3 :] + cluster.nodes[: number % 3]
@@ -240,7 +244,7 @@ def test_an_idempotency_key_is_its_users_on_every_node(cluster: Cluster, pair: P
         assert write(third, owner, f"order-{number}") == "true"
 
 
-def is_still_owned(node: NodeProcess, pair: Pair) -> bool:
+def is_still_owned(node: NodeProcess, pair: UserPair) -> bool:
     """Whether the lease is there, and its owner's alone."""
     owner, other, lease = pair
     assert "TTL" not in etcd(node, other, "lease/keepalive", ID=lease)["result"]
@@ -249,44 +253,53 @@ def is_still_owned(node: NodeProcess, pair: Pair) -> bool:
     return bool(renewed["result"]["TTL"] == "600")
 
 
-def test_whose_a_lease_is_outlives_restarts_snapshots_and_backups(
-    cluster: Cluster, folder: Path, pair: Pair, tmp_path: Path
+def test_lease_ownership_survives_restarts_snapshots_and_backups(
+    cluster: Cluster, folder: Path, pair: UserPair, tmp_path: Path
 ) -> None:
     """It is in all of them."""
     leader = cluster.leader()
     assert "code" not in etcd(leader, pair.owner, "lease/grant", ID=pair.lease, TTL=600)
     wiped = next(node for node in cluster.nodes if node is not leader)
     wiped.lose_disk()
-    cut_log(leader)
+    compact_log(leader)
     flags = wiped._flags
     wiped._flags = (*flags, "--replace")
     wiped.start()
     wiped._flags = flags
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
     assert is_still_owned(wiped, pair)
     leader.stop()
     eventually("another one leads", lambda: cluster.leader() is not leader)
     assert is_still_owned(wiped, pair)
     leader.start()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
     assert is_still_owned(leader, pair)
 
     file = tmp_path / "all.backup"
     file.write_bytes(leader.request("GET", "/snapshot")[2])
-    with restored_alone(leader, folder, file) as node:
+    with restored_node(leader, folder, file) as node:
         assert is_still_owned(node, pair)
 
 
 @contextmanager
-def restored_alone(like: NodeProcess, folder: Path, file: Path) -> Iterator[NodeProcess]:
+def restored_node(original: NodeProcess, folder: Path, file: Path) -> Iterator[NodeProcess]:
     """Run a cluster of one from a backup, with a node's certificate, beside that node."""
     directory = file.with_name("restored")
-    secure = f"--secure={folder / like.node_id}"
+    secure = f"--secure={folder / original.node_id}"
     port, http_port = free_ports(2)
-    node = NodeProcess(like.node_id, (port, http_port), directory, [], secure)
-    node.trust, node.token = like.trust, like.token
-    to = ("--id", node.node_id, "--port", port, "--http-port", http_port, "--dir", directory)
-    assert run("snapshot", "restore", file, *to).returncode == 0
+    node = NodeProcess(original.node_id, (port, http_port), directory, [], secure)
+    node.tls_context, node.token = original.tls_context, original.token
+    target_flags = (
+        "--id",
+        node.node_id,
+        "--port",
+        port,
+        "--http-port",
+        http_port,
+        "--dir",
+        directory,
+    )
+    assert run_cli("snapshot", "restore", file, *target_flags).returncode == 0
     node.start()
     try:
         eventually("it leads", lambda: (node.status() or {}).get("role") == "leader")

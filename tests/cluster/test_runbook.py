@@ -24,10 +24,10 @@ KEYS = 50
 def runbook() -> dict[str, list[str]]:
     """Give the commands of each step, as they stand in the manual."""
     page = (ROOT / "anchor/manual/backups.md").read_text()
-    found = re.findall(
+    blocks = re.findall(
         r"^ *<!-- runbook: (\w+) -->\n *```sh\n(.*?)\n *```$", page, re.MULTILINE | re.DOTALL
     )
-    return {name: textwrap.dedent(block).splitlines() for name, block in found}
+    return {name: textwrap.dedent(block).splitlines() for name, block in blocks}
 
 
 class Operator:
@@ -44,14 +44,14 @@ class Operator:
         program.chmod(0o755)
         self._environ = {**os.environ, "PYTHONPATH": str(ROOT)}
 
-    def follow(self, step: str) -> str:
+    def run_step(self, step: str) -> str:
         """Do all of a step; give what it printed."""
         output = ""
         for line in map(self._with_our_ports, runbook()[step]):
             if line.startswith("./anchor.pyz --id"):
                 self._start_node(line)
             else:
-                output += self._type(line)
+                output += self._run_on_terminal(line)
         return output
 
     def _with_our_ports(self, line: str) -> str:
@@ -73,18 +73,18 @@ class Operator:
                 stdin=subprocess.DEVNULL,
             )
 
-    def _type(self, line: str) -> str:
+    def _run_on_terminal(self, line: str) -> str:
         """Type a line on a terminal, and the node's id when it is asked for."""
-        terminal, end = pty.openpty()
+        terminal, child_side = pty.openpty()
         with subprocess.Popen(
             ["sh", "-c", line],
             cwd=self._directory,
             env=self._environ,
-            stdin=end,
-            stdout=end,
-            stderr=end,
+            stdin=child_side,
+            stdout=child_side,
+            stderr=child_side,
         ) as process:
-            os.close(end)
+            os.close(child_side)
             output = b""
             while True:
                 try:
@@ -98,23 +98,23 @@ class Operator:
         return output.decode()
 
 
-def put(cluster: Cluster, at: int, key: str, value: str) -> bool:
+def put(cluster: Cluster, index: int, key: str, value: str) -> bool:
     """Write through a node; whether it was answered OK."""
-    return cluster.nodes[at].request("PUT", f"/kv/{key}", value.encode())[0] == 200
+    return cluster.nodes[index].request("PUT", f"/kv/{key}", value.encode())[0] == 200
 
 
-def role_of(cluster: Cluster, at: int) -> Callable[[], str | None]:
+def role_of(cluster: Cluster, index: int) -> Callable[[], str | None]:
     """Make a question to a node: what it is by now."""
 
-    def ask() -> str | None:
-        status = cluster.nodes[at].status()
+    def poll_role() -> str | None:
+        status = cluster.nodes[index].status()
         role = status and status["role"]
         return role if role in {"leader", "follower"} else None
 
-    return ask
+    return poll_role
 
 
-def test_the_runbook_brings_a_cluster_back_that_lost_two_of_three_disks(tmp_path: Path) -> None:
+def test_runbook_recovers_a_cluster_that_lost_two_of_three_disks(tmp_path: Path) -> None:
     """All that was written is there, writes are taken again, and the others have rejoined."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 3) as cluster:
@@ -135,24 +135,24 @@ def test_the_runbook_brings_a_cluster_back_that_lost_two_of_three_disks(tmp_path
         assert cluster.nodes[0].stop() == 0
 
         operator = Operator(cluster, tmp_path)
-        shown = operator.follow("look")
+        shown = operator.run_step("look")
         assert re.search(r"LAST TERM +LAST INDEX", shown)
         assert all(f"node{number}" in shown for number in (1, 2, 3))
-        asked = operator.follow("recover")
-        assert "LOST is every write after entry" in asked
-        assert "Type node1 to go on: " in asked
+        prompt = operator.run_step("recover")
+        assert "LOST is every write after entry" in prompt
+        assert "Type node1 to go on: " in prompt
         assert (tmp_path / "data" / "node1.before").is_dir()
-        operator.follow("start")
+        operator.run_step("start")
         eventually("it leads", lambda: role_of(cluster, 0)() == "leader")
         for number in range(KEYS):
             code, _, body = cluster.nodes[0].request("GET", f"/kv/k{number}")
             assert (code, body) == (200, b"v%d" % number)
         assert put(cluster, 0, "after", "1")
-        operator.follow("node2")
+        operator.run_step("node2")
         eventually("node2 is in", role_of(cluster, 1))
-        operator.follow("node3")
-        cluster.wait_until_whole()
-        listed = operator.follow("check")
+        operator.run_step("node3")
+        cluster.wait_until_healthy()
+        listed = operator.run_step("check")
         assert len(re.findall(r"^node\d", listed, re.MULTILINE)) == 3
         assert not (tmp_path / "data" / "node1.before").exists()
 
@@ -168,7 +168,7 @@ def test_the_runbook_brings_a_cluster_back_that_lost_two_of_three_disks(tmp_path
         eventually("the others go on", lambda: put(cluster, 1, "after", "3"))
 
 
-def test_a_member_of_the_old_cluster_does_not_mix_with_the_new(tmp_path: Path) -> None:
+def test_member_of_the_old_cluster_is_rejected_by_the_recovered_one(tmp_path: Path) -> None:
     """Started again with its old data, it is refused by the new cluster, and leads nobody."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 3) as cluster:
@@ -176,16 +176,16 @@ def test_a_member_of_the_old_cluster_does_not_mix_with_the_new(tmp_path: Path) -
         cluster.wait_until_caught_up()
         cluster.kill_all()
         operator = Operator(cluster, tmp_path)
-        operator.follow("recover")
-        operator.follow("start")
+        operator.run_step("recover")
+        operator.run_step("start")
         eventually("it leads", lambda: role_of(cluster, 0)() == "leader")
         assert put(cluster, 0, "k", "new")
         cluster.nodes[1].start()
         eventually(
             "somebody says why",
             lambda: (
-                "cluster" in refusals(cluster.nodes[0].log_path)
-                or "cluster" in refusals(cluster.nodes[1].log_path)
+                "cluster" in rejections(cluster.nodes[0].log_path)
+                or "cluster" in rejections(cluster.nodes[1].log_path)
             ),
         )
         old = cluster.nodes[1].status()
@@ -197,7 +197,7 @@ def test_a_member_of_the_old_cluster_does_not_mix_with_the_new(tmp_path: Path) -
         assert cluster.nodes[0].request("GET", "/kv/k")[2] == b"new"
 
 
-def test_a_log_that_was_compacted_is_no_obstacle(tmp_path: Path) -> None:
+def test_runbook_works_with_a_compacted_log(tmp_path: Path) -> None:
     """Who joins gets a snapshot of the new cluster: those of the old one are gone."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 3, "--snapshot-entries", "20") as cluster:
@@ -210,24 +210,24 @@ def test_a_log_that_was_compacted_is_no_obstacle(tmp_path: Path) -> None:
             shutil.rmtree(node.directory)
         operator = Operator(cluster, tmp_path)
         for step in ("look", "recover", "start"):
-            operator.follow(step)
+            operator.run_step(step)
         eventually("it leads", lambda: role_of(cluster, 0)() == "leader")
-        operator.follow("node2")
+        operator.run_step("node2")
         eventually("node2 is in", role_of(cluster, 1))
-        operator.follow("node3")
-        cluster.wait_until_whole()
+        operator.run_step("node3")
+        cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
         for number in range(4 * KEYS):
             assert cluster.nodes[2].request("GET", f"/kv/k{number}")[2] == b"v%d" % number
 
 
-def has_compacted(cluster: Cluster, at: int) -> bool:
+def has_compacted(cluster: Cluster, index: int) -> bool:
     """Whether a node has dropped the beginning of its log."""
-    status = cluster.nodes[at].status()
+    status = cluster.nodes[index].status()
     return status is not None and status["first_log_index"] > 1
 
 
-def test_several_members_go_on_with_what_each_has(tmp_path: Path) -> None:
+def test_recovery_with_several_survivors_keeps_their_data(tmp_path: Path) -> None:
     """One is recovered with another's name; that one follows it with its own data, as it is."""
     (tmp_path / "data").mkdir()
     with running_cluster(tmp_path / "data", 4) as cluster:
@@ -241,11 +241,11 @@ def test_several_members_go_on_with_what_each_has(tmp_path: Path) -> None:
             shutil.rmtree(node.directory)
         members = ",".join(f"{node.node_id}={node.address}" for node in cluster.nodes[:2])
         operator = Operator(cluster, tmp_path)
-        operator._type(f"./anchor.pyz recover --dir ./data/node1 --members {members}")
+        operator._run_on_terminal(f"./anchor.pyz recover --dir ./data/node1 --members {members}")
         del cluster.nodes[2:]
         for node in cluster.nodes:
             node.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         assert put(cluster, 1, "after", "1")
         cluster.wait_until_caught_up()
         for number in range(KEYS):
@@ -256,7 +256,7 @@ def test_several_members_go_on_with_what_each_has(tmp_path: Path) -> None:
         assert status["cluster_id"] == before["cluster_id"]
 
 
-def refusals(log_path: Path) -> str:
+def rejections(log_path: Path) -> str:
     """Give the lines of a log that warn."""
     lines = log_path.read_text().splitlines()
     return "\n".join(line for line in lines if '"warning"' in line and "refus" in line)

@@ -28,93 +28,95 @@ def restart(cluster: Cluster, node: NodeProcess, *flags: str) -> None:
     node.stop()
     node._flags = flags
     node.start()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
 
 
-REFUSALS = {"unauthenticated", "forbidden"}
+DENIALS = {"unauthenticated", "forbidden"}
 
 
 @contextmanager
-def used(cluster: Cluster, run: str, folder: Path | None = None) -> Iterator[None]:
+def under_load(cluster: Cluster, prefix: str, certificates: Path | None = None) -> Iterator[None]:
     """Have clients write through all nodes meanwhile; nobody is refused, and nothing is lost.
 
     With the ``folder`` of ``secure new`` they encrypt, and bring the administrator's token.
     """
-    trust, token = trust_and_token(folder) if folder else (None, "")
-    with Writers(cluster, 2, run, trust=trust, token=token) as writers:
+    trust, token = client_credentials(certificates) if certificates else (None, "")
+    with Writers(cluster, 2, prefix, tls_context=trust, token=token) as writers:
         yield
-        done = len(writers.acknowledged)
-        eventually("they go on", lambda: len(writers.acknowledged) > done + 5)
-    assert REFUSALS.isdisjoint(error.code for error in writers.errors)
+        before = len(writers.acknowledged)
+        eventually("they go on", lambda: len(writers.acknowledged) > before + 5)
+    assert DENIALS.isdisjoint(error.code for error in writers.errors)
     as_lines = {"Accept": "application/x-ndjson"}
-    lines = cluster.nodes[0].request("GET", f"/kv?prefix={run}/", headers=as_lines)[2].splitlines()
+    lines = (
+        cluster.nodes[0].request("GET", f"/kv?prefix={prefix}/", headers=as_lines)[2].splitlines()
+    )
     assert set(writers.acknowledged) <= {json.loads(line)["key"] for line in lines}
 
 
-def trust_and_token(folder: Path) -> tuple[ssl.SSLContext, str]:
+def client_credentials(certificates: Path) -> tuple[ssl.SSLContext, str]:
     """What the folder of ``secure new`` has for clients."""
-    trust = ssl.create_default_context(cafile=folder / "ca.crt")
-    return trust, (folder / "admin.token").read_text().strip()
+    trust = ssl.create_default_context(cafile=certificates / "ca.crt")
+    return trust, (certificates / "admin.token").read_text().strip()
 
 
-def test_a_running_cluster_becomes_secure_without_a_stop(tmp_path: Path) -> None:
+def test_running_cluster_becomes_secure_without_downtime(tmp_path: Path) -> None:
     """Node by node: first each takes both kinds of connections, then only encrypted ones.
 
     Rights bind while no node takes both; else whoever brings no token does what he always did. A
     session from before goes on, and a write that is sent again is known.
     """
-    folder = made_in(tmp_path / "s", "node1", "node2", "node3")
-    trust, token = trust_and_token(folder)
+    certificates = made_in(tmp_path / "s", "node1", "node2", "node3")
+    trust, token = client_credentials(certificates)
     with running_cluster(tmp_path, 3) as cluster:
         opened = cluster.nodes[0].request("POST", "/sessions", b'{"ttl_seconds":3600}')[2]
         session = json.loads(opened)["session"]
         path, by_key = f"/kv/order?session={session}", {"Idempotency-Key": "order-7"}
         assert cluster.nodes[0].request("PUT", path, b"paid", by_key)[0] == 200
-        with used(cluster, "plain"):
+        with under_load(cluster, "plain"):
             for node in cluster.nodes:
-                secure = f"--secure={folder / node.node_id}"
+                secure = f"--secure={certificates / node.node_id}"
                 restart(cluster, node, secure, "--secure-mode=permissive")
-        for lack in ("does not encrypt yet", "brings no token yet"):  # of the clients until then
-            assert f"127.0.0.1 {lack}" in node.log_path.read_text()
-        with used(cluster, "encrypted", folder):
+        for warning in ("does not encrypt yet", "brings no token yet"):  # of the clients until then
+            assert f"127.0.0.1 {warning}" in node.log_path.read_text()
+        with under_load(cluster, "encrypted", certificates):
             for node in cluster.nodes:
-                assert asked(node) == 404  # also where only encrypted ones are
-                node.trust, node.token = trust, token
-                restart(cluster, node, f"--secure={folder / node.node_id}")
+                assert anonymous_read(node) == 404  # also where only encrypted ones are
+                node.tls_context, node.token = trust, token
+                restart(cluster, node, f"--secure={certificates / node.node_id}")
         assert node.request("PUT", "/kv/a", b"x")[0] == 200
         for node in cluster.nodes:
-            eventually("rights bind", lambda: asked(node) == 401)  # noqa: B023
+            eventually("rights bind", lambda: anonymous_read(node) == 401)  # noqa: B023
         node.token = new_token(node, "billing", "order")["token"]
         assert node.request("POST", f"/sessions/{session}/keepalive")[0] == 200
         assert node.request("PUT", path, b"paid", by_key)[1]["X-Replayed"] == "true"
         node.token = token
-        etcds_clients_are_served(node, folder, token)
-        secure = f"--secure={folder / node.node_id}"
+        check_grpc_access(node, certificates, token)
+        secure = f"--secure={certificates / node.node_id}"
         restart(cluster, node, secure, "--secure-mode=permissive")
         for node in cluster.nodes:
-            eventually("rights cease", lambda: asked(node) == 200)  # noqa: B023
+            eventually("rights cease", lambda: anonymous_read(node) == 200)  # noqa: B023
 
 
-def asked(node: NodeProcess) -> int:
+def anonymous_read(node: NodeProcess) -> int:
     """Read a key without a token; gives the status."""
     with closing(node.connection(10.0)) as connection:
         connection.request("GET", "/kv/a")
         return connection.getresponse().status
 
 
-def etcds_clients_are_served(node: NodeProcess, folder: Path, token: str) -> None:
+def check_grpc_access(node: NodeProcess, certificates: Path, token: str) -> None:
     """With grpcio as the client; who brings no token is not."""
-    trust = grpc.ssl_channel_credentials((folder / "ca.crt").read_bytes())
+    trust = grpc.ssl_channel_credentials((certificates / "ca.crt").read_bytes())
     with grpc.secure_channel(f"localhost:{node.http_port}", trust) as channel:
-        ask = channel.unary_unary(
+        call = channel.unary_unary(
             "/etcdserverpb.KV/Range",
             request_serializer=etcd_pb2.RangeRequest.SerializeToString,
             response_deserializer=etcd_pb2.RangeResponse.FromString,
         )
-        asked = etcd_pb2.RangeRequest(key=b"a")
+        request = etcd_pb2.RangeRequest(key=b"a")
         for name, value in (("token", token), ("authorization", f"Bearer {token}")):
-            (entry,) = ask(asked, timeout=60, metadata=((name, value),)).kvs
+            (entry,) = call(request, timeout=60, metadata=((name, value),)).kvs
             assert entry.value == b"x"
-        with pytest.raises(grpc.RpcError) as refused:
-            ask(asked, timeout=60)
-        assert refused.value.details() == "etcdserver: user name is empty"
+        with pytest.raises(grpc.RpcError) as rejected:
+            call(request, timeout=60)
+        assert rejected.value.details() == "etcdserver: user name is empty"

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
-def test_a_node_says_when_it_is_up_that_it_lives_and_that_it_stops(tmp_path: Path) -> None:
+def test_node_sends_ready_watchdog_and_stopping_notifications(tmp_path: Path) -> None:
     """The process that serves says so, and no other; it waits for no host that is not up yet."""
     http_port, port, *others = free_ports(4)
     peers = [f"127.0.0.1:{other}" for other in others]
@@ -22,12 +22,12 @@ def test_a_node_says_when_it_is_up_that_it_lives_and_that_it_stops(tmp_path: Pat
     with Listening(tmp_path / "notify", watchdog_seconds=1) as manager:
         node.start(**manager.variables)
         assert node.process is not None
-        heard = manager.hear()
-        assert [heard.process_id] == children_of(node.process.pid)
+        notification = manager.hear()
+        assert [notification.process_id] == children_of(node.process.pid)
         status = "STATUS=not ready: this node is not in a cluster yet"
-        assert heard.lines == ["READY=1", status]
+        assert notification.lines == ["READY=1", status]
         assert node.request("GET", "/livez")[0] == 200
         for _ in range(3):
             assert manager.hear().lines[0] == "WATCHDOG=1"
         assert node.stop() == 0
-        assert manager.hear_of("STOPPING=1").process_id == heard.process_id
+        assert manager.hear_of("STOPPING=1").process_id == notification.process_id

@@ -29,9 +29,7 @@ ODD_KEYS = [
 
 
 @pytest.mark.parametrize("writer", range(3))
-def test_a_key_written_through_any_node_is_read_from_any_other(
-    cluster: Cluster, writer: int
-) -> None:
+def test_write_through_any_node_is_readable_on_every_other(cluster: Cluster, writer: int) -> None:
     """A linearizable read that starts after the answer sees the write, wherever it is asked."""
     for round_ in range(10):
         value = f"{writer}-{round_}".encode()
@@ -46,7 +44,7 @@ def test_a_key_written_through_any_node_is_read_from_any_other(
 
 
 @pytest.mark.parametrize("key", ODD_KEYS)
-def test_keys_come_back_byte_for_byte(cluster: Cluster, key: bytes) -> None:
+def test_keys_round_trip_byte_for_byte(cluster: Cluster, key: bytes) -> None:
     """Whatever bytes a key has, it is that key and no other."""
     path = "/kv/" + quote(key, safe="")
     assert cluster.nodes[0].request("POST", path, key)[0] == 200
@@ -55,12 +53,12 @@ def test_keys_come_back_byte_for_byte(cluster: Cluster, key: bytes) -> None:
     assert cluster.nodes[0].request("GET", path)[0] == 404
 
 
-def test_deleting_what_is_not_there_is_fine(cluster: Cluster) -> None:
+def test_deleting_a_missing_key_succeeds(cluster: Cluster) -> None:
     """So that a delete can be sent again."""
     assert cluster.nodes[1].request("DELETE", "/kv/never-was")[0] == 200
 
 
-def test_an_etag_is_the_index_of_the_last_write(cluster: Cluster) -> None:
+def test_etag_is_the_index_of_the_last_write(cluster: Cluster) -> None:
     """It rises with every write of the key, and reads agree with writes."""
     _, first, _ = cluster.nodes[0].request("PUT", "/kv/etag", b"1")
     _, second, _ = cluster.nodes[1].request("PUT", "/kv/etag", b"2")
@@ -71,7 +69,7 @@ def test_an_etag_is_the_index_of_the_last_write(cluster: Cluster) -> None:
     assert read["X-Raft-Leader"] == cluster.leader().node_id
 
 
-def test_a_large_value_travels_through_a_follower(cluster: Cluster) -> None:
+def test_largest_value_is_forwarded_by_a_follower(cluster: Cluster) -> None:
     """The largest value allowed, by way of the forward stream."""
     leader = cluster.leader()
     follower = next(node for node in cluster.nodes if node is not leader)
@@ -81,12 +79,12 @@ def test_a_large_value_travels_through_a_follower(cluster: Cluster) -> None:
     assert follower.request("PUT", "/kv/large", value + b"x")[0] == 413
 
 
-def test_status_tells_who_leads_and_how_far_everybody_is(cluster: Cluster) -> None:
+def test_status_reports_the_leader_and_replication_progress(cluster: Cluster) -> None:
     """On the leader and on the others."""
     cluster.nodes[0].request("PUT", "/kv/status", b"x")
     leader = cluster.leader()
 
-    def has_all() -> bool:
+    def is_caught_up() -> bool:
         # The cluster writes something of its own now and then.
         status = leader.status()
         assert status is not None
@@ -97,7 +95,7 @@ def test_status_tells_who_leads_and_how_far_everybody_is(cluster: Cluster) -> No
             and all(peer["match_index"] == last for peer in peers)
         )
 
-    eventually("everybody has all", has_all)
+    eventually("everybody has all", is_caught_up)
     for node in cluster.nodes:
         status = node.status()
         assert status is not None
@@ -111,7 +109,7 @@ def test_status_tells_who_leads_and_how_far_everybody_is(cluster: Cluster) -> No
         assert all(peer["connected"] for peer in status["peers"])
 
 
-def test_the_manual_explains_every_field_of_status_and_no_other(cluster: Cluster) -> None:
+def test_manual_documents_exactly_the_status_fields(cluster: Cluster) -> None:
     """Those of the parts, too."""
     status = cluster.leader().status()
     assert status is not None
@@ -119,13 +117,13 @@ def test_the_manual_explains_every_field_of_status_and_no_other(cluster: Cluster
     page = (manual.DIRECTORY / "monitoring.md").read_text().partition("\n## /status\n")[2]
     cells = re.findall(r"^\| (`[^|]*`) \|", page, re.MULTILINE)
     explained = {name for cell in cells for name in re.findall(r"`(\w+)`", cell)}
-    only_encrypted = {"certificate_days_left"}
-    assert explained == {name for part in parts for name in part} | only_encrypted
+    tls_only = {"certificate_days_left"}
+    assert explained == {name for part in parts for name in part} | tls_only
 
 
-def problem(answer: tuple[int, dict[str, str], bytes]) -> tuple[int, str]:
+def error_of(response: tuple[int, dict[str, str], bytes]) -> tuple[int, str]:
     """The status and the code of an error."""
-    return answer[0], json.loads(answer[2])["code"]
+    return response[0], json.loads(response[2])["code"]
 
 
 def post(cluster: Cluster, path: str, **body: object) -> tuple[int, dict[str, str], bytes]:
@@ -141,11 +139,11 @@ def test_joining_is_idempotent(cluster: Cluster) -> None:
     assert post(cluster, "/join", id=node.node_id, addr=node.address)[0] == 200
 
 
-def test_an_unreachable_joiner_costs_nothing(cluster: Cluster) -> None:
+def test_unreachable_node_cannot_join(cluster: Cluster) -> None:
     """It is dialed first, and the configuration stays as it was."""
     before = cluster.nodes[0].status()
-    answer = post(cluster, "/join", id="node9", addr="127.0.0.1:1")
-    assert problem(answer) == (422, "unreachable")
+    response = post(cluster, "/join", id="node9", addr="127.0.0.1:1")
+    assert error_of(response) == (422, "unreachable")
     after = cluster.nodes[0].status()
     assert before is not None
     assert after is not None
@@ -153,16 +151,16 @@ def test_an_unreachable_joiner_costs_nothing(cluster: Cluster) -> None:
     assert after["commit_index"] == before["commit_index"]
 
 
-def test_an_id_in_use_cannot_join_from_elsewhere(cluster: Cluster) -> None:
+def test_id_in_use_cannot_join_from_another_address(cluster: Cluster) -> None:
     """Two nodes under one id would be one member that votes twice."""
     assert post(cluster, "/join", id="node2", addr="127.0.0.1:1")[0] == 409
 
 
-def test_a_member_cannot_join_under_another_id(cluster: Cluster) -> None:
+def test_address_in_use_cannot_join_under_another_id(cluster: Cluster) -> None:
     """Its address is another's."""
     assert post(cluster, "/join", id="node9", addr=cluster.nodes[1].address)[0] == 409
 
 
-def test_removing_who_is_not_there_is_fine(cluster: Cluster) -> None:
+def test_removing_an_unknown_member_succeeds(cluster: Cluster) -> None:
     """So that a removal can be sent again."""
     assert post(cluster, "/remove", id="node9")[0] == 200

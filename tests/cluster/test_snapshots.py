@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.cluster.load import Writers, missing
+from tests.cluster.load import Writers, missing_keys
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
 from tests.ports import free_ports
 
@@ -21,10 +21,10 @@ VALUE_BYTES = 64 << 10
 VALUES = 400
 
 
-def fill(cluster: Cluster, run: str) -> dict[str, bytes]:
+def fill(cluster: Cluster, prefix: str) -> dict[str, bytes]:
     """Write so much that a member that misses it needs a snapshot."""
-    chance = random.Random(run)
-    values = {f"{run}/{number}": chance.randbytes(VALUE_BYTES) for number in range(VALUES)}
+    chance = random.Random(prefix)
+    values = {f"{prefix}/{number}": chance.randbytes(VALUE_BYTES) for number in range(VALUES)}
     leader = cluster.leader()
     for key, value in values.items():
         assert leader.request("PUT", f"/kv/{key}", value)[0] == 200
@@ -50,12 +50,12 @@ def disk_bytes(directory: Path) -> int:
         for name in names:
             with suppress(FileNotFoundError):
                 if name != "ballast":
-                    found = Path(parent, name).stat()
-                    sizes[found.st_ino] = found.st_blocks * 512
+                    stat = Path(parent, name).stat()
+                    sizes[stat.st_ino] = stat.st_blocks * 512
     return sum(sizes.values())
 
 
-def is_tidy(directory: Path) -> bool:
+def has_no_leftovers(directory: Path) -> bool:
     """Whether there is one state, and one snapshot or two: others go when a newer one is there."""
     snapshots = len(list((directory / "snapshots").glob("[0-9]*")))
     return len(list((directory / "state").iterdir())) == 1 and 1 <= snapshots <= 2
@@ -73,39 +73,39 @@ def await_short_log(node: NodeProcess) -> None:
     eventually(f"the log of {node.node_id} is short", is_short)
 
 
-def test_a_member_that_was_away_is_caught_up_by_a_snapshot_while_writes_go_on(
+def test_lagging_member_catches_up_by_snapshot_under_load(
     tmp_path: Path,
 ) -> None:
     """Nothing acknowledged is missing on it afterwards, though it is killed on its way."""
     with running_cluster(tmp_path, 3, *FLAGS) as cluster:
         leader = cluster.leader()
-        away = next(node for node in cluster.nodes if node is not leader)
-        away.kill()
+        lagging = next(node for node in cluster.nodes if node is not leader)
+        lagging.kill()
         values = fill(cluster, "missed")
         with Writers(cluster, 2, "meanwhile") as writers:
             for _ in range(2):
-                away.start()
-                eventually("it is back", away.status)
-                away.kill()
-            away.start()
-            eventually("it has got a snapshot", lambda: has_installed(away))
-            eventually("it serves again", away.status)
-            seen = len(writers.acknowledged)
-            eventually("writes go on", lambda: len(writers.acknowledged) > seen + 20)
+                lagging.start()
+                eventually("it is back", lagging.status)
+                lagging.kill()
+            lagging.start()
+            eventually("it has got a snapshot", lambda: has_installed(lagging))
+            eventually("it serves again", lagging.status)
+            before = len(writers.acknowledged)
+            eventually("writes go on", lambda: len(writers.acknowledged) > before + 20)
         cluster.wait_until_caught_up()
-        assert_holds(away, values)
-        assert missing(away, writers.acknowledged) == []
+        assert_holds(lagging, values)
+        assert missing_keys(lagging, writers.acknowledged) == []
         for node in cluster.nodes:
             await_short_log(node)
-            eventually("it keeps no more than it should", lambda: is_tidy(node.directory))  # noqa: B023
+            eventually("it keeps no more than it should", lambda: has_no_leftovers(node.directory))  # noqa: B023
             assert "Traceback" not in node.log_path.read_text()
-        away.kill()
-        away.start()
+        lagging.kill()
+        lagging.start()
         cluster.wait_until_caught_up()
-        assert_holds(away, values)
+        assert_holds(lagging, values)
 
 
-def test_new_members_get_the_state_as_files_and_go_on_from_the_log(tmp_path: Path) -> None:
+def test_new_members_install_a_snapshot_and_continue_from_the_log(tmp_path: Path) -> None:
     """Two at once; each is promoted, and has what was written before and while it joined."""
     with running_cluster(tmp_path, 1, *FLAGS) as cluster:
         values = fill(cluster, "before")
@@ -118,15 +118,15 @@ def test_new_members_get_the_state_as_files_and_go_on_from_the_log(tmp_path: Pat
                 node = NodeProcess(node_id, pair, tmp_path / node_id, peers, *FLAGS)
                 cluster.nodes.append(node)
                 node.start()
-            cluster.wait_until_whole()
+            cluster.wait_until_healthy()
         cluster.wait_until_caught_up()
         for node in cluster.nodes[1:]:
             assert has_installed(node)
             assert_holds(node, values)
-            assert missing(node, writers.acknowledged) == []
+            assert missing_keys(node, writers.acknowledged) == []
 
 
-def test_the_disk_stays_small_under_endless_overwrites(tmp_path: Path) -> None:
+def test_disk_usage_is_bounded_under_continuous_overwrites(tmp_path: Path) -> None:
     """Twenty times what is kept was written, and a restart has little to replay."""
     with running_cluster(tmp_path, 1, *FLAGS, "--history-bytes", "1MiB") as cluster:
         (node,) = cluster.nodes
@@ -139,12 +139,12 @@ def test_the_disk_stays_small_under_endless_overwrites(tmp_path: Path) -> None:
         # times the ten values, as a rule. Were anything kept for ever, it would be all 60.
         bound = 15 * 10 * VALUE_BYTES
 
-        def is_given_back() -> bool:
+        def is_reclaimed() -> bool:
             # A snapshot may be of a time when less was; the next ones take its place.
             assert node.request("PUT", "/kv/0", value)[0] == 200
             return disk_bytes(node.directory) < bound
 
-        eventually("space has been given back", is_given_back)
+        eventually("space has been given back", is_reclaimed)
         node.kill()
         node.start()
         status = eventually("it is back", node.status)

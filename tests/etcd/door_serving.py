@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import anchor.etcd.service
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, failed
+from anchor.etcd.errors import Code, server_error
 from tests.api.serving import SLEEPS, Server, main
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ class FakeService:
         elif word == "bug":
             raise ZeroDivisionError("a secret")
         elif word == "error":
-            raise failed(Code.OUT_OF_RANGE, "100 % größer\n")
+            raise server_error(Code.OUT_OF_RANGE, "100 % größer\n")
         return pb.RangeResponse(
             header=pb.ResponseHeader(revision=7),
             kvs=[pb.KeyValue(key=request.key, value=value)],
@@ -71,7 +71,7 @@ class FakeService:
             for number, request in enumerate(requests):
                 key = request.create_request.key
                 if key == b"error":
-                    raise failed(Code.UNAVAILABLE, "no leader")
+                    raise server_error(Code.UNAVAILABLE, "no leader")
                 send(pb.WatchResponse(watch_id=number, created=True))
                 while key == b"flood":
                     send(pb.WatchResponse(events=[pb.Event(kv=pb.KeyValue(value=b"x" * 10_000))]))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from anchor.fsm import (
     Compact,
-    Store,
+    Put,
     Transaction,
     encode_command,
     encode_delete,
@@ -34,7 +34,7 @@ class MemoryNode(FakeStore):
         return self.revision
 
     def put_together(self, *entries: tuple[bytes, bytes]) -> int:
-        stores = tuple(Store(key, value) for key, value in entries)
+        stores = tuple(Put(key, value) for key, value in entries)
         self.write(encode_command(Transaction(success=stores)), None, 1)
         self.happened += [(self.revision, key, value) for key, value in entries]
         return self.revision

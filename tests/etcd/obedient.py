@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, failed
+from anchor.etcd.errors import Code, server_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -38,7 +38,7 @@ class Obedient:
             for number, request in enumerate(requests):
                 key = request.create_request.key
                 if key == b"fail":
-                    raise failed(Code.UNAVAILABLE, "no leader")
+                    raise server_error(Code.UNAVAILABLE, "no leader")
                 send(pb.WatchResponse(watch_id=number, created=True))
                 if key == b"bug":
                     raise ZeroDivisionError("a secret")
@@ -59,5 +59,5 @@ class Obedient:
         """Answer each."""
         for request in requests:
             if not request.ID:
-                raise failed(Code.UNAVAILABLE, "no leader")
+                raise server_error(Code.UNAVAILABLE, "no leader")
             send(pb.LeaseKeepAliveResponse(ID=request.ID, TTL=5))

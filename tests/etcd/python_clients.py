@@ -75,7 +75,7 @@ def test_keys(etcd: etcd3.Etcd3Client) -> None:
 
 def test_transactions(etcd: etcd3.Etcd3Client) -> None:
     """One branch is taken, and its operations see each other."""
-    do = etcd.transactions
+    do = etcd.transaction_ratio
     etcd.put("t/a", "1")
     _, about = etcd.get("t/a")
     compare = [

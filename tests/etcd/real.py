@@ -10,9 +10,9 @@ import grpc
 
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.methods import CALLS
+from anchor.etcd.methods import METHODS
 from tests.cluster.processes import running_cluster
-from tests.debian import wanted
+from tests.debian import require_packages
 from tests.ports import free_ports
 
 if TYPE_CHECKING:
@@ -21,12 +21,12 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-_PATHS = {call.request: path for path, call in CALLS.items() if not call.streams}
+_PATHS = {call.request_type: path for path, call in METHODS.items() if not call.is_streaming}
 
 
 def program(name: str, suite: str = "trixie") -> str:
     """Return ``etcd`` or ``etcdctl``: version 3.5, and 3.4 of ``bookworm``."""
-    return str(wanted(suite, "etcd-server", "etcd-client") / "usr/bin" / name)
+    return str(require_packages(suite, "etcd-server", "etcd-client") / "usr/bin" / name)
 
 
 class Stubs:

@@ -12,11 +12,11 @@ import pytest
 from gevent import socket
 from gevent.queue import Queue
 
-from anchor.api.net.body_budget import Capacity
+from anchor.api.net.body_budget import BodyBudget
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.grpc import Door, flow_control, write_gate
-from anchor.transport.rpc.framing import framed
+from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.etcd.grpc import GrpcServer, flow_control, write_gate
+from anchor.transport.rpc.framing import with_prefix
 from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, WINDOW, frame
 from tests.etcd.test_slow_clients import MIB, Client, until
 
@@ -32,8 +32,8 @@ class Server:
     def __init__(self, stack: ExitStack) -> None:
         self.started: list[bytes] = []
         self.outcomes: Queue[EtcdError | None] = Queue()
-        self.bodies = Capacity(2 * MIB, lambda: 0.0)
-        self.door = Door(Mock(spec=["put"], put=self._put), Mock())
+        self.bodies = BodyBudget(2 * MIB, lambda: 0.0)
+        self.door = GrpcServer(Mock(spec=["put"], put=self._put), Mock())
         self._stack = stack
 
     def _put(self, request: pb.PutRequest) -> pb.PutResponse:
@@ -43,7 +43,7 @@ class Server:
         return pb.PutResponse()
 
     def _take_in(self, size: int) -> bool:
-        self.bodies.take(size, 5.0)
+        self.bodies.acquire(size, 5.0)
         return True
 
     def connect(self) -> Client:
@@ -51,10 +51,10 @@ class Server:
         ours, theirs = socket.socketpair()
         below: Any = self._stack.enter_context(ours)
         line = Mock(socket=below._sock, send=ours.sendall, flush_soon=lambda each: each.flush())
-        line.take_in, line.took_in = self._take_in, self.bodies.give_back
+        line.take_in, line.took_in = self._take_in, self.bodies.release
         line.is_memory_contended = lambda: self.bodies.is_contended
         client = Client(theirs, MIB)
-        self._stack.callback(gevent.spawn(self.door.converse, line, ours.recv(1000)).get)
+        self._stack.callback(gevent.spawn(self.door.serve_connection, line, ours.recv(1000)).get)
         self._stack.enter_context(theirs)
         return client
 
@@ -70,12 +70,17 @@ def server() -> Iterator[Server]:
             server.outcomes.put(None)
         resources = server.door.resources
         until(lambda: resources.express_request_bytes == resources.unreserved_request_bytes == 0)
-        until(lambda: not resources.writes.running_bytes and not resources.writes.unreceived)
+        until(
+            lambda: (
+                not resources.write_throttle.running_bytes
+                and not resources.write_throttle.unreceived
+            )
+        )
 
 
 def begin(client: Client, number: int, size: int, key: bytes = b"k", sent: int = FRAME) -> bytes:
     """Send the first ``sent`` bytes of a put, and return the rest."""
-    wire = framed(pb.PutRequest(key=key, value=bytes(size)).SerializeToString())
+    wire = with_prefix(pb.PutRequest(key=key, value=bytes(size)).SerializeToString())
     client.say(frame(HEADERS, END_HEADERS, number, client.block("/etcdserverpb.KV/Put")))
     client.say(frame(DATA, 0 if wire[sent:] else END_STREAM, number, wire[:sent]))
     return wire[sent:]
@@ -159,7 +164,14 @@ def test_writes_wait_before_their_timeout_starts_and_connections_take_turns(
     begin(other, 1, 10_000, key=b"other")
     other.ping()
     server.door.sweep(60.0)
-    for outcome in None, failed(Code.UNAVAILABLE, "request timed out"), None, None, None, None:
+    for outcome in (
+        None,
+        server_error(Code.UNAVAILABLE, "request timed out"),
+        None,
+        None,
+        None,
+        None,
+    ):
         server.outcomes.put(outcome)
     assert client.outcome(9)[0]["grpc-status"] == "0"
     assert server.started == [b"k", b"k", b"k", b"other", b"k", b"k"]
@@ -174,15 +186,15 @@ def test_waiting_writes_fail_with_the_first_timeout_of_a_node_without_progress(
 ) -> None:
     """They were never started, and their error says so. That includes those without memory."""
     client = queue_writes(server, monkeypatch)
-    server.bodies.take(2 * MIB)
+    server.bodies.acquire(2 * MIB)
     begin(client, 11, MIB)
     client.ping()
     server.door.sweep(5.0)
-    server.outcomes.put(failed(Code.UNAVAILABLE, error))
+    server.outcomes.put(server_error(Code.UNAVAILABLE, error))
     for number in 5, 7, 9, 11:
         headers, _ = client.outcome(number)
         assert (headers["grpc-status"], headers["grpc-message"]) == (status, f"etcdserver: {text}")
-    server.bodies.give_back(2 * MIB)
+    server.bodies.release(2 * MIB)
     assert len(server.started) == 2
 
 

@@ -19,7 +19,7 @@ def test_clients_are_told_where_to_reach_a_member(service: EtcdService, node: No
     answer = service.member_list(pb.MemberListRequest(linearizable=True))
     (member,) = answer.members
     assert (member.name, member.isLearner) == ("n1", False)
-    assert member.clientURLs == [f"http://{node.membership.itself.http_address}"]
+    assert member.clientURLs == [f"http://{node.membership.local.http_address}"]
     assert answer.header.member_id == member.ID
     assert not answer.header.revision
 

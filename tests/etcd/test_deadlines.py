@@ -12,7 +12,7 @@ from gevent.event import Event
 from hpack import Encoder
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.grpc import Door
+from anchor.etcd.grpc import GrpcServer
 from anchor.transport.rpc.http2 import PREFACE
 from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, frame, message
 
@@ -33,12 +33,12 @@ def test_who_has_asked_waits_for_the_answer_however_it_ended(*, ends_apart: bool
     question += frame(DATA, 0 if ends_apart else END_STREAM, 1, message(b"k"))
     question += frame(DATA, END_STREAM, 1) if ends_apart else b""
 
-    door = Door(Mock(spec=["range"], range=look_for_long), Mock())
+    door = GrpcServer(Mock(spec=["range"], range=look_for_long), Mock())
     ours, theirs = socket.socketpair()
     below: Any = ours  # which does not wait
     line = Mock(socket=below._sock, flush_soon=lambda speaker: speaker.flush())
     with ours, theirs, gevent.Timeout(10):
-        life = gevent.spawn(door.converse, line, PREFACE + frame(SETTINGS, 0, 0) + question)
+        life = gevent.spawn(door.serve_connection, line, PREFACE + frame(SETTINGS, 0, 0) + question)
         asked.wait()
         door.sweep(60.0)
         found.set()

@@ -10,7 +10,7 @@ import grpc
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.methods import CALLS
+from anchor.etcd.methods import METHODS
 from tests.api.serving import SLEEPS, serving
 from tests.api.test_metrics import scrape
 from tests.etcd.door_serving import DONE, KILLED, DoorServer
@@ -54,8 +54,8 @@ def connected(server: DoorServer) -> grpc.Channel:
 
 def call(channel: grpc.Channel, path: str) -> Any:  # noqa: ANN401 - one kind of call or another
     """Return something to call."""
-    make = channel.stream_stream if CALLS[path].streams else channel.unary_unary
-    to_bytes = CALLS[path].request.SerializeToString
+    make = channel.stream_stream if METHODS[path].is_streaming else channel.unary_unary
+    to_bytes = METHODS[path].request_type.SerializeToString
     return make(path, to_bytes, _ANSWERS[path].FromString)
 
 

@@ -11,9 +11,9 @@ from falcon.testing import Result, TestClient
 
 from anchor.api.app import create_app
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, answer_of, request_of
-from anchor.etcd.methods import CALLS
+from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.etcd.gateway import MAX_MESSAGE_BYTES, PATHS, encode_response, parse_request
+from anchor.etcd.methods import METHODS
 from tests.api.fakes import FakeStore
 from tests.api.serving import eventually, serving
 from tests.api.test_two_paths import DETOURS, comparable, is_short
@@ -45,7 +45,7 @@ class Answering:
         self.error: EtcdError | None = None
 
     def __getattr__(self, name: str) -> Callable[..., Any]:
-        (streams,) = {call.streams for call in CALLS.values() if call.name == name}
+        (streams,) = {call.is_streaming for call in METHODS.values() if call.name == name}
         return self._stream if streams else self._answer
 
     def _answer(self, request: Message) -> Message:
@@ -87,14 +87,14 @@ def post(client: TestClient, path: str, body: object = None) -> Result:
 def test_each_call_is_at_its_path(client: TestClient, service: Answering) -> None:
     """Below both prefixes, with the older paths of leases, and with a body or none."""
     service.answers = [pb.PutResponse(header=HEADER)]
-    assert {call.name for call in PATHS.values()} == {call.name for call in CALLS.values()}
+    assert {call.name for call in PATHS.values()} == {call.name for call in METHODS.values()}
     assert {"kv/lease/revoke", "kv/lease/timetolive", "kv/lease/leases"} <= PATHS.keys()
     for path, call in PATHS.items():
-        for prefix in () if call.streams else ("/v3/", "/v3beta/"):
+        for prefix in () if call.is_streaming else ("/v3/", "/v3beta/"):
             answer = post(client, prefix + path)
             assert (answer.status_code, answer.text) == (200, f'{{"header":{HEADER_TEXT}}}')
             assert answer.headers["content-type"] == "application/json"
-            assert service.asked.pop() == call.request()
+            assert service.asked.pop() == call.request_type()
 
 
 @pytest.mark.parametrize(
@@ -149,7 +149,7 @@ def test_calls_are_posted(client: TestClient) -> None:
 )  # fmt: skip
 def test_requests_are_read_as_etcd_reads_them(body: str, request_: pb.RangeRequest) -> None:
     """Both spellings, numbers of 64 bits however written, enums by name; the unknown is ignored."""
-    assert request_of(pb.RangeRequest, body.encode()) == request_
+    assert parse_request(pb.RangeRequest, body.encode()) == request_
 
 
 @pytest.mark.parametrize(
@@ -184,7 +184,7 @@ def test_what_makes_no_sense_is_refused(client: TestClient, service: Answering, 
 def test_a_refusal_says_which_field_makes_no_sense(body: str, why: str) -> None:
     """As it was spelled, and what belongs there."""
     with pytest.raises(EtcdError) as refused:
-        request_of(pb.RangeRequest, body.encode())
+        parse_request(pb.RangeRequest, body.encode())
     assert refused.value.text == f"the request makes no sense: {why}"
 
 
@@ -192,20 +192,20 @@ def test_a_refusal_names_fields_within_fields() -> None:
     """A transaction has many keys."""
     body = b'{"success": [{"requestPut": {"key": "*"}}]}'
     with pytest.raises(EtcdError, match="sense: success: requestPut: key: it is not base64"):
-        request_of(pb.TxnRequest, body)
+        parse_request(pb.TxnRequest, body)
 
 
 def test_numbers_without_a_sign_have_64_bits_too() -> None:
     """Those of members."""
     largest = str(2**64 - 1).encode()
-    assert request_of(pb.AlarmRequest, b'{"memberID": %b}' % largest).memberID == 2**64 - 1
+    assert parse_request(pb.AlarmRequest, b'{"memberID": %b}' % largest).memberID == 2**64 - 1
     with pytest.raises(EtcdError):
-        request_of(pb.AlarmRequest, b'{"memberID": "-1"}')
+        parse_request(pb.AlarmRequest, b'{"memberID": "-1"}')
 
 
 def test_what_a_transaction_does_is_there_even_if_it_is_empty() -> None:
     """So is a comparison with zero. Two operations in one are refused: one would be lost."""
-    read = request_of(
+    read = parse_request(
         pb.TxnRequest,
         b'{"compare": [{"createRevision": 0, "target": "CREATE"}],'
         b' "success": [{"requestRange": {}}, {"request_txn": {"failure": [{}]}}]}',
@@ -214,7 +214,7 @@ def test_what_a_transaction_does_is_there_even_if_it_is_empty() -> None:
     assert read.success[0].WhichOneof("request") == "request_range"
     assert len(read.success[1].request_txn.failure) == 1
     with pytest.raises(EtcdError, match="exclude each other"):
-        request_of(pb.TxnRequest, b'{"success": [{"requestRange": {}, "request_put": {}}]}')
+        parse_request(pb.TxnRequest, b'{"success": [{"requestRange": {}, "request_put": {}}]}')
 
 
 @pytest.mark.parametrize("depth", [60, 400, 100_000])
@@ -222,7 +222,7 @@ def test_what_is_nested_too_deep_is_refused(depth: int) -> None:
     """No member could read it, and so none may write it."""
     body = b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth
     with pytest.raises(EtcdError) as refused:
-        request_of(pb.TxnRequest, body)
+        parse_request(pb.TxnRequest, body)
     assert refused.value.code == Code.INVALID_ARGUMENT
 
 
@@ -230,12 +230,12 @@ def test_as_deep_as_others_read_is_not_too_deep() -> None:
     """However many objects there are beside each other."""
     depth = 40
     body = b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth
-    read = request_of(pb.TxnRequest, body)
+    read = parse_request(pb.TxnRequest, body)
     assert pb.TxnRequest.FromString(read.SerializeToString()) == read
     many = b'{"success":[%b]}' % b",".join([b'{"request_put":{"key":"YQ=="}}'] * 128)
-    assert len(request_of(pb.TxnRequest, many).success) == 128
+    assert len(parse_request(pb.TxnRequest, many).success) == 128
     with pytest.raises(EtcdError, match="too many operations in txn request"):
-        request_of(pb.TxnRequest, many.replace(b"[", b"[{},"))
+        parse_request(pb.TxnRequest, many.replace(b"[", b"[{},"))
 
 
 def test_a_request_that_is_too_large_is_refused(client: TestClient, service: Answering) -> None:
@@ -254,12 +254,12 @@ def test_answers_are_written_as_etcd_writes_them() -> None:
     """By their names, in order; what is zero, false or empty is not there."""
     value = pb.KeyValue(key=b"\xff\xef", create_revision=2, mod_revision=3, version=1, lease=-5)
     answer = pb.RangeResponse(header=HEADER, kvs=[value, pb.KeyValue(key=b"a")], more=True)
-    assert answer_of(answer).decode() == (
+    assert encode_response(answer).decode() == (
         f'{{"header":{HEADER_TEXT},"kvs":['
         '{"key":"/+8=","create_revision":"2","mod_revision":"3","version":"1","lease":"-5"},'
         '{"key":"YQ=="}],"more":true}'
     )
-    assert answer_of(pb.RangeResponse()) == b"{}"
+    assert encode_response(pb.RangeResponse()) == b"{}"
 
 
 @pytest.mark.parametrize("missing", [None, *pb.KeyValue.DESCRIPTOR.fields_by_name])
@@ -272,9 +272,9 @@ def test_keys_are_written_in_one_way(missing: str | None) -> None:
         place = list(pb.KeyValue.DESCRIPTOR.fields_by_name).index(missing) % 4
         header.ClearField(pb.ResponseHeader.DESCRIPTOR.fields[place].name)
     answer = pb.PutResponse(header=header, prev_kv=value)
-    assert answer_of(answer) == b'{"header":%b,"prev_kv":%b}' % (
-        answer_of(header),
-        answer_of(value),
+    assert encode_response(answer) == b'{"header":%b,"prev_kv":%b}' % (
+        encode_response(header),
+        encode_response(value),
     )
 
 
@@ -282,17 +282,17 @@ def test_names_stay_what_they_are() -> None:
     """Of fields, whichever way they are spelled; text is not escaped more than JSON needs."""
     member = pb.Member(ID=7, name='a"\n\u00e9', peerURLs=["http://a:1"], isLearner=True)
     alarm = pb.AlarmMember(memberID=1, alarm="NOSPACE")
-    assert answer_of(member).decode() == (
+    assert encode_response(member).decode() == (
         '{"ID":"7","name":"a\\"\\n\u00e9","peerURLs":["http://a:1"],"isLearner":true}'
     )
-    assert answer_of(alarm) == b'{"memberID":"1","alarm":"NOSPACE"}'
+    assert encode_response(alarm) == b'{"memberID":"1","alarm":"NOSPACE"}'
 
 
 def test_what_a_transaction_did_is_told_even_if_that_is_nothing() -> None:
     """Clients look at which member is there."""
     done = pb.ResponseOp(response_range=pb.RangeResponse())
     answer = pb.TxnResponse(succeeded=True, responses=[done])
-    assert answer_of(answer) == b'{"succeeded":true,"responses":[{"response_range":{}}]}'
+    assert encode_response(answer) == b'{"succeeded":true,"responses":[{"response_range":{}}]}'
 
 
 # --------------------------------------------------------------------------- how it fails
@@ -309,7 +309,7 @@ def test_errors_have_a_status_and_say_it_twice(
     client: TestClient, service: Answering, code: int, status: int
 ) -> None:
     """APISIX reads ``error``, others ``message``."""
-    service.error = failed(Code(code), "why")
+    service.error = server_error(Code(code), "why")
     answer = post(client, "/v3/kv/put")
     assert answer.status_code == status
     assert answer.headers["content-type"] == "application/json"
@@ -451,7 +451,7 @@ def test_nobody_hears_that_nothing_was_done_where_an_answer_has_no_room() -> Non
         key = b64encode(b"large-%d" % size_bytes).decode()
         return question("/v3/kv/range", json.dumps({"key": key}))
 
-    with serving(kind=DoorServer, max_answers_bytes=1) as crowded, crowded.client() as greedy:
+    with serving(kind=DoorServer, max_responses_bytes=1) as crowded, crowded.client() as greedy:
         greedy.send(ask(32 << 20))
         greedy.sock.recv(1)  # so the rest is on its way
         refused = crowded.ask(ask(100_000))

@@ -132,7 +132,7 @@ def test_patroni_where_nodes_encrypt(tmp_path: Path) -> None:
     folder = made_in(tmp_path / "s", "node1")
     cluster = Cluster(tmp_path, 1, f"--secure={folder / 'node1'}")
     (node,) = cluster.nodes
-    node.trust = ssl.create_default_context(cafile=folder / "ca.crt")
+    node.tls_context = ssl.create_default_context(cafile=folder / "ca.crt")
     node.token = (folder / "admin.token").read_text().strip()
 
     def ask(path: str, fields: object, token: str = "") -> tuple[int, Fields]:

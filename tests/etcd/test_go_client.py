@@ -13,7 +13,7 @@ from anchor.client import Client, Key
 from tests.cluster.processes import running_cluster
 from tests.cluster.test_client import endpoints
 from tests.etcd.real import running_etcd
-from tests.golang import built
+from tests.golang import build_program
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -31,13 +31,13 @@ def killed(cluster: Cluster, *nodes: NodeProcess) -> Iterator[None]:
     yield
     for node in nodes:
         node.start()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
 
 
 @contextmanager
 def told(*story: str) -> Iterator[subprocess.Popen[str]]:
     """Run one, with its arguments; it has to end well, once its input has ended."""
-    command = [str(built(Path(__file__).parent / "go")), *story]
+    command = [str(build_program(Path(__file__).parent / "go")), *story]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
         try:

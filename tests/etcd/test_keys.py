@@ -11,9 +11,9 @@ from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.service import EtcdService
 from anchor.etcd.services import txn_response
-from anchor.etcd.services.range import answer_range
-from anchor.fsm import MOST_KEYS, encode_put
-from anchor.fsm.mvcc.recent_changes import MOST_CHANGES
+from anchor.etcd.services.range import build_range_response
+from anchor.fsm import MAX_SCANNED_KEYS, encode_put
+from anchor.fsm.mvcc.recent_changes import MAX_CHANGES
 from anchor.replica.errors import CommitUnknown
 from anchor.settings import MAX_KEY_BYTES
 from anchor.system import yielding
@@ -66,7 +66,7 @@ def test_keys_are_as_long_as_all_doors_take_them(service: EtcdService, node: Nod
     assert node.revision == revision
 
 
-@pytest.mark.parametrize("later_puts", [0, 1, MOST_CHANGES + 1])
+@pytest.mark.parametrize("later_puts", [0, 1, MAX_CHANGES + 1])
 def test_a_range_of_many_keys_is_of_one_moment(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch, later_puts: int
 ) -> None:
@@ -91,10 +91,10 @@ def test_a_range_of_many_keys_is_of_one_moment(
 
 def test_more_keys_than_one_command_deletes_are_deleted(service: EtcdService, node: Node) -> None:
     """In parts, of which the last revision is told."""
-    _put_many(node, MOST_KEYS + 5)
+    _put_many(node, MAX_SCANNED_KEYS + 5)
     asked = pb.DeleteRangeRequest(key=b"000001", range_end=b"\0", prev_kv=True)
     answer = service.delete_range(asked)
-    assert answer.deleted == len(answer.prev_kvs) == MOST_KEYS + 4
+    assert answer.deleted == len(answer.prev_kvs) == MAX_SCANNED_KEYS + 4
     assert answer.header.revision == node.revision
     assert [each.key for each in service.range(pb.RangeRequest(key=ALL, range_end=ALL)).kvs] == [
         b"000000"
@@ -131,14 +131,14 @@ def test_a_transaction_reads_one_moment_though_that_is_forgotten_meanwhile(
     _put_many(node, 2000)
 
     def read_and_let_others(*asked: Any) -> object:  # noqa: ANN401 - whatever it takes
-        monkeypatch.setattr(txn_response, "answer_range", answer_range)
-        answer = answer_range(*asked)
+        monkeypatch.setattr(txn_response, "build_range_response", build_range_response)
+        answer = build_range_response(*asked)
         for value in (b"later", b"latest"):
             service.put(pb.PutRequest(key=b"000000", value=value))
         service.compact(pb.CompactionRequest(revision=node.revision))
         return answer
 
-    monkeypatch.setattr(txn_response, "answer_range", read_and_let_others)
+    monkeypatch.setattr(txn_response, "build_range_response", read_and_let_others)
     request = pb.TxnRequest()
     for _ in range(2):
         request.success.add().request_range.CopyFrom(pb.RangeRequest(key=ALL, range_end=ALL))

@@ -12,17 +12,17 @@ import pytest
 
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import Member
+from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway import result_of
+from anchor.etcd.gateway import encode_stream_response
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.watch import fragments
 from anchor.etcd.watch.events import EventFormat
-from anchor.etcd.watch.service import Watching
+from anchor.etcd.watch.service import WatchService
 from anchor.fsm import KEY_PREFIX
 from anchor.fsm.mvcc import recent_changes
 from anchor.node.watch import fan_out, unsynced
-from anchor.node.watch.fan_out import Scope
+from anchor.node.watch.fan_out import WatchScope
 from tests.cluster.processes import running_cluster
 from tests.etcd.memory import MemoryNode
 from tests.etcd.raw import DATA, END_HEADERS, HEADERS, WATCH, Raw, frame
@@ -32,11 +32,11 @@ from tests.etcd.watching import events_of, watching
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from anchor.node.watch.fan_out import Format
+    from anchor.node.watch.fan_out import WatchFormat
     from anchor.replica.errors import NodeError
 
 MIB = 1 << 20
-EVERYTHING = Scope(KEY_PREFIX, is_prefix=True)
+EVERYTHING = WatchScope(KEY_PREFIX, is_prefix=True)
 
 
 class _Address(NamedTuple):
@@ -74,9 +74,9 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
 ) -> None:
     """Both are encoded in pieces, and again for each chunk if the cache drops them."""
     monkeypatch.setattr(fragments, "FRAGMENT_BYTES", 150_000)
-    monkeypatch.setattr(unsynced, "KEPT_BYTES", 1)
+    monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     node = MemoryNode()
-    call = Watching(Member(node, 1.0))
+    call = WatchService(ServiceContext(node, 1.0))
     asked = pb.WatchCreateRequest(
         key=b"a", range_end=b"b", prev_kv=True, watch_id=7, fragment=fragment
     )
@@ -87,12 +87,14 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
             lines.append(b"".join(response.chunks))
             assert len(lines[-1]) == response.length
         else:
-            lines.append(response if isinstance(response, bytes) else result_of(response))
+            lines.append(
+                response if isinstance(response, bytes) else encode_stream_response(response)
+            )
 
     requests = iter([pb.WatchRequest(create_request=asked)])
     json_watch = gevent.spawn(call.watch, requests, send, as_json=True)
     with watching(call) as client, gevent.Timeout(60):
-        client.ask(pb.WatchRequest(create_request=asked))
+        client.request_vote(pb.WatchRequest(create_request=asked))
         responses = [client.read()]
         for size in (10, 100_000):
             node.put_together(*((b"a%d" % each, bytes([each]) * size) for each in range(3)))
@@ -100,13 +102,13 @@ def test_json_events_equal_the_json_of_the_protobuf_events(
             while len(lines) < len(responses):
                 gevent.sleep(0.001)
     json_watch.kill()
-    assert lines == [result_of(each) for each in responses]
+    assert lines == [encode_stream_response(each) for each in responses]
 
 
 def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
     """No later event of that watch is sent, because the client would miss the compacted ones."""
     node = MemoryNode()
-    call = Watching(Member(node, 1.0))
+    call = WatchService(ServiceContext(node, 1.0))
     with watching(call, holds=1) as client:
         for key in (b"a", b"b"):
             client.create(key)
@@ -114,9 +116,9 @@ def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
         for key, size in ((b"b", 1), (b"b", 1), (b"a", 100_000), (b"c", 1), (b"c", 1)):
             node.put(key, bytes(size))
             gevent.sleep(0.001)
-        call.parts._kept.clear()
+        call.history._cache.clear()
         node.compact(node.revision)
-        node.machine.recent.forget(node.revision)
+        node.machine.recent.reset(node.revision)
         assert [client.read().watch_id for _ in range(2)] == [1, 1]
         cancelled = client.read()
         assert (cancelled.watch_id, cancelled.compact_revision) == (0, node.revision)
@@ -127,7 +129,7 @@ def test_queued_events_that_are_compacted_cancel_only_their_watch() -> None:
 def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
     """UNAVAILABLE makes the client resume, and then it learns the compacted revision."""
     node = MemoryNode()
-    call = Watching(Member(node, 1.0))
+    call = WatchService(ServiceContext(node, 1.0))
 
     def send(response: pb.WatchResponse | bytes | ChunkedMessage) -> None:
         if not isinstance(response, ChunkedMessage):
@@ -136,8 +138,8 @@ def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
         next(response.chunks)
         node.put(b"b")
         node.compact(node.put(b"b"))
-        node.machine.recent.forget(node.revision)
-        call.parts._kept.clear()
+        node.machine.recent.reset(node.revision)
+        call.history._cache.clear()
         next(response.chunks)
 
     requests = iter([pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"a"))])
@@ -153,15 +155,15 @@ class Recorder:
         self.revisions: list[int] = []
         self.behind_at = 0
 
-    def take(self, payload: bytes, revision: int) -> bool:
+    def deliver(self, payload: bytes, revision: int) -> bool:
         self.revisions.append(revision)
         return bool(payload)
 
     def fall_behind(self, revision: int) -> None:
         self.behind_at = revision
 
-    def end(self, why: NodeError) -> None:
-        raise why
+    def cancel(self, error: NodeError) -> None:
+        raise error
 
 
 @pytest.fixture
@@ -171,11 +173,11 @@ def one_step_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("one_step_at_a_time")
-@pytest.mark.parametrize("form", [EventFormat(previous=True), ChangeFormat(previous=True)])
-def test_timers_run_while_a_large_transaction_is_encoded(form: Format) -> None:
+@pytest.mark.parametrize("form", [EventFormat(prev_kv=True), ChangeFormat(previous=True)])
+def test_timers_run_while_a_large_transaction_is_encoded(form: WatchFormat) -> None:
     """The event loop polls between the steps, for the etcd and the native format."""
     node, follower = MemoryNode(), Recorder()
-    assert node.watches.follow(follower, EVERYTHING, form, node.revision)
+    assert node.watches.subscribe(follower, EVERYTHING, form, node.revision)
     node.put_together(*((b"%d" % each, bytes(70_000)) for each in range(20)))
     polls = 0
     while not follower.revisions:
@@ -190,13 +192,13 @@ def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
     node, followers, late = MemoryNode(), [Recorder() for _ in range(50)], Recorder()
     start = node.revision
     for follower in followers:
-        node.watches.follow(follower, EVERYTHING, EventFormat(), start)
+        node.watches.subscribe(follower, EVERYTHING, EventFormat(), start)
     for number in range(10):
         if number == 5:
-            assert node.watches.follow(late, EVERYTHING, EventFormat(), node.revision)
+            assert node.watches.subscribe(late, EVERYTHING, EventFormat(), node.revision)
         node.put(b"k")
-        node.watches.tell()
-    while node.watches.is_telling:
+        node.watches.dispatch()
+    while node.watches.is_delivering:
         gevent.sleep(0.001)
     assert all(each.revisions == [start + 1, start + 5, start + 10] for each in followers)
     assert late.revisions == [start + 10]
@@ -205,15 +207,15 @@ def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
 @pytest.mark.usefixtures("one_step_at_a_time")
 def test_a_backlog_of_deliveries_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Each follower then continues from the history, exactly where it is."""
-    monkeypatch.setattr(recent_changes, "MOST_BYTES", 50_000)
-    monkeypatch.setattr(recent_changes, "UNTOLD_BYTES", 50_000)
+    monkeypatch.setattr(recent_changes, "MAX_BYTES", 50_000)
+    monkeypatch.setattr(recent_changes, "MAX_UNDELIVERED_BYTES", 50_000)
     node, followers = MemoryNode(), [Recorder() for _ in range(50)]
     start = node.revision
     for follower in followers:
-        node.watches.follow(follower, EVERYTHING, EventFormat(), start)
+        node.watches.subscribe(follower, EVERYTHING, EventFormat(), start)
     for _ in range(10):
         node.put(b"k", bytes(10_000))
-        node.watches.tell()
-    assert not node.watches.is_telling
+        node.watches.dispatch()
+    assert not node.watches.is_delivering
     assert {each.behind_at for each in followers} == {start, start + 1}
     assert all(each.behind_at == max([start, *each.revisions]) for each in followers)

@@ -10,13 +10,13 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.api.kv.transaction_gets import result_of_get
+from anchor.api.kv.transaction_gets import get_result
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.gateway import answer_of, stream_of
+from anchor.etcd.gateway import encode_large_response, encode_response
 from anchor.etcd.responses import large, sorting
 from anchor.etcd.responses.chunked import ChunkedMessage
-from anchor.etcd.responses.large import LargeResponse, serialized
+from anchor.etcd.responses.large import LargeResponse, serialize
 from anchor.etcd.service import EtcdService
 from anchor.node.reads import context
 from anchor.node.reads.context import CACHE_BYTES, SCAN_SLOTS
@@ -82,7 +82,7 @@ _PUT = pb.PutRequest(key=b"a", value=b"first")
 
 
 def _chunked(result: Message | LargeResponse) -> ChunkedMessage:
-    message = serialized(result)
+    message = serialize(result)
     assert isinstance(message, ChunkedMessage)
     return message
 
@@ -177,9 +177,9 @@ def test_streamed_json_equals_the_json_of_the_whole_message(service: EtcdService
     service.put(pb.PutRequest(key=b"big", value=bytes(200_000)))
     result = service.streamed_txn(_mixed_transaction())
     assert isinstance(result, LargeResponse)
-    text = b"".join(stream_of(result))
+    text = b"".join(encode_large_response(result))
     result.context.pause()
-    assert text == answer_of(large.whole(pb.TxnResponse, result))
+    assert text == encode_response(large.materialize(pb.TxnResponse, result))
 
 
 def test_stalled_clients_do_not_starve_others_and_can_continue(service: EtcdService) -> None:
@@ -359,16 +359,16 @@ def test_a_suspended_get_survives_a_compaction_if_its_key_is_unchanged(
         each.context.reclaim()
     service.put(pb.PutRequest(key=b"b", value=b"n" * 100_000))
     _compact_all(service, node)
-    assert large.whole(pb.RangeResponse, same).kvs[0].value == b"a" * 100_000
+    assert large.materialize(pb.RangeResponse, same).kvs[0].value == b"a" * 100_000
     with pytest.raises(EtcdError):
-        large.whole(pb.RangeResponse, changed)
+        large.materialize(pb.RangeResponse, changed)
 
 
 def test_the_only_get_of_a_native_transaction_is_charged(service: EtcdService, node: Node) -> None:
     """No later operation reaches a checkpoint for it."""
     revision = service.put(pb.PutRequest(key=b"a", value=bytes(100_000))).header.revision
     with closing(context.ReadContext()) as reading:
-        result_of_get(node, b"a", revision, reading)
+        get_result(node, b"a", revision, reading)
         assert CACHE_BYTES.used >= 100_000
 
 

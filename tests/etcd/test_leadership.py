@@ -7,7 +7,7 @@ import pytest
 from gevent.event import Event
 
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.require_leader import check_leader, needing_leader
+from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.replica.errors import NoLeader, Stopping
 from tests.api.fakes import FakeStore
 
@@ -20,7 +20,7 @@ def test_a_call_fails_at_once_where_no_leader_is_known() -> None:
     with pytest.raises(EtcdError, match=r"^etcdserver: no leader$") as failure:
         check_leader(store)
     assert failure.value.code is Code.UNAVAILABLE
-    with pytest.raises(EtcdError, match="no leader"), needing_leader(store):
+    with pytest.raises(EtcdError, match="no leader"), require_leader(store):
         pytest.fail("it had begun")
 
 
@@ -30,13 +30,13 @@ def test_a_stream_ends_once_there_has_been_no_leader_for_too_long() -> None:
     began = Event()
 
     def stream() -> None:
-        with needing_leader(store):
+        with require_leader(store):
             began.set()
             Event().wait()
 
     greenlet = gevent.spawn(stream)
     began.wait(timeout=60)
-    store.watches.end(NoLeader("none is known"))
+    store.watches.cancel_all(NoLeader("none is known"))
     with pytest.raises(EtcdError, match="no leader"):
         greenlet.get(timeout=60)
 
@@ -44,10 +44,10 @@ def test_a_stream_ends_once_there_has_been_no_leader_for_too_long() -> None:
 def test_a_stream_that_is_over_is_left_alone() -> None:
     """So is one whose node ends for another reason, which the call says itself."""
     store = FakeStore()
-    with needing_leader(store):
-        store.watches.end(NoLeader("none is known"))
+    with require_leader(store):
+        store.watches.cancel_all(NoLeader("none is known"))
     gevent.sleep(0)
-    assert not store.watches.is_any_here
-    with needing_leader(store):
-        store.watches.end(Stopping("the node is stopping"))
+    assert not store.watches.has_subscribers
+    with require_leader(store):
+        store.watches.cancel_all(Stopping("the node is stopping"))
         gevent.sleep(0)

@@ -15,8 +15,8 @@ from anchor.api.sessions import Sessions
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.service import EtcdService
-from anchor.etcd.services.lease import ends_by, lease_of
-from anchor.fsm import Ending
+from anchor.etcd.services.lease import lease_expiry, lease_id
+from anchor.fsm import Expiry
 from anchor.replica.errors import CommitUnknown
 from tests.api.fakes import FakeStore
 
@@ -27,15 +27,15 @@ if TYPE_CHECKING:
 @pytest.mark.parametrize("lease", [1, 0x694D8257F6E1B80A, 2**63 - 1, -1, -(2**63)])
 def test_a_key_tells_the_lease_that_it_was_written_with(lease: int) -> None:
     """Whatever int64 a client has chosen."""
-    ends = ends_by(lease)
+    ends = lease_expiry(lease)
     assert ends is not None
-    assert lease_of(Ending(session=ends.session)) == lease
+    assert lease_id(Expiry(session=ends.session)) == lease
 
 
 def test_a_key_without_a_lease_has_0() -> None:
     """Also one that ends by itself, which etcd does not know."""
-    assert ends_by(0) is None
-    assert [lease_of(each) for each in (None, Ending(1000, 1, 1001))] == [0, 0]
+    assert lease_expiry(0) is None
+    assert [lease_id(each) for each in (None, Expiry(1000, 1, 1001))] == [0, 0]
 
 
 @pytest.fixture

@@ -78,7 +78,7 @@ def both(
     folder = made_in(directory / "s", "node1")
     cluster = Cluster(directory, 1, f"--secure={folder / 'node1'}")
     (node,) = cluster.nodes
-    node.trust = ssl.create_default_context(cafile=folder / "ca.crt")
+    node.tls_context = ssl.create_default_context(cafile=folder / "ca.crt")
     node.token = (folder / "admin.token").read_text().strip()
     with running_etcd(directory / "etcd") as etcd:
 

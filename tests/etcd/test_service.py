@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.methods import CALLS
+from anchor.etcd.methods import METHODS
 from anchor.etcd.service import EtcdService
 
 if TYPE_CHECKING:
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 def test_there_is_a_method_for_every_call(node: Node) -> None:
     """Some may refuse, but none is missing."""
     service: Service = EtcdService(node)
-    assert all(callable(getattr(service, call.name)) for call in CALLS.values())
+    assert all(callable(getattr(service, call.name)) for call in METHODS.values())
 
 
 def test_the_definition_has_the_same_calls() -> None:
@@ -27,5 +27,6 @@ def test_the_definition_has_the_same_calls() -> None:
         for call in service.methods
     }
     assert defined == {
-        path: (call.request.DESCRIPTOR.name, call.streams) for path, call in CALLS.items()
+        path: (call.request_type.DESCRIPTOR.name, call.is_streaming)
+        for path, call in METHODS.items()
     }

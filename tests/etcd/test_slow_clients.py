@@ -12,8 +12,8 @@ import pytest
 from gevent import socket
 from hpack import Decoder, Encoder
 
-from anchor.etcd.errors import Code, failed
-from anchor.etcd.grpc import Door, flow_control, write_gate, writer
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.grpc import GrpcServer, flow_control, write_gate, writer
 from anchor.etcd.responses.chunked import ChunkedMessage
 from tests.etcd.raw import (
     DATA,
@@ -60,7 +60,7 @@ class Service:
             self.pulled += 1
             yield CHUNK
             if kind == b"fails":
-                raise failed(Code.OUT_OF_RANGE, "compacted")
+                raise server_error(Code.OUT_OF_RANGE, "compacted")
             if kind == b"short":
                 return
 
@@ -97,7 +97,7 @@ class Server:
     def __init__(self) -> None:
         self.service = Service()
         service: Any = self.service
-        self.door = Door(service, Mock())
+        self.door = GrpcServer(service, Mock())
 
     @contextmanager
     def client(self, window: int) -> Iterator[Client]:
@@ -108,7 +108,7 @@ class Server:
         with ours:
             with theirs:
                 client = Client(theirs, window)
-                life = gevent.spawn(self.door.converse, line, ours.recv(1000))
+                life = gevent.spawn(self.door.serve_connection, line, ours.recv(1000))
                 yield client
             life.get()
 

@@ -11,19 +11,19 @@ from gevent.queue import Queue
 from google.protobuf.json_format import MessageToJson
 
 from anchor.api.app import etcd_service
-from anchor.api.auth.authorizer import admit_to_call
+from anchor.api.auth.authorizer import authorize_grpc_call
 from anchor.api.limits import Limits
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import Member
+from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code, EtcdError
 from anchor.etcd.gateway import PATHS
-from anchor.etcd.methods import AUTH_CALLS, CALLS
-from anchor.etcd.watch.service import Watching
+from anchor.etcd.methods import AUTH_METHODS, METHODS
+from anchor.etcd.watch.service import WatchService
 from anchor.fsm import encode_put
 from anchor.replica.errors import NoLeader
-from anchor.security.access_policy import CALL_NEEDS, NOBODY, current
-from anchor.security.passwords import fits, kept_of
-from anchor.security.permissions import Rights
+from anchor.security.access_policy import CALL_REQUIREMENTS, NO_CALLER, current_caller
+from anchor.security.passwords import hash_password, verify_password
+from anchor.security.permissions import Permissions
 from anchor.security.users import USER
 from anchor.system.context_spawn import spawn_on_behalf
 from tests.api.callers import Door
@@ -35,8 +35,8 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from anchor.api.net.grpc_socket import GrpcLine
-    from anchor.security.access_policy import Need
+    from anchor.api.net.grpc_socket import GrpcSocket
+    from anchor.security.access_policy import Requirement
 
 READ, WRITE, BOTH = pb.Permission.READ, pb.Permission.WRITE, pb.Permission.READWRITE
 SECRET = "secret"  # noqa: S105 - of nobody
@@ -51,7 +51,7 @@ class Etcd:
 
     def ask(self, user: str, name: str, request: object) -> object:
         """Ask as whoever has this token."""
-        self.door.judge.admit(user.encode(), "")
+        self.door.judge.authorize(user.encode(), "")
         return getattr(self.service, name)(request)
 
     def administer(self, name: str, request: object) -> object:
@@ -69,7 +69,7 @@ class Etcd:
 def etcd() -> Iterator[Etcd]:
     """Give one that knows some users."""
     yield Etcd()
-    current.set(NOBODY)
+    current_caller.set(NO_CALLER)
 
 
 def test_who_knows_a_password_may_do_what_its_roles_may(etcd: Etcd) -> None:
@@ -95,7 +95,7 @@ def test_who_knows_a_password_may_do_what_its_roles_may(etcd: Etcd) -> None:
     assert b"secret" not in b"".join(etcd.door.store.content().values())
     changed = pb.AuthUserChangePasswordRequest(name="ann", password=SECRET[::-1])
     etcd.administer("user_change_password", changed)
-    assert etcd.door.judge.gate.caller(token.encode()).rights is None
+    assert etcd.door.judge.access.caller(token.encode()).permissions is None
 
 
 def test_who_is_removed_keeps_no_lease_any_more(etcd: Etcd) -> None:
@@ -143,7 +143,7 @@ TELLING = {
 def test_who_may_write_and_not_read_is_not_told_what_was_there(etcd: Etcd, what: str) -> None:
     """It is refused before anything is written."""
     request = TELLING[what]
-    kind = {call.request: call.name for call in CALLS.values()}[type(request)]
+    kind = {call.request_type: call.name for call in METHODS.values()}[type(request)]
     before = etcd.door.store.content()
     with pytest.raises(EtcdError) as refused:
         etcd.ask("sender", kind, request)
@@ -207,11 +207,11 @@ def test_permissions_are_told_as_they_were_granted(etcd: Etcd) -> None:
 
 def test_a_password_is_kept_so_that_it_cannot_be_read() -> None:
     """Each time otherwise."""
-    kept = kept_of("secret")
-    assert fits("secret", kept)
-    assert kept != kept_of("secret")
-    assert not fits("secre", kept)
-    assert not fits("", "")
+    kept = hash_password("secret")
+    assert verify_password("secret", kept)
+    assert kept != hash_password("secret")
+    assert not verify_password("secre", kept)
+    assert not verify_password("", "")
 
 
 READERS = {"reader", "writer", "admin"}
@@ -236,31 +236,31 @@ CALLERS: dict[str, tuple[object, set[str]]] = {
     "alarm": (pb.AlarmRequest(), {"monitor", "admin"}),
     "authenticate": (pb.AuthenticateRequest(), EVERYBODY),
     "auth_status": (pb.AuthStatusRequest(), EVERYBODY),
-    **{call.name: (call.request(), {"admin"}) for call in AUTH_CALLS.values()},
+    **{call.name: (call.request_type(), {"admin"}) for call in AUTH_METHODS.values()},
 }
 
 
-LINE = cast("GrpcLine", SimpleNamespace(user="", host="127.0.0.1"))
+LINE = cast("GrpcSocket", SimpleNamespace(user="", host="127.0.0.1"))
 
 
 def test_each_call_says_what_it_needs(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
     """One that does not is refused, to the administrator too, by both doors."""
-    calls = {call.name: call for call in (*CALLS.values(), *AUTH_CALLS.values())}
-    assert calls.keys() == CALL_NEEDS.keys() == CALLERS.keys()
-    monkeypatch.delitem(cast("dict[str, Need]", CALL_NEEDS), "status")
+    calls = {call.name: call for call in (*METHODS.values(), *AUTH_METHODS.values())}
+    assert calls.keys() == CALL_REQUIREMENTS.keys() == CALLERS.keys()
+    monkeypatch.delitem(cast("dict[str, Requirement]", CALL_REQUIREMENTS), "status")
     with pytest.raises(EtcdError) as refused:
-        admit_to_call(etcd.door.judge, b"admin", LINE, "status")
+        authorize_grpc_call(etcd.door.judge, b"admin", LINE, "status")
     assert refused.value.code is Code.PERMISSION_DENIED
     assert etcd.door.ask("admin", "POST", "/v3/maintenance/status").status_code == 403
 
 
 def test_each_caller_may_do_the_calls_that_it_may_and_no_others(etcd: Etcd) -> None:
     """Each call with each kind of caller, as the door asks."""
-    streams = {call.name for call in CALLS.values() if call.streams}
+    streams = {call.name for call in METHODS.values() if call.is_streaming}
     for name, (request, allowed) in CALLERS.items():
         for user in sorted(EVERYBODY):
             try:
-                admit_to_call(etcd.door.judge, user.encode(), LINE, name)
+                authorize_grpc_call(etcd.door.judge, user.encode(), LINE, name)
                 if name not in streams:
                     getattr(etcd.service, name)(request)
                 code = None
@@ -277,7 +277,7 @@ def test_each_caller_may_do_the_calls_that_it_may_and_no_others(etcd: Etcd) -> N
 def test_who_brings_no_token_is_told_so_as_by_etcd(etcd: Etcd) -> None:
     """Its clients ask a hundred times with a token that is wrong, and once without."""
     with pytest.raises(EtcdError, match="user name is empty") as refused:
-        admit_to_call(etcd.door.judge, None, LINE, "range")
+        authorize_grpc_call(etcd.door.judge, None, LINE, "range")
     assert refused.value.code is Code.INVALID_ARGUMENT
 
 
@@ -291,7 +291,7 @@ REFUSALS = {
 @pytest.mark.parametrize("path", PATHS)
 def test_each_call_in_json_refuses_the_same_callers_in_etcds_words(etcd: Etcd, path: str) -> None:
     """At each path that it has."""
-    name, streams = PATHS[path].name, PATHS[path].streams
+    name, streams = PATHS[path].name, PATHS[path].is_streaming
     request, allowed = CALLERS[name]
     if "unknown" in allowed:
         return
@@ -318,7 +318,7 @@ def test_who_asks_while_nobody_can_tell_who_it_is_tries_elsewhere(etcd: Etcd) ->
 
 def test_who_is_not_known_hears_nothing_of_the_cluster_from_etcds_calls(etcd: Etcd) -> None:
     """Those that everybody may do have a header that says nothing then."""
-    etcd.door.judge.forget()
+    etcd.door.judge.clear_caller()
     told = etcd.service.auth_status(pb.AuthStatusRequest())
     assert told == pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
     known = etcd.ask("reader", "auth_status", pb.AuthStatusRequest())
@@ -353,8 +353,8 @@ def test_etcdctl_administers_users() -> None:
 
 def test_a_watch_is_told_only_what_its_user_may_read(etcd: Etcd) -> None:
     """One that may not be is cancelled, others on its stream go on; so it is when a right ends."""
-    etcd.door.judge.admit(b"reader", "")
-    watch = Watching(Member(etcd.door.judged, 1.0))
+    etcd.door.judge.authorize(b"reader", "")
+    watch = WatchService(ServiceContext(etcd.door.judged, 1.0))
     requests: Queue[pb.WatchRequest] = Queue()
     told: Queue[Any] = Queue()
     stream = spawn_on_behalf(watch.watch, iter(requests.get, None), told.put)
@@ -367,7 +367,7 @@ def test_a_watch_is_told_only_what_its_user_may_read(etcd: Etcd) -> None:
         assert all("PermissionDenied" in answer.cancel_reason for answer in answers[:2])
         etcd.door.store.write(encode_put(b"app/k", b"seen"), b"app/k", 1)
         assert pb.WatchResponse.FromString(told.get(timeout=60)).events[0].kv.value == b"seen"
-        etcd.door.grant("reader", Rights())
+        etcd.door.grant("reader", Permissions())
         etcd.door.store.write(encode_put(b"app/k", b"not seen"), b"app/k", 1)
         ended = told.get(timeout=60)
         assert (ended.canceled, [*ended.events]) == (True, [])

@@ -8,17 +8,17 @@ import gevent
 import pytest
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import Member
+from anchor.etcd.context import ServiceContext
 from anchor.etcd.errors import Code
 from anchor.etcd.watch import fragments
 from anchor.etcd.watch import service as under_test
-from anchor.etcd.watch.service import Watching
+from anchor.etcd.watch.service import WatchService
 from anchor.fsm import (
+    BumpRevision,
     Compact,
-    Ends,
-    Leap,
+    Lifetime,
     encode_command,
-    encode_ends,
+    encode_lifetime,
     encode_put,
 )
 from anchor.node.watch import fan_out
@@ -37,13 +37,13 @@ def node() -> MemoryNode:
 
 
 @pytest.fixture
-def call(node: MemoryNode) -> Watching:
+def call(node: MemoryNode) -> WatchService:
     """Return the call on it."""
-    return Watching(Member(node, 1.0))
+    return WatchService(ServiceContext(node, 1.0))
 
 
 def test_a_watch_is_told_what_happens_after_it_was_created(
-    node: MemoryNode, call: Watching
+    node: MemoryNode, call: WatchService
 ) -> None:
     """After the revision in the header of the answer that says so, and in order."""
     with watching(call) as client:
@@ -63,7 +63,7 @@ def test_a_watch_is_told_what_happens_after_it_was_created(
         assert event == pb.Event(type=pb.Event.DELETE, kv={"key": b"a", "mod_revision": first + 2})
 
 
-def test_a_watch_begins_with_the_revision_it_asks_for(node: MemoryNode, call: Watching) -> None:
+def test_a_watch_begins_with_the_revision_it_asks_for(node: MemoryNode, call: WatchService) -> None:
     """That one is among them, whether it is long past or yet to come."""
     revisions = [node.put(b"a", b"%d" % each) for each in range(5)]
     with watching(call) as client:
@@ -103,7 +103,7 @@ def test_a_watch_begins_with_the_revision_it_asks_for(node: MemoryNode, call: Wa
     ],
 )
 def test_a_watch_has_the_keys_of_its_range(
-    node: MemoryNode, call: Watching, key: bytes, range_end: bytes, expected: list[bytes]
+    node: MemoryNode, call: WatchService, key: bytes, range_end: bytes, expected: list[bytes]
 ) -> None:
     """Those that change now, and those of the past alike."""
     start = node.revision + 1
@@ -119,7 +119,7 @@ def test_a_watch_has_the_keys_of_its_range(
 
 
 def test_a_new_watch_begins_behind_what_was_answered_before(
-    node: MemoryNode, call: Watching
+    node: MemoryNode, call: WatchService
 ) -> None:
     """Though by another node: this one asks the leader how far it is, if there is one."""
     with watching(call) as client:
@@ -135,7 +135,7 @@ def test_a_new_watch_begins_behind_what_was_answered_before(
         assert not node.asked
 
 
-def test_filters_leave_out_puts_or_deletes(node: MemoryNode, call: Watching) -> None:
+def test_filters_leave_out_puts_or_deletes(node: MemoryNode, call: WatchService) -> None:
     """Where nothing is left there is no answer."""
     with watching(call) as client:
         for filters in ([0], [1], [0, 1]):
@@ -151,7 +151,7 @@ def test_filters_leave_out_puts_or_deletes(node: MemoryNode, call: Watching) -> 
 
 
 def test_a_change_comes_with_what_it_replaced_if_that_is_asked_for(
-    node: MemoryNode, call: Watching
+    node: MemoryNode, call: WatchService
 ) -> None:
     """Only a creation replaced nothing. The rest of a key's numbers is there too."""
     first = node.put(b"a", b"1")
@@ -175,12 +175,12 @@ def test_a_change_comes_with_what_it_replaced_if_that_is_asked_for(
         assert (again.kv.version, again.kv.create_revision) == (1, first + 3)
 
 
-def test_a_key_that_ends_by_itself_is_deleted(node: MemoryNode, call: Watching) -> None:
+def test_a_key_that_ends_by_itself_is_deleted(node: MemoryNode, call: WatchService) -> None:
     """Which is the same to these clients, whoever did it."""
     with watching(call) as client:
         client.create(b"a", prev_kv=True)
         client.created()
-        node.write(encode_put(b"a", b"v") + encode_ends(Ends(ttl_ms=1000)), b"a", 1)
+        node.write(encode_put(b"a", b"v") + encode_lifetime(Lifetime(ttl_ms=1000)), b"a", 1)
         (put,) = client.read().events
         node.clock_ms += 2000
         node.put(b"b")
@@ -189,10 +189,10 @@ def test_a_key_that_ends_by_itself_is_deleted(node: MemoryNode, call: Watching) 
 
 
 def test_a_revision_is_never_split(
-    node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Not even where each answer has little of the history."""
-    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", 1)
+    monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
     start = node.revision + 1
     keys = [b"a%d" % each for each in range(50)]
     for _ in range(3):
@@ -207,11 +207,11 @@ def test_a_revision_is_never_split(
 
 
 def test_large_answers_come_in_parts_if_the_client_puts_them_together(
-    node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """All but the last of them say that there is more."""
     monkeypatch.setattr(fragments, "FRAGMENT_BYTES", 250)
-    monkeypatch.setattr(fragments, "ANSWER_BYTES", 100)
+    monkeypatch.setattr(fragments, "RESPONSE_BYTES", 100)
     with watching(call) as client:
         client.create(b"a", b"b", fragment=True)
         client.create(b"a", b"b")
@@ -229,7 +229,7 @@ def test_large_answers_come_in_parts_if_the_client_puts_them_together(
         assert {each.header.revision for each in answers} == {node.revision}
 
 
-def test_many_changes_come_in_several_small_answers(node: MemoryNode, call: Watching) -> None:
+def test_many_changes_come_in_several_small_answers(node: MemoryNode, call: WatchService) -> None:
     """Of whole revisions: one slow client holds little here."""
     start = node.revision + 1
     for _ in range(60):
@@ -243,11 +243,11 @@ def test_many_changes_come_in_several_small_answers(node: MemoryNode, call: Watc
         assert len(answers) > 2
         for answer in answers:
             assert len(answer.events) % 2 == 0
-            assert answer.ByteSize() <= fragments.ANSWER_BYTES + 100
+            assert answer.ByteSize() <= fragments.RESPONSE_BYTES + 100
             assert answer.header.revision == answer.events[-1].kv.mod_revision
 
 
-def test_watches_have_numbers(node: MemoryNode, call: Watching) -> None:
+def test_watches_have_numbers(node: MemoryNode, call: WatchService) -> None:
     """Those that the client chose, or the next ones that are free."""
     with watching(call) as client:
         for wanted, given in ((0, 0), (2, 2), (-5, -5), (0, 1), (0, 3)):
@@ -277,7 +277,7 @@ def test_watches_have_numbers(node: MemoryNode, call: Watching) -> None:
     ],
 )
 def test_a_watch_that_cannot_be_is_refused_in_one_answer(
-    node: MemoryNode, call: Watching, asked: dict[str, object], why: str
+    node: MemoryNode, call: WatchService, asked: dict[str, object], why: str
 ) -> None:
     """The others on its stream go on."""
     with watching(call) as client:
@@ -292,7 +292,7 @@ def test_a_watch_that_cannot_be_is_refused_in_one_answer(
 
 
 def test_after_a_cancelled_watch_says_so_it_is_told_nothing(
-    node: MemoryNode, call: Watching
+    node: MemoryNode, call: WatchService
 ) -> None:
     """One that there is not gets no answer, nor does a request for nothing."""
     with watching(call) as client:
@@ -311,7 +311,7 @@ def test_after_a_cancelled_watch_says_so_it_is_told_nothing(
         assert client.read().watch_id == -1
 
 
-def test_what_is_forgotten_cannot_be_watched(node: MemoryNode, call: Watching) -> None:
+def test_what_is_forgotten_cannot_be_watched(node: MemoryNode, call: WatchService) -> None:
     """The watch is created, then cancelled with the oldest revision there is."""
     revisions = [node.put(b"a") for _ in range(5)]
     node.compact(revisions[3])
@@ -327,13 +327,15 @@ def test_what_is_forgotten_cannot_be_watched(node: MemoryNode, call: Watching) -
         assert client.read_events(1)[0][0] == revisions[4]
 
 
-def test_the_oldest_revision_is_told_to_who_begins_there(node: MemoryNode, call: Watching) -> None:
+def test_the_oldest_revision_is_told_to_who_begins_there(
+    node: MemoryNode, call: WatchService
+) -> None:
     """A deletion too; and if it had to make room, the next one is where to begin."""
     node.put(b"a")
     deleted = node.delete(b"a")
     node.compact(deleted)
     node.put(b"a")
-    node.machine.recent.forget(node.revision)  # as after a restart
+    node.machine.recent.reset(node.revision)  # as after a restart
     with watching(call) as client:
         client.create(b"a", start_revision=deleted)
         client.created()
@@ -351,10 +353,10 @@ def test_the_oldest_revision_is_told_to_who_begins_there(node: MemoryNode, call:
 
 
 def test_who_lists_keys_may_watch_from_that_revision_on_after_a_restore(
-    node: MemoryNode, call: Watching
+    node: MemoryNode, call: WatchService
 ) -> None:
     """Patroni does. Nothing has changed then, and there is no need to write something first."""
-    node.machine.apply([entry_of(node.applied_index + 1, Leap(5000), term=node.term)])
+    node.machine.apply([entry_of(node.applied_index + 1, BumpRevision(5000), term=node.term)])
     node.machine.load(node.records)
     with watching(call) as client:
         client.create(b"a", start_revision=node.revision)
@@ -366,7 +368,7 @@ def test_who_lists_keys_may_watch_from_that_revision_on_after_a_restore(
         assert client.read().compact_revision == revision - 1 == 5000
 
 
-def test_all_that_ever_happened_begins_with_revision_1(call: Watching) -> None:
+def test_all_that_ever_happened_begins_with_revision_1(call: WatchService) -> None:
     """Which is that of an empty store."""
     with watching(call) as client:
         client.create(ALL, ALL, start_revision=1)
@@ -375,7 +377,7 @@ def test_all_that_ever_happened_begins_with_revision_1(call: Watching) -> None:
 
 
 def test_progress_is_told_once_all_watches_of_the_stream_keep_up(
-    node: MemoryNode, call: Watching
+    node: MemoryNode, call: WatchService
 ) -> None:
     """Else there is no answer; so it is without any, or while one waits for what is to come."""
     with watching(call) as client:
@@ -403,7 +405,7 @@ def test_a_quiet_watch_is_told_that_it_missed_nothing_if_it_asks_for_that(
 ) -> None:
     """Now and then, by its number."""
     monkeypatch.setattr(fan_out, "PROGRESS_SECONDS", 0.0)
-    with watching(Watching(Member(node, 1.0), progress_seconds=1e-9)) as client:
+    with watching(WatchService(ServiceContext(node, 1.0), progress_seconds=1e-9)) as client:
         client.create(b"a")
         client.create(b"a", progress_notify=True)
         assert [client.created(), client.created()] == [0, 1]
@@ -414,7 +416,7 @@ def test_a_quiet_watch_is_told_that_it_missed_nothing_if_it_asks_for_that(
         assert not progress.events
 
 
-def test_a_stream_goes_on_after_the_last_request(node: MemoryNode, call: Watching) -> None:
+def test_a_stream_goes_on_after_the_last_request(node: MemoryNode, call: WatchService) -> None:
     """Clients that only listen have said all they have to."""
     with watching(call) as client:
         client.create(b"a")
@@ -425,7 +427,7 @@ def test_a_stream_goes_on_after_the_last_request(node: MemoryNode, call: Watchin
         assert client.read_events(1)[0][0] == revision
 
 
-def test_a_client_that_does_not_read_holds_up_nobody(node: MemoryNode, call: Watching) -> None:
+def test_a_client_that_does_not_read_holds_up_nobody(node: MemoryNode, call: WatchService) -> None:
     """Little waits for it, and it is told all the same once it reads."""
     value = b"v" * 10_000
     with watching(call, holds=1) as slow, watching(call) as quick:
@@ -444,9 +446,9 @@ def test_a_client_that_does_not_read_holds_up_nobody(node: MemoryNode, call: Wat
         assert node.watches.count == 2
 
 
-def test_what_waits_for_a_client_takes_little_memory(node: MemoryNode, call: Watching) -> None:
+def test_what_waits_for_a_client_takes_little_memory(node: MemoryNode, call: WatchService) -> None:
     """However many watches it has, and whatever happens to them."""
-    node.machine.recent._most_changes = 4
+    node.machine.recent._max_changes = 4
     with watching(call, holds=1) as client:
         for number in range(100):
             client.create(b"a%d" % number, b"b")
@@ -464,10 +466,10 @@ def test_what_waits_for_a_client_takes_little_memory(node: MemoryNode, call: Wat
 
 
 def test_a_client_that_falls_behind_the_history_is_told_so(
-    node: MemoryNode, call: Watching
+    node: MemoryNode, call: WatchService
 ) -> None:
     """Its watch ends with the oldest revision there is; others on its stream go on."""
-    node.machine.recent._most_changes = 4
+    node.machine.recent._max_changes = 4
     with watching(call, holds=1) as slow:
         for key in (b"a", b"b"):
             slow.create(key)
@@ -475,7 +477,7 @@ def test_a_client_that_falls_behind_the_history_is_told_so(
         for _ in range(50):
             node.put(b"a", b"v" * 10_000)
             gevent.sleep(0)
-        call.parts._kept.clear()
+        call.history._cache.clear()
         node.compact(node.revision)
         answer = slow.read()
         while answer.events:
@@ -487,10 +489,10 @@ def test_a_client_that_falls_behind_the_history_is_told_so(
 
 
 def test_one_that_catches_up_holds_up_no_other_on_its_stream(
-    node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """They are told of changes between the parts of the past."""
-    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", 1)
+    monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
     start = node.revision + 1
     for _ in range(200):
         node.put(b"past")
@@ -509,7 +511,7 @@ def test_one_that_catches_up_holds_up_no_other_on_its_stream(
 
 @pytest.mark.parametrize("is_quiet", [False, True])
 def test_a_node_that_stops_ends_the_stream_so_that_clients_go_on_elsewhere(
-    node: MemoryNode, call: Watching, *, is_quiet: bool
+    node: MemoryNode, call: WatchService, *, is_quiet: bool
 ) -> None:
     """With UNAVAILABLE: after any other end they would give up."""
     with watching(call) as client:
@@ -520,19 +522,19 @@ def test_a_node_that_stops_ends_the_stream_so_that_clients_go_on_elsewhere(
         else:
             client.create(b"b", start_revision=node.revision + 9)
             client.created()
-        error = ended_by(client, lambda: node.watches.end(Stopping("it stops")))
+        error = ended_by(client, lambda: node.watches.cancel_all(Stopping("it stops")))
         assert (error.code, error.text) == (Code.UNAVAILABLE, "etcdserver: server stopped")
 
 
 def test_a_watch_waits_for_a_leader_and_misses_nothing(
-    node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever does not want to wait says so with ``hasleader``."""
-    monkeypatch.setattr(under_test, "LEADERLESS_SECONDS", 0.001)
+    monkeypatch.setattr(under_test, "LEADERLESS_RETRY_SECONDS", 0.001)
     with watching(call) as client:
         client.create(b"a")
         client.created()
-        node.watches.end(NoLeader("none is known"))
+        node.watches.cancel_all(NoLeader("none is known"))
         start = node.revision + 1
         client.create(b"a", start_revision=start)
         assert client.created() == 1
@@ -544,15 +546,15 @@ def test_a_watch_waits_for_a_leader_and_misses_nothing(
 
 
 def test_without_a_leader_who_has_read_all_holds_up_nobody_else(
-    node: MemoryNode, call: Watching, monkeypatch: pytest.MonkeyPatch
+    node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The past can be read all the same, by all watches of a stream."""
-    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", 1)
-    monkeypatch.setattr(under_test, "LEADERLESS_SECONDS", 1000.0)
+    monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
+    monkeypatch.setattr(under_test, "LEADERLESS_RETRY_SECONDS", 1000.0)
     start = node.revision + 1
     for _ in range(20):
         node.put(b"past")
-    node.watches.end(NoLeader("none is known"))
+    node.watches.cancel_all(NoLeader("none is known"))
     with watching(call) as client:
         for _ in range(2):
             client.create(b"quiet")

@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Protocol
 import grpc
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import Member
+from anchor.etcd.context import ServiceContext
 from anchor.etcd.service import EtcdService
-from anchor.etcd.watch.service import Watching
+from anchor.etcd.watch.service import WatchService
 from tests.etcd.nodes import running_node
 from tests.etcd.real import running_etcd
 from tests.etcd.watching import Requests, watching
@@ -55,7 +55,7 @@ class EtcdClient(Requests):
         except grpc.RpcError:
             pass  # it is closed
 
-    def ask(self, request: pb.WatchRequest) -> None:
+    def request_vote(self, request: pb.WatchRequest) -> None:
         self._asked.put(request)
 
     def read(self) -> pb.WatchResponse:
@@ -166,7 +166,7 @@ def test_watches_are_told_what_etcd_tells(tmp_path: Path) -> None:
             client.close()
     with running_node(tmp_path / "node") as node:
         service = EtcdService(node)
-        with watching(Watching(Member(node, 5.0))) as stream:
+        with watching(WatchService(ServiceContext(node, 5.0))) as stream:
             ours = Told(stream, lambda request: _ask(service, request))
             _watch(ours)
     for number, (expected, found) in enumerate(zip(theirs.steps, ours.steps, strict=True)):

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.etcd.context import Member
+from anchor.etcd.context import ServiceContext
 from anchor.etcd.watch import fragments
 from anchor.etcd.watch import service as under_test
-from anchor.etcd.watch.service import Watching
+from anchor.etcd.watch.service import WatchService
 from anchor.node.watch import fan_out, unsynced
 from tests.etcd.memory import MemoryNode
 from tests.etcd.watching import WatchClient, events_of, watching
@@ -109,13 +109,13 @@ def test_each_watch_is_told_exactly_what_it_should_be(
 ) -> None:
     """Whatever is created, cancelled, forgotten and read slowly meanwhile."""
     chance = random.Random(seed)
-    monkeypatch.setattr(under_test, "UNSENT_BYTES", chance.choice([1, 200, 64 << 10]))
-    monkeypatch.setattr(fan_out, "CAUGHT_UP_BYTES", chance.choice([1, 64 << 10]))
-    monkeypatch.setattr(fragments, "ANSWER_BYTES", chance.choice([1, 32 << 10]))
-    monkeypatch.setattr(unsynced, "KEPT_BYTES", chance.choice([1, 16 << 20]))
+    monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", chance.choice([1, 200, 64 << 10]))
+    monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", chance.choice([1, 64 << 10]))
+    monkeypatch.setattr(fragments, "RESPONSE_BYTES", chance.choice([1, 32 << 10]))
+    monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", chance.choice([1, 16 << 20]))
     node = MemoryNode()
-    node.machine.recent._most_changes = chance.choice([3, 8192])
-    call = Watching(Member(node, 1.0))
+    node.machine.recent._max_changes = chance.choice([3, 8192])
+    call = WatchService(ServiceContext(node, 1.0))
     with watching(call, holds=1) as one, watching(call, holds=3) as other, watching(call) as third:
         followers = [Follower(client, node) for client in (one, other, third)]
         for _ in range(400):

@@ -57,7 +57,7 @@ def test_a_watch_goes_on_through_two_dead_leaders(tmp_path: Path) -> None:
             for _ in range(10):
                 eventually("writes go on", partial(put, survivor))
             leader.start()
-            cluster.wait_until_whole()
+            cluster.wait_until_healthy()
         eventually("all is told", lambda: told(log)[-1:] == written[-1:])
         found = told(log)
         assert found == sorted(set(found))

@@ -17,7 +17,7 @@ from anchor.etcd.responses.chunked import ChunkedMessage
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.etcd.watch.service import Watching
+    from anchor.etcd.watch.service import WatchService
 
 PATIENCE_SECONDS = 60  # only who hangs takes so long, however busy the machine is
 
@@ -25,27 +25,27 @@ PATIENCE_SECONDS = 60  # only who hangs takes so long, however busy the machine 
 class Requests:
     """What a client says on a stream."""
 
-    def ask(self, request: pb.WatchRequest) -> None:
+    def request_vote(self, request: pb.WatchRequest) -> None:
         raise NotImplementedError
 
     def create(self, key: bytes, range_end: bytes = b"", **asked: object) -> None:
         request = pb.WatchCreateRequest(key=key, range_end=range_end, **asked)  # type: ignore[arg-type]
-        self.ask(pb.WatchRequest(create_request=request))
+        self.request_vote(pb.WatchRequest(create_request=request))
 
     def cancel(self, number: int) -> None:
-        self.ask(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=number)))
+        self.request_vote(pb.WatchRequest(cancel_request=pb.WatchCancelRequest(watch_id=number)))
 
     def ask_progress(self) -> None:
-        self.ask(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
+        self.request_vote(pb.WatchRequest(progress_request=pb.WatchProgressRequest()))
 
     def ask_nothing(self) -> None:
-        self.ask(pb.WatchRequest())
+        self.request_vote(pb.WatchRequest())
 
 
 class WatchClient(Requests):
     """One stream. ``holds`` is how many answers it takes before somebody reads them."""
 
-    def __init__(self, call: Watching, holds: int = 1000) -> None:
+    def __init__(self, call: WatchService, holds: int = 1000) -> None:
         self._asked: Queue[pb.WatchRequest | None] = Queue()
         self._told: deque[pb.WatchResponse] = deque()
         self._holds = holds
@@ -65,7 +65,7 @@ class WatchClient(Requests):
         self._told.append(answer)
         self._is_told.set()
 
-    def ask(self, request: pb.WatchRequest) -> None:
+    def request_vote(self, request: pb.WatchRequest) -> None:
         self._asked.put(request)
 
     def say_no_more(self) -> None:
@@ -114,7 +114,7 @@ def events_of(answer: pb.WatchResponse) -> list[tuple[int, bytes, bytes | None]]
 
 
 @contextmanager
-def watching(call: Watching, holds: int = 1000) -> Iterator[WatchClient]:
+def watching(call: WatchService, holds: int = 1000) -> Iterator[WatchClient]:
     """Open a stream, and hang up in the end."""
     client = WatchClient(call, holds)
     try:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm import (
-    ANSWERS_KEPT,
-    ByKey,
+    MAX_CACHED_RESULTS,
     Condition,
-    InSession,
+    IdempotencyKey,
     OpenSession,
     Result,
     SessionResult,
+    SessionSequence,
     StateMachine,
     Status,
     Write,
@@ -23,7 +23,7 @@ from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
-    from anchor.fsm import Command, Ends
+    from anchor.fsm import Command, Lifetime
     from anchor.raft.entry import Entry
 
 TOKEN = 77
@@ -74,16 +74,16 @@ class History:
         token: int = TOKEN,
     ) -> Result:
         """Write in a session."""
-        kept = max(0, min(sequence - acknowledged, ANSWERS_KEPT))
+        kept = max(0, min(sequence - acknowledged, MAX_CACHED_RESULTS))
         fingerprint = fingerprint_of(encode_write(Write(key, value, condition)))
-        once = InSession(session_id(session, token), sequence, kept, fingerprint)
+        once = SessionSequence(session_id(session, token), sequence, kept, fingerprint)
         return self.write_once(Write(key, value, condition, once))
 
     def write_by_key(
-        self, digest: bytes, *, key: bytes = b"k", value: bytes = b"v", ends: Ends | None = None
+        self, digest: bytes, *, key: bytes = b"k", value: bytes = b"v", ends: Lifetime | None = None
     ) -> Result:
         """Write with an idempotency key."""
-        once = ByKey(digest.rjust(16), fingerprint_of(encode_write(Write(key, value))))
+        once = IdempotencyKey(digest.rjust(16), fingerprint_of(encode_write(Write(key, value))))
         return self.write_once(Write(key, value, None, once, ends))
 
     def write_once(self, write: Write) -> Result:

@@ -7,21 +7,21 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from anchor.fsm import (
+    AbortReason,
+    BumpRevision,
     Compact,
     Comparison,
     DeleteRange,
-    Ending,
-    Ends,
-    Impossible,
+    Expiry,
     KeyValue,
-    Leap,
+    Lifetime,
     Operation,
+    Put,
     Range,
     Relation,
     Result,
     SetAccess,
     Status,
-    Store,
     Target,
     Transaction,
     Write,
@@ -57,13 +57,13 @@ class Model:
             if not self.keys and not self.is_written:
                 self.revision = 1
             self.compacted = self.revision
-            self.keep()
+            self.summary()
 
     def go_on_unseen(self, known: int, by_clock: int) -> None:
         """Skip all revisions that somebody may have seen."""
         self.revision = by_clock if by_clock > known else known + 1_000_000_000
 
-    def keep(self) -> None:
+    def summary(self) -> None:
         """Remember what the keys are at this revision."""
         self.states[self.revision] = dict(self.keys)
 
@@ -73,18 +73,20 @@ class Model:
         self.ended.add(self.revision)
         for key in sorted(keys):
             self.put(key, None, self.revision)
-        self.keep()
+        self.summary()
 
-    def ending(self, ends: Ends, before: KeyValue | None) -> Ending:
+    def ending(self, ends: Lifetime, before: KeyValue | None) -> Expiry:
         """Say when a key ends; its place in line stays, unless it would be too late."""
         if ends.session:
             number = int.from_bytes(ends.session[:8], "big")
-            return Ending(session=self.sessions.get(number, ends.session))
+            return Expiry(session=self.sessions.get(number, ends.session))
         end_ms = self.clock_ms + ends.ttl_ms
-        place_ms = before.ending.due_ms if before and before.ending else 0
-        return Ending(ends.ttl_ms, self.clock_ms, min(place_ms or end_ms, end_ms))
+        place_ms = before.expiry.due_ms if before and before.expiry else 0
+        return Expiry(ends.ttl_ms, self.clock_ms, min(place_ms or end_ms, end_ms))
 
-    def put(self, key: bytes, value: bytes | None, revision: int, ends: Ends | None = None) -> int:
+    def put(
+        self, key: bytes, value: bytes | None, revision: int, ends: Lifetime | None = None
+    ) -> int:
         """Write a key, or delete it; its version."""
         before = self.keys.get(key)
         if value is None:
@@ -125,10 +127,10 @@ class Model:
             return self.set_access(command)
         if isinstance(command, Compact):
             self.compacted = max(self.compacted, min(command.revision, self.revision))
-        elif isinstance(command, Leap):
+        elif isinstance(command, BumpRevision):
             self.go_on_unseen(self.revision, command.by_clock)
             self.compacted = self.revision
-            self.keep()
+            self.summary()
         return None
 
     def set_access(self, command: SetAccess) -> Result:
@@ -155,8 +157,8 @@ class Model:
         existed = write.key in self.keys
         if write.value is not None or existed:
             self.revision += 1
-        version = self.put(write.key, write.value, self.revision, write.ends)
-        self.keep()
+        version = self.put(write.key, write.value, self.revision, write.lifetime)
+        self.summary()
         held = self.keys.get(write.key)
         create_index = held.create_index if held else 0
         return Result(existed, create_index, self.index, version, revision=self.revision)
@@ -173,13 +175,13 @@ class Model:
                     create_index=0,
                     mod_index=0,
                     version=why,
-                    status=Status.IMPOSSIBLE,
+                    status=Status.ABORTED,
                     revision=self.revision,
                 )
         known = len(self.changes)
         counts = [self.do_step(step, self.revision + 1) for step in steps]
         self.revision += len(self.changes) > known
-        self.keep()
+        self.summary()
         result = Result(holds, 0, self.index, 0, revision=self.revision)
         return result._replace(counts=b"".join(count.to_bytes(8, "big") for count in counts))
 
@@ -214,29 +216,29 @@ class Model:
                     Target.MOD_REVISION: held.mod_revision,
                     Target.MOD_INDEX: held.mod_index,
                     Target.VALUE: held.value,
-                    Target.LEASE: held.ending.lease if held.ending else 0,
+                    Target.LEASE: held.expiry.lease if held.expiry else 0,
                 }[comparison.target]
             elif comparison.target is Target.VALUE:
                 return False
-            if not relation(found, comparison.wanted):
+            if not relation(found, comparison.operand):
                 return False
         return True
 
-    def why_not(self, step: bool | Operation) -> Impossible | None:  # noqa: FBT001 - a step
+    def why_not(self, step: bool | Operation) -> AbortReason | None:  # noqa: FBT001 - a step
         """Say why it cannot be done."""
-        if isinstance(step, Store) and step.value is None and step.key not in self.keys:
-            return Impossible.NO_VALUE
+        if isinstance(step, Put) and step.value is None and step.key not in self.keys:
+            return AbortReason.NO_VALUE
         if isinstance(step, Range) and step.revision > self.revision:
-            return Impossible.FUTURE_REVISION
+            return AbortReason.FUTURE_REVISION
         if isinstance(step, Range) and 0 < step.revision < self.compacted:
-            return Impossible.COMPACTED
+            return AbortReason.COMPACTED
         return None
 
     def do_step(self, step: bool | Operation, revision: int) -> int:  # noqa: FBT001 - a step
         """Do it; what it counts."""
-        if isinstance(step, Store):
+        if isinstance(step, Put):
             value = self.keys[step.key].value if step.value is None else step.value
-            return self.put(step.key, value, revision, step.ends)
+            return self.put(step.key, value, revision, step.lifetime)
         if isinstance(step, DeleteRange):
             keys = self.within(step.key, step.range_end)[: step.limit or None]
             for key in keys:

@@ -6,13 +6,13 @@ from collections import defaultdict
 from typing import TYPE_CHECKING
 
 from anchor.fsm.encoding.records import (
-    HELD_PREFIX,
+    ATTACHED_PREFIX,
     KEY_PREFIX,
     SESSION_PREFIX,
-    TIMED_PREFIX,
+    TTL_QUEUE_PREFIX,
     decode_value,
 )
-from anchor.fsm.encoding.session_records import NOTHING, Held, held_by
+from anchor.fsm.encoding.session_records import NO_KEYS, AttachedKeys, decode_attached
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -21,22 +21,22 @@ if TYPE_CHECKING:
 def check_places(records: Mapping[bytes, bytes]) -> None:
     """Each key that ends has one place, in line or with its session, and nobody else has one."""
     places: set[bytes] = set()
-    held: dict[bytes, Held] = defaultdict(lambda: NOTHING)
+    held: dict[bytes, AttachedKeys] = defaultdict(lambda: NO_KEYS)
     for stored_key, record in records.items():
         if not stored_key.startswith(KEY_PREFIX):
             continue
-        ending = decode_value(record).ending
+        ending = decode_value(record).expiry
         if ending is None:
             continue
         if ending.ttl_ms:
-            places.add(TIMED_PREFIX + ending.due_ms.to_bytes(8, "big") + stored_key)
+            places.add(TTL_QUEUE_PREFIX + ending.due_ms.to_bytes(8, "big") + stored_key)
         else:
-            places.add(HELD_PREFIX + ending.session + stored_key)
+            places.add(ATTACHED_PREFIX + ending.session + stored_key)
             keys, size_bytes = held[ending.session]
-            held[ending.session] = Held(keys + 1, size_bytes + len(record))
-    assert places == {key for key in records if key.startswith((TIMED_PREFIX, HELD_PREFIX))}
+            held[ending.session] = AttachedKeys(keys + 1, size_bytes + len(record))
+    assert places == {key for key in records if key.startswith((TTL_QUEUE_PREFIX, ATTACHED_PREFIX))}
     counted = {
-        key[1:]: held_by(record)
+        key[1:]: decode_attached(record)
         for key, record in records.items()
         if key.startswith(SESSION_PREFIX)
     }

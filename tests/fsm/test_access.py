@@ -11,7 +11,7 @@ from anchor.fsm import (
     Status,
     Write,
     batch_takes_space,
-    without_past,
+    records_without_history,
 )
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
@@ -52,7 +52,7 @@ def test_they_are_there_after_a_restart_and_in_a_backup() -> None:
     """With their version, or two could change them at once."""
     member = Member()
     member.do(SetAccess(0, ((b"a", b"1"),)))
-    restored = DictStore(dict(without_past(member.store)))
+    restored = DictStore(dict(records_without_history(member.store)))
     for machine in (StateMachine(member.store), StateMachine(restored)):
         assert (machine.access_version, machine.access()) == (1, {b"a": b"1"})
 
@@ -61,7 +61,7 @@ def test_what_logins_are_signed_with_is_in_no_backup() -> None:
     """Whoever reads one could log in as anybody."""
     member = Member()
     member.do(SetAccess(0, ((b"a", b"1"), (b"~logins", b"2"))))
-    restored = StateMachine(DictStore(dict(without_past(member.store))))
+    restored = StateMachine(DictStore(dict(records_without_history(member.store))))
     assert restored.access() == {b"a": b"1"}
 
 

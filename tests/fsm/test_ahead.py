@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm.mvcc import read_ahead
-from anchor.fsm.mvcc.read_ahead import Ahead
-from anchor.fsm.mvcc.records import changes_key, encode_changes
+from anchor.fsm.mvcc.read_ahead import ReadAhead
+from anchor.fsm.mvcc.records import encode_changes, history_key
 from tests.fsm.stores import DictStore
 
 if TYPE_CHECKING:
@@ -20,21 +20,21 @@ def store_of(*entries: list[tuple[int, bytes]]) -> DictStore:
     store = DictStore()
     for entry in entries:
         happened = [(revision, key, b"new", b"%d" % revision) for revision, key in entry]
-        store.records[changes_key(entry[-1][0])] = encode_changes(0, 0, happened)
+        store.records[history_key(entry[-1][0])] = encode_changes(0, 0, happened)
     return store
 
 
-def revision_after(there: Ahead, key: bytes, revision: int) -> int | None:
+def revision_after(there: ReadAhead, key: bytes, revision: int) -> int | None:
     """Give that of the next change of a key; None if it is far away."""
-    found = there.next_of(key, revision)
+    found = there.next_change(key, revision)
     return None if found is None else found.revision
 
 
 def test_the_next_change_of_a_key_is_found_behind_others(monkeypatch: pytest.MonkeyPatch) -> None:
     """In the same entry, and in later ones; and what lies behind is not found again."""
-    monkeypatch.setattr(read_ahead, "READ_FIRST", 1)  # an entry at a time
+    monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)  # an entry at a time
     store = store_of([(2, b"a"), (3, b"b"), (4, b"a")], [(5, b"b")], [(6, b"a")])
-    there = Ahead(store.iterate, 1)
+    there = ReadAhead(store.iterate, 1)
     assert [revision_after(there, b"a", revision) for revision in (1, 2, 3)] == [2, 4, 4]
     assert [revision_after(there, b"b", revision) for revision in (3, 4)] == [5, 5]
     assert revision_after(there, b"a", 4) == 6
@@ -45,7 +45,7 @@ def test_the_next_change_of_a_key_is_found_behind_others(monkeypatch: pytest.Mon
 def test_what_comes_later_is_read_when_it_is_there() -> None:
     """History goes on while somebody reads it."""
     store = store_of([(2, b"a")])
-    there = Ahead(store.iterate, 1)
+    there = ReadAhead(store.iterate, 1)
     assert revision_after(there, b"a", 2) is None
     store.records |= store_of([(3, b"a")]).records
     assert revision_after(there, b"a", 2) == 3
@@ -53,10 +53,10 @@ def test_what_comes_later_is_read_when_it_is_there() -> None:
 
 def test_no_more_lies_ahead_than_fits(monkeypatch: pytest.MonkeyPatch) -> None:
     """What is further away is looked for in another way, until there is room."""
-    monkeypatch.setattr(read_ahead, "READ_FIRST", 1)
-    monkeypatch.setattr(read_ahead, "AHEAD_BYTES", 1000)  # two entries
+    monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)
+    monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1000)  # two entries
     store = store_of(*([(revision, b"%d" % revision)] for revision in range(2, 20)))
-    there = Ahead(store.iterate, 1)
+    there = ReadAhead(store.iterate, 1)
     assert [revision_after(there, b"9", 1) for _ in range(5)] == [None] * 5
     assert there.last < 5
     found = [revision_after(there, b"9", revision) for revision in range(2, 9)]
@@ -73,7 +73,7 @@ def test_each_change_is_read_once_however_often_it_is_passed_over() -> None:
             given.append(key)
             yield key, record
 
-    there = Ahead(iterate, 1)
+    there = ReadAhead(iterate, 1)
     for revision in range(2, 150):
         assert revision_after(there, b"%d" % (revision % 40), revision) == revision + 40
     assert len(given) == len(set(given))

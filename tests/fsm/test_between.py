@@ -7,24 +7,24 @@ import random
 import pytest
 
 from anchor.fsm import (
-    ALL_BEHIND,
+    FROM_KEY,
     DeleteRange,
+    Put,
     Range,
-    Store,
     Transaction,
     Write,
     decode_value,
-    keys_of,
+    written_keys,
 )
-from anchor.fsm.machine import MOST_AT_ONCE, MOST_BYTES_AT_ONCE
+from anchor.fsm.machine import MAX_RANGE_BYTES, MAX_RANGE_KEYS
 from anchor.fsm.mvcc.recent_changes import RecentChanges
 from tests.fsm.test_history import Member
 
 KEYS = [b"a", b"b", b"b\0", b"c", b"\xff"]
 
 
-def _operation(chance: random.Random, key: bytes) -> Store | DeleteRange:
-    return Store(key, b"%d" % chance.randrange(9)) if chance.random() < 0.6 else DeleteRange(key)
+def _operation(chance: random.Random, key: bytes) -> Put | DeleteRange:
+    return Put(key, b"%d" % chance.randrange(9)) if chance.random() < 0.6 else DeleteRange(key)
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -32,7 +32,7 @@ def test_a_range_is_told_as_it_was_at_any_revision(seed: int) -> None:
     """So is what each change has replaced, from memory or from the store."""
     chance, member, state = random.Random(seed), Member(), dict[bytes, bytes]()
     machine = member.machine
-    machine.recent = RecentChanges(0, most_changes=20)
+    machine.recent = RecentChanges(0, max_changes=20)
     member.do(Write(b"first", None))
     states, replaced = {machine.revision: dict(state)}, {}
     for _ in range(60):
@@ -40,17 +40,17 @@ def test_a_range_is_told_as_it_was_at_any_revision(seed: int) -> None:
         member.do(Transaction((), tuple(operations)))
         if machine.revision in states:
             continue
-        changed = [each.key for each in operations if isinstance(each, Store) or each.key in state]
+        changed = [each.key for each in operations if isinstance(each, Put) or each.key in state]
         replaced[machine.revision] = [(key, state.get(key)) for key in changed]
         for each in operations:
-            if isinstance(each, Store) and each.value is not None:
+            if isinstance(each, Put) and each.value is not None:
                 state[each.key] = each.value
             else:
                 state.pop(each.key, None)
         states[machine.revision] = dict(state)
     told = 0
     for revision, expected in states.items():
-        found = machine.get_between((b"b", b"d"), revision)
+        found = machine.get_range((b"b", b"d"), revision)
         if found is not None:
             told += 1
             values = [(key, decode_value(record).value) for key, record in found]
@@ -73,20 +73,22 @@ def test_nothing_is_replaced_where_nothing_changed() -> None:
 def test_what_takes_long_is_not_told_in_one_go() -> None:
     """Whether there are many keys or large ones."""
     member = Member()
-    member.do(*(Write(b"%d" % number, b"") for number in range(MOST_AT_ONCE + 1)))
-    member.do(Write(b"large", bytes(MOST_BYTES_AT_ONCE)))
+    member.do(*(Write(b"%d" % number, b"") for number in range(MAX_RANGE_KEYS + 1)))
+    member.do(Write(b"large", bytes(MAX_RANGE_BYTES)))
     machine = member.machine
-    assert machine.get_between((b"", b"a"), machine.revision) is None
-    assert machine.get_between((b"a", None), machine.revision) is None
-    assert machine.get_between((b"m", None), machine.revision) == []
+    assert machine.get_range((b"", b"a"), machine.revision) is None
+    assert machine.get_range((b"a", None), machine.revision) is None
+    assert machine.get_range((b"m", None), machine.revision) == []
 
 
 def test_a_transaction_tells_which_keys_it_may_write() -> None:
     """In either branch, however deep; None for any, where a range is deleted."""
-    inner = Transaction((), (Store(b"a", b""), Range(b"r")), (DeleteRange(b"b"),))
-    assert keys_of(Transaction((), (inner,), (Store(b"c", b""),))) == frozenset((b"a", b"b", b"c"))
-    all_of_them = Transaction((), (DeleteRange(b"a", ALL_BEHIND),))
-    assert keys_of(Transaction((), (inner, all_of_them))) is None
+    inner = Transaction((), (Put(b"a", b""), Range(b"r")), (DeleteRange(b"b"),))
+    assert written_keys(Transaction((), (inner,), (Put(b"c", b""),))) == frozenset(
+        (b"a", b"b", b"c")
+    )
+    all_of_them = Transaction((), (DeleteRange(b"a", FROM_KEY),))
+    assert written_keys(Transaction((), (inner, all_of_them))) is None
 
 
 def test_a_copy_of_the_recent_changes_ignores_later_ones() -> None:
@@ -99,4 +101,4 @@ def test_a_copy_of_the_recent_changes_ignores_later_ones() -> None:
     copy = machine.recent.copy_after(revision)
     member.do(Write(b"b", b"later"))
     assert copy.since == revision
-    assert copy.undone(revision) == {b"ka": machine.record_as_of(b"a", revision)}
+    assert copy.previous_records(revision) == {b"ka": machine.record_as_of(b"a", revision)}

@@ -9,7 +9,7 @@ import pytest
 from anchor.fsm import MalformedStateError
 from anchor.fsm.mvcc import recent_changes
 from anchor.fsm.mvcc.recent_changes import RecentChanges
-from anchor.fsm.mvcc.records import decode_changes, encode_changes, read_about
+from anchor.fsm.mvcc.records import decode_changes, decode_history_header, encode_changes
 
 if TYPE_CHECKING:
     from anchor.fsm import Change
@@ -24,7 +24,7 @@ CHANGES: list[Change] = [
 def test_a_record_of_changes_is_read_as_it_was_written() -> None:
     """But for what they made of the keys: that stands elsewhere."""
     record = encode_changes(5, 1000, CHANGES)
-    assert read_about(record) == (5, 1000, 7)
+    assert decode_history_header(record) == (5, 1000, 7)
     assert decode_changes(record) == [
         (revision, key, after is None, before) for revision, key, after, before in CHANGES
     ]
@@ -46,18 +46,18 @@ def entry(revision: int, size_bytes: int = 1) -> tuple[list[Change], int]:
 
 def test_old_changes_make_room_for_new_ones() -> None:
     """By number and by size; what is known is known whole."""
-    newest = RecentChanges(10, most_changes=3)
+    newest = RecentChanges(10, max_changes=3)
     newest.add([entry(11), entry(12), entry(13)])
     assert newest.since == 10
     assert [changes[0][0] for changes in newest.after(11)] == [13, 12]
-    newest.told = 10
+    newest.delivered_revision = 10
     newest.add([entry(14)])
     assert newest.since == 10  # somebody may follow who has not heard of it
-    newest.told = 14
+    newest.delivered_revision = 14
     newest.add([entry(15)])
     assert newest.since == 12
-    newest.told = 0
-    newest.add([entry(16, recent_changes.UNTOLD_BYTES)])
+    newest.delivered_revision = 0
+    newest.add([entry(16, recent_changes.MAX_UNDELIVERED_BYTES)])
     assert newest.since == 15  # the newest one is always there
     newest.add([entry(17)])
     assert newest.since == 16
@@ -67,10 +67,10 @@ def test_old_changes_make_room_for_new_ones() -> None:
 def test_little_is_remembered_where_nobody_follows() -> None:
     """Unless it is nowhere else."""
     newest = RecentChanges(10)
-    newest.add([entry(11, recent_changes.UNFOLLOWED_BYTES)], only_here=True)
-    newest.told = 11
+    newest.add([entry(11, recent_changes.MAX_UNWATCHED_BYTES)], memory_only=True)
+    newest.delivered_revision = 11
     newest.add([entry(12)])
     assert newest.since == 10
-    newest.told = None
+    newest.delivered_revision = None
     newest.add([entry(13)])
     assert newest.since == 11

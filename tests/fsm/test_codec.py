@@ -7,46 +7,46 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import (
-    KEY_TTL_MS_MAX,
-    SESSIONS_MAX,
-    ByKey,
+    MAX_SESSIONS,
+    MAX_TTL_MS,
+    BumpRevision,
     CloseSession,
     Compact,
     Condition,
     DeleteRange,
-    Ends,
-    InSession,
+    IdempotencyKey,
     KeepAlive,
-    Leap,
+    Lifetime,
     MalformedPayloadError,
     OpenSession,
+    Put,
     Range,
+    SessionSequence,
     SetAccess,
-    Store,
     Transaction,
     Write,
     batch_takes_space,
     check_batch,
     clock_suffix,
     decode_command,
-    decode_more,
+    decode_write_options,
     encode_batch,
     encode_command,
     encode_delete,
-    encode_more,
     encode_put,
     encode_write,
+    encode_write_options,
     keys_written,
-    may_wait,
-    more_at,
-    session_written_in,
+    may_delay,
+    session_of_options,
     takes_space,
+    write_options_offset,
 )
 from anchor.fsm import Command as AnyCommand
-from anchor.fsm.commands import ANY_TOKEN, named_write
+from anchor.fsm.commands import ANY_TOKEN, write_from_fields
 from anchor.fsm.encoding import commands as codec
 from anchor.fsm.encoding import fast_path
-from anchor.fsm.encoding.commands import CLOCK_MS_MAX, More, decode_batch
+from anchor.fsm.encoding.commands import MAX_CLOCK_MS, WriteOptions, decode_batch
 from anchor.fsm.encoding.fast_path import read_writes
 from anchor.fsm.fsm_pb2 import Batch, Command
 from tests.fsm.entries import entry_of, payload
@@ -58,21 +58,21 @@ CONDITIONS = st.builds(
     Condition, st.lists(NUMBERS, max_size=3).map(tuple), st.booleans(), st.booleans()
 )
 ONCE = st.builds(
-    InSession,
+    SessionSequence,
     st.binary(min_size=16, max_size=16),
     NUMBERS,
     st.integers(0, 255),
     st.integers(0, 2**32 - 1),
 ) | st.builds(
-    ByKey,
+    IdempotencyKey,
     st.binary(min_size=16, max_size=16),
     NUMBERS,
     st.just(b"") | st.binary(min_size=16, max_size=16),
 )
 ENDS = (
     st.none()
-    | st.builds(Ends, st.integers(1, KEY_TTL_MS_MAX), st.just(b""))
-    | st.builds(Ends, st.just(0), st.binary(min_size=16, max_size=16))
+    | st.builds(Lifetime, st.integers(1, MAX_TTL_MS), st.just(b""))
+    | st.builds(Lifetime, st.just(0), st.binary(min_size=16, max_size=16))
 )
 WRITES = st.builds(
     Write,
@@ -88,7 +88,7 @@ COMMANDS = (
     | st.builds(KeepAlive, NUMBERS, NUMBERS)
     | st.builds(CloseSession, NUMBERS, NUMBERS)
     | st.builds(Compact, NUMBERS, NUMBERS, NUMBERS, NUMBERS)
-    | st.builds(Leap, NUMBERS)
+    | st.builds(BumpRevision, NUMBERS)
     | st.builds(
         SetAccess, NUMBERS, st.lists(st.tuples(st.binary(), st.binary()), max_size=3).map(tuple)
     )
@@ -99,7 +99,7 @@ COMMANDS = (
 def read(encoded: bytes) -> tuple[int, int, int, list[AnyCommand]]:
     """Read a batch: its origin, its number, its time, its commands."""
     origin, number, clock_ms, writes, others, *_ = decode_batch(encoded)
-    return origin, number, clock_ms, [*map(named_write, writes), *others]
+    return origin, number, clock_ms, [*map(write_from_fields, writes), *others]
 
 
 @given(NUMBERS, NUMBERS, OPERATIONS)
@@ -167,8 +167,8 @@ def test_usual_writes_are_read_as_protobuf_reads_them(
         assert judge(encoded) == by_hand
 
 
-IN_SESSION = InSession(bytes(16), 3, 4, 5)
-BY_KEY = ByKey(bytes(16), 5)
+IN_SESSION = SessionSequence(bytes(16), 3, 4, 5)
+BY_KEY = IdempotencyKey(bytes(16), 5)
 
 
 @pytest.mark.parametrize(
@@ -184,22 +184,24 @@ BY_KEY = ByKey(bytes(16), 5)
         pytest.param(Write(b"k", b"v" * 1024, None, IN_SESSION), id="longer, in a session"),
         pytest.param(Write(b"k", b"v" * 1024, None, BY_KEY), id="longer, by key"),
         pytest.param(Write(b"k" * 127, b"v" * 16_247), id="as long as can be"),
-        pytest.param(Write(b"k", b"v", ends=Ends(15_000)), id="of a key that ends"),
-        pytest.param(Write(b"k", b"v", ends=Ends(0, b"s" * 16)), id="ends with a session"),
-        pytest.param(Write(b"k", b"v" * 999, ends=Ends(15_000)), id="longer, of one that ends"),
+        pytest.param(Write(b"k", b"v", lifetime=Lifetime(15_000)), id="of a key that ends"),
+        pytest.param(Write(b"k", b"v", lifetime=Lifetime(0, b"s" * 16)), id="ends with a session"),
+        pytest.param(
+            Write(b"k", b"v" * 999, lifetime=Lifetime(15_000)), id="longer, of one that ends"
+        ),
     ],
 )
 def test_usual_writes_need_no_protobuf(write: Write) -> None:
     """They are most of all that is ever read."""
     encoded = encode_batch(0, 0, [encode_write(write)])
     writes, end = read_writes(encoded * 3)
-    assert ([*map(named_write, writes)], end) == ([write] * 3, 3 * len(encoded))
+    assert ([*map(write_from_fields, writes)], end) == ([write] * 3, 3 * len(encoded))
 
 
 def test_only_so_many_layouts_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
     """Those of longer writes are as many as there are sizes."""
     monkeypatch.setattr(fast_path, "_longer_layouts", {})
-    monkeypatch.setattr(fast_path, "_LONGER_LAYOUTS_MAX", 2)
+    monkeypatch.setattr(fast_path, "_MAX_LONGER_LAYOUTS", 2)
     batches = [encode_batch(0, 0, [encode_put(b"k", bytes(size))]) for size in (200, 201, 202)]
     for _ in range(2):
         assert [len(read_writes(batch)[0]) for batch in batches] == [1, 1, 0]
@@ -226,17 +228,17 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
             id="a size that is no value's",
         ),
         pytest.param(
-            encode_write(Write(b"k", b"v" * 200, None, ByKey(bytes(15), 1))),
+            encode_write(Write(b"k", b"v" * 200, None, IdempotencyKey(bytes(15), 1))),
             id="longer, with a short digest",
         ),
         pytest.param(encode_write(Write(b"", b"v")), id="without a key"),
         pytest.param(encode_write(Write(b"key", b"")), id="without a value"),
         pytest.param(encode_write(Write(b"k", b"v", Condition(absent=True))), id="on a condition"),
         pytest.param(
-            encode_write(Write(b"k", b"v", None, ByKey(bytes(15), 1))), id="a short digest"
+            encode_write(Write(b"k", b"v", None, IdempotencyKey(bytes(15), 1))), id="a short digest"
         ),
         pytest.param(
-            encode_write(Write(b"k", b"v", None, ByKey(bytes(16), 0))), id="no fingerprint"
+            encode_write(Write(b"k", b"v", None, IdempotencyKey(bytes(16), 0))), id="no fingerprint"
         ),
         pytest.param(b"\x0a\x08\x0a\x01k\x12\x02v\x12\x00", id="a length that is wrong"),
         pytest.param(b"\x12\x06\x0a\x01k\x12\x01v", id="a deletion with a value"),
@@ -256,14 +258,15 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
         ),
         *(
             pytest.param(
-                encode_write(Write(b"k", b"v", ends=ends)).replace(known, other), id=f"ends {how}"
+                encode_write(Write(b"k", b"v", lifetime=ends)).replace(known, other),
+                id=f"ends {how}",
             )
             for ends, known, other, how in (
-                (Ends(5), b"\x12\x01v", b"\x12\x02v", "with another size of the value"),
-                (Ends(5), b"\x61", b"\x69", "in another field"),
-                (Ends(5), b"\x61\x05", b"\x61\x00", "at once"),
-                (Ends(2**60), b"", b"", "never"),
-                (Ends(0, bytes(16)), b"\x6a\x10", b"\x72\x10", "with another field"),
+                (Lifetime(5), b"\x12\x01v", b"\x12\x02v", "with another size of the value"),
+                (Lifetime(5), b"\x61", b"\x69", "in another field"),
+                (Lifetime(5), b"\x61\x05", b"\x61\x00", "at once"),
+                (Lifetime(2**60), b"", b"", "never"),
+                (Lifetime(0, bytes(16)), b"\x6a\x10", b"\x72\x10", "with another field"),
             )
         ),
     ],
@@ -322,7 +325,7 @@ def test_a_deletion_is_told_from_a_write_by_its_first_byte(key: bytes) -> None:
     assert takes_space(encode_put(key, b"value"))
 
 
-@given(st.lists(COMMANDS, max_size=5), NUMBERS, NUMBERS, st.integers(0, CLOCK_MS_MAX))
+@given(st.lists(COMMANDS, max_size=5), NUMBERS, NUMBERS, st.integers(0, MAX_CLOCK_MS))
 def test_commands_of_all_kinds_are_read_as_they_were_written(
     commands: list[AnyCommand], origin: int, number: int, clock_ms: int
 ) -> None:
@@ -341,9 +344,9 @@ def test_nobody_but_its_leader_puts_a_time_into_a_batch() -> None:
 def test_a_time_that_no_clock_gets_to_is_refused() -> None:
     """What ends some time after it could not be written down."""
     batch = payload([(b"k", b"v")])
-    assert decode_batch(batch + clock_suffix(CLOCK_MS_MAX)).clock_ms == CLOCK_MS_MAX
+    assert decode_batch(batch + clock_suffix(MAX_CLOCK_MS)).clock_ms == MAX_CLOCK_MS
     with pytest.raises(MalformedPayloadError, match="no clock gets to"):
-        decode_batch(batch + clock_suffix(CLOCK_MS_MAX + 1))
+        decode_batch(batch + clock_suffix(MAX_CLOCK_MS + 1))
 
 
 def test_a_command_about_a_session_has_no_conditions() -> None:
@@ -366,16 +369,16 @@ def test_a_place_in_a_session_of_another_length_is_refused() -> None:
 def test_a_digest_of_another_length_is_refused(digests: tuple[bytes, int]) -> None:
     """Records are found by it."""
     with pytest.raises(MalformedPayloadError, match="15 bytes"):
-        check_batch(entry_of(1, Write(b"k", b"v", None, ByKey(*digests))).payload)
+        check_batch(entry_of(1, Write(b"k", b"v", None, IdempotencyKey(*digests))).payload)
 
 
 @pytest.mark.parametrize(
     "command",
     [
         pytest.param(OpenSession(0, 1, 1), id="ended at once"),
-        pytest.param(OpenSession(KEY_TTL_MS_MAX + 1, 1, 1), id="for ever"),
+        pytest.param(OpenSession(MAX_TTL_MS + 1, 1, 1), id="for ever"),
         pytest.param(OpenSession(1, 1, 0), id="one of none"),
-        pytest.param(OpenSession(1, 1, SESSIONS_MAX + 1), id="one of too many"),
+        pytest.param(OpenSession(1, 1, MAX_SESSIONS + 1), id="one of too many"),
         pytest.param(OpenSession(1, ANY_TOKEN, 1), id="one that goes by its number"),
         pytest.param(OpenSession(1, 1, 1, 0, b"o" * 256), id="of a name that nobody has"),
     ],
@@ -384,21 +387,21 @@ def test_a_session_that_no_node_would_open_is_refused(command: OpenSession) -> N
     """What is forwarded could hold everybody up otherwise."""
     with pytest.raises(MalformedPayloadError, match="cannot be"):
         check_batch(entry_of(1, command).payload)
-    check_batch(entry_of(1, OpenSession(KEY_TTL_MS_MAX, 1, SESSIONS_MAX)).payload)
+    check_batch(entry_of(1, OpenSession(MAX_TTL_MS, 1, MAX_SESSIONS)).payload)
 
 
 @pytest.mark.parametrize("value", [None, b"", b"v" * 99, b"v" * 130, b"v" * 20_000, b"v" * 2**21])
 @pytest.mark.parametrize(
     "more", [(None, None, None), (Condition((5,)), BY_KEY, None), (None, IN_SESSION, None)]
 )
-def test_what_a_write_says_besides_can_be_told(value: bytes | None, more: More) -> None:
+def test_what_a_write_says_besides_can_be_told(value: bytes | None, more: WriteOptions) -> None:
     """However long the rest is; and written as it was."""
     command = encode_write(Write(b"key", value, *more))
-    begins = more_at(command)
+    begins = write_options_offset(command)
     assert command[:begins] == encode_write(Write(b"key", value))
-    assert decode_more(command[begins:]) == more
-    assert encode_more(*more) == command[begins:]
-    assert session_written_in(command[begins:]) == (bytes(16) if more[1] is IN_SESSION else b"")
+    assert decode_write_options(command[begins:]) == more
+    assert encode_write_options(*more) == command[begins:]
+    assert session_of_options(command[begins:]) == (bytes(16) if more[1] is IN_SESSION else b"")
 
 
 def test_the_keys_of_writes_can_be_told() -> None:
@@ -412,7 +415,7 @@ def test_the_keys_of_writes_can_be_told() -> None:
 
 def test_a_batch_has_no_more_commands_than_places(monkeypatch: pytest.MonkeyPatch) -> None:
     """Two sessions would get one number."""
-    monkeypatch.setattr(codec, "PLACES", 2)
+    monkeypatch.setattr(codec, "MAX_BATCH_COMMANDS", 2)
     check_batch(payload([(b"a", b"v"), (b"b", b"v")]))
     with pytest.raises(MalformedPayloadError, match="3 commands"):
         check_batch(payload([(b"a", b"v"), (b"b", b"v"), (b"c", b"v")]))
@@ -442,22 +445,22 @@ def test_values_may_wait_unless_a_session_would_wait_with_them() -> None:
         entry_of(1, command).payload
         for command in (Write(b"k", b"v"), Write(b"k", None), KeepAlive(1, 2))
     )
-    assert may_wait([deletion, value])
-    assert not may_wait([deletion])
-    assert not may_wait([value, kept])
+    assert may_delay([deletion, value])
+    assert not may_delay([deletion])
+    assert not may_delay([value, kept])
 
 
 def test_a_transaction_takes_space_if_it_may_store_a_value() -> None:
     """Whichever way it goes, and however deep it is."""
     look = Transaction((), (Range(b"k"), DeleteRange(b"k")))
-    inner = Transaction((), (look,), (Store(b"k", b"v"),))
+    inner = Transaction((), (look,), (Put(b"k", b"v"),))
     assert not takes_space(encode_command(look))
     assert takes_space(encode_command(Transaction((), (look,), (inner,))))
     assert not batch_takes_space(entry_of(1, look).payload)
 
 
 @pytest.mark.parametrize(
-    "command", [Leap(1), Transaction((), (Store(b"k", b"v"), Store(b"k", b"w")))]
+    "command", [BumpRevision(1), Transaction((), (Put(b"k", b"v"), Put(b"k", b"w")))]
 )
 def test_what_no_node_would_gather_is_refused(command: AnyCommand) -> None:
     """Revisions would be left out, or a key written twice at once."""

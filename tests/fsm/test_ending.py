@@ -5,36 +5,36 @@ from __future__ import annotations
 import pytest
 
 from anchor.fsm import (
-    MOST_HELD,
+    MAX_ATTACHED,
+    AbortReason,
     CloseSession,
     Condition,
     DeleteRange,
-    Ending,
-    Ends,
-    Impossible,
-    InSession,
+    Expiry,
     KeepAlive,
+    Lifetime,
     MalformedPayloadError,
     MalformedStateError,
     OpenSession,
+    Put,
     Result,
     SessionResult,
+    SessionSequence,
     StateMachine,
     Status,
-    Store,
     Transaction,
     Write,
     check_batch,
     encode_batch,
     encode_command,
-    ends_of_write,
-    entries_below,
-    has_ended,
+    export_entries,
+    has_expired,
+    lifetime_of_write,
     session_id,
 )
 from anchor.fsm.apply import expiry
 from anchor.fsm.encoding import commands as codec
-from anchor.fsm.encoding.session_records import Held
+from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.entries import entry_of
 from tests.fsm.history import TOKEN, TTL_MS, History
 from tests.fsm.places import check_places
@@ -54,18 +54,18 @@ def ended(history: History) -> list[tuple[int, bytes]]:
         (revision, stored_key[1:])
         for changes in reversed(list(history.machine.recent.after(history.machine.recent.since)))
         for revision, stored_key, after, before in changes
-        if after is None and before is not None and has_ended(before)
+        if after is None and before is not None and has_expired(before)
     ]
 
 
-def by(session: int, token: int = TOKEN) -> Ends:
+def by(session: int, token: int = TOKEN) -> Lifetime:
     """With this session."""
-    return Ends(session=session_id(session, token))
+    return Lifetime(session=session_id(session, token))
 
 
 def test_a_key_ends_when_its_time_is_up() -> None:
     """Not a moment before, and at the latest a second of the clock after."""
-    history = history_of(Write(b"k", b"v", ends=Ends(TTL_MS)))
+    history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
     history.pass_time(TTL_MS - 1)
     assert history.machine.get(b"k") is not None
     history.pass_time(1000)
@@ -76,11 +76,11 @@ def test_a_key_ends_when_its_time_is_up() -> None:
 
 def test_each_write_starts_the_time_anew_and_costs_one_record() -> None:
     """Its place in line stays as it is until its time comes."""
-    history = history_of(Write(b"k", b"1", ends=Ends(TTL_MS)))
+    history = history_of(Write(b"k", b"1", lifetime=Lifetime(TTL_MS)))
     places = [key for key in history.store.records if key.startswith(b"t")]
     for number in range(2, 9):
         history.pass_time(900)
-        history.write_once(Write(b"k", b"%d" % number, ends=Ends(TTL_MS)))
+        history.write_once(Write(b"k", b"%d" % number, lifetime=Lifetime(TTL_MS)))
     assert [key for key in history.store.records if key.startswith(b"t")] == places
     history.pass_time(TTL_MS - 1000)
     assert history.machine.get(b"k") is not None
@@ -94,7 +94,8 @@ def test_each_write_starts_the_time_anew_and_costs_one_record() -> None:
 def test_a_shorter_time_holds_at_once(shorter_ms: int) -> None:
     """Though its place was a later one."""
     history = history_of(
-        Write(b"k", b"v", ends=Ends(TTL_MS)), Write(b"k", b"v", ends=Ends(shorter_ms))
+        Write(b"k", b"v", lifetime=Lifetime(TTL_MS)),
+        Write(b"k", b"v", lifetime=Lifetime(shorter_ms)),
     )
     check_places(history.store.records)
     history.pass_time(shorter_ms + 1000)
@@ -104,9 +105,9 @@ def test_a_shorter_time_holds_at_once(shorter_ms: int) -> None:
 def test_a_write_that_says_nothing_makes_a_key_that_stays() -> None:
     """And a deletion leaves nothing behind."""
     history = history_of(
-        Write(b"stays", b"v", ends=Ends(TTL_MS)),
+        Write(b"stays", b"v", lifetime=Lifetime(TTL_MS)),
         Write(b"stays", b"v"),
-        Write(b"gone", b"v", ends=Ends(TTL_MS)),
+        Write(b"gone", b"v", lifetime=Lifetime(TTL_MS)),
         Write(b"gone", None),
     )
     check_places(history.store.records)
@@ -114,20 +115,20 @@ def test_a_write_that_says_nothing_makes_a_key_that_stays() -> None:
     history.pass_time(10 * TTL_MS)
     found = history.machine.get(b"stays")
     assert found is not None
-    assert (found.version, found.ending) == (2, None)
+    assert (found.version, found.expiry) == (2, None)
     assert ended(history) == []
 
 
 def test_a_new_leader_gives_each_key_its_whole_time_again() -> None:
     """While nobody led, nobody could write it."""
-    history = history_of(Write(b"k", b"v", ends=Ends(TTL_MS)))
+    history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
     history.pass_time(TTL_MS - 1000)
     history.term = 2
     history.pass_time(TTL_MS - 1000)
     found = history.machine.get(b"k")
     assert found is not None
-    assert found.ending is not None
-    assert history.machine.ends_at_ms(found.ending) == TTL_MS - 1000 + 1 + TTL_MS
+    assert found.expiry is not None
+    assert history.machine.expires_at_ms(found.expiry) == TTL_MS - 1000 + 1 + TTL_MS
     history.pass_time(2000)
     assert history.machine.get(b"k") is None
 
@@ -138,12 +139,12 @@ def test_the_keys_of_a_session_end_with_it_in_one_revision() -> None:
     sessions = history.open(), history.open()
     for session in sessions:
         for key in (b"a", b"b", b"c"):
-            history.write_once(Write(key + b"%d" % session, b"v", ends=by(session)))
+            history.write_once(Write(key + b"%d" % session, b"v", lifetime=by(session)))
     check_places(history.store.records)
     found = history.machine.get(b"a%d" % sessions[0])
     assert found is not None
-    assert found.ending == Ending(session=session_id(sessions[0], TOKEN))
-    assert history.machine.ends_at_ms(found.ending) == 1 + TTL_MS
+    assert found.expiry == Expiry(session=session_id(sessions[0], TOKEN))
+    assert history.machine.expires_at_ms(found.expiry) == 1 + TTL_MS
     before = history.machine.revision
     assert history.do(CloseSession(sessions[0], TOKEN)) == [SessionResult(sessions[0], 0)]
     history.pass_time(TTL_MS + 1000)
@@ -152,7 +153,7 @@ def test_the_keys_of_a_session_end_with_it_in_one_revision() -> None:
         for place, session in enumerate(sessions)
         for key in (b"a", b"b", b"c")
     ]
-    assert history.machine.ends_at_ms(found.ending) is None
+    assert history.machine.expires_at_ms(found.expiry) is None
     check_places(history.store.records)
 
 
@@ -162,11 +163,11 @@ def test_a_session_may_end_in_the_entry_that_gives_it_keys() -> None:
         history = history_of()
         history.machine = StateMachine(history.store, entries_a_write)
         session = history.open()
-        keys = [Write(b"%d" % number, b"v", ends=by(session)) for number in range(4)]
+        keys = [Write(b"%d" % number, b"v", lifetime=by(session)) for number in range(4)]
         history.do(*keys[:2])
         history.do(*keys[2:], CloseSession(session, TOKEN))
         assert ended(history) == [(history.machine.revision, key) for key, *_ in keys]
-        history.machine.write_out()
+        history.machine.flush()
         check_places(history.store.records)
 
 
@@ -175,11 +176,11 @@ def test_a_key_goes_from_one_session_to_another_and_away() -> None:
     history = history_of()
     first, second = history.open(ttl_ms=1000), history.open()
     for ends in (by(first), by(second)):
-        history.write_once(Write(b"moves", b"v", ends=ends))
-    for last in (by(first), Ends(TTL_MS), None):
-        history.write_once(Write(b"stays", b"v", ends=last))
+        history.write_once(Write(b"moves", b"v", lifetime=ends))
+    for last in (by(first), Lifetime(TTL_MS), None):
+        history.write_once(Write(b"stays", b"v", lifetime=last))
         check_places(history.store.records)
-    history.write_once(Write(b"moves", b"longer", ends=by(second)))
+    history.write_once(Write(b"moves", b"longer", lifetime=by(second)))
     check_places(history.store.records)
     history.pass_time(3000)
     assert ended(history) == []
@@ -193,17 +194,17 @@ def test_nothing_is_written_with_a_session_that_has_ended(once: str) -> None:
     history = history_of()
     session = history.open()
     place = {
-        "in a session": InSession(session_id(session, TOKEN), 1, 1, 5),
+        "in a session": SessionSequence(session_id(session, TOKEN), 1, 1, 5),
         "by key": None,
         "not": None,
     }[once]
     write = Write(b"k", b"v", None, place, by(session, TOKEN + 1))
     if once == "by key":
-        result = history.write_by_key(b"x", ends=write.ends)
-        assert history.write_by_key(b"x", ends=write.ends) == result._replace(replayed=True)
+        result = history.write_by_key(b"x", ends=write.lifetime)
+        assert history.write_by_key(b"x", ends=write.lifetime) == result._replace(replayed=True)
     else:
         result = history.write_once(write)
-    assert (result.status, result.version) == (Status.IMPOSSIBLE, Impossible.NO_SESSION)
+    assert (result.status, result.version) == (Status.ABORTED, AbortReason.NO_SESSION)
     assert history.machine.get(b"k") is None
 
 
@@ -214,7 +215,7 @@ def test_a_renewal_is_the_same_whoever_reads_it(monkeypatch: pytest.MonkeyPatch)
         history = history_of()
         for ttl_ms in (5000, 9000, 1000, 5000):
             history.pass_time(300)
-            history.write_once(Write(b"k", b"%d" % ttl_ms, ends=Ends(ttl_ms)))
+            history.write_once(Write(b"k", b"%d" % ttl_ms, lifetime=Lifetime(ttl_ms)))
             check_places(history.store.records)
         found.append(history.store.records)
         monkeypatch.setattr(codec, "read_writes", lambda _: ([], 0))
@@ -223,8 +224,8 @@ def test_a_renewal_is_the_same_whoever_reads_it(monkeypatch: pytest.MonkeyPatch)
 
 def test_a_condition_holds_for_a_key_that_ends_too() -> None:
     """If it fails, the key ends as it did."""
-    history = history_of(Write(b"k", b"v", ends=Ends(TTL_MS)))
-    failed = history.write_once(Write(b"k", b"w", Condition(absent=True), None, Ends(1)))
+    history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
+    failed = history.write_once(Write(b"k", b"w", Condition(absent=True), None, Lifetime(1)))
     assert (failed.status, failed.existed) == (Status.CONDITION_FAILED, True)
     history.pass_time(2000)
     found = history.machine.get(b"k")
@@ -235,32 +236,32 @@ def test_a_condition_holds_for_a_key_that_ends_too() -> None:
 def test_before_there_are_revisions_no_key_ends() -> None:
     """A released version may read that log."""
     history = History()
-    result = history.write_once(Write(b"k", b"v", ends=Ends(TTL_MS)))
-    assert result.status is Status.IMPOSSIBLE
+    result = history.write_once(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
+    assert result.status is Status.ABORTED
 
 
 def test_a_session_holds_so_much_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
     """In keys and in bytes; what it holds may be written again, and makes room when deleted."""
-    monkeypatch.setattr(expiry, "MOST_HELD", Held(2, 1000))
+    monkeypatch.setattr(expiry, "MAX_ATTACHED", AttachedKeys(2, 1000))
     history = history_of()
     session = history.open()
 
     def write(key: bytes, value: bytes = b"v") -> Status:
-        return history.write_once(Write(key, value, ends=by(session))).status
+        return history.write_once(Write(key, value, lifetime=by(session))).status
 
     assert [write(key) for key in (b"a", b"b", b"c", b"a")] == [
         Status.DONE,
         Status.DONE,
-        Status.IMPOSSIBLE,
+        Status.ABORTED,
         Status.DONE,
     ]
-    assert write(b"a", bytes(900)) is Status.IMPOSSIBLE
+    assert write(b"a", bytes(900)) is Status.ABORTED
     history.write_once(Write(b"b", None))
     assert write(b"a", bytes(900)) is Status.DONE
-    both = Transaction((), (Store(b"a", b"", by(session)), Store(b"c", b"", by(session))))
+    both = Transaction((), (Put(b"a", b"", by(session)), Put(b"c", b"", by(session))))
     assert result_of(history, both).status is Status.DONE
-    result = result_of(history, both._replace(success=(Store(b"d", b"", by(session)),)))
-    assert (result.status, result.version) == (Status.IMPOSSIBLE, Impossible.SESSION_FULL)
+    result = result_of(history, both._replace(success=(Put(b"d", b"", by(session)),)))
+    assert (result.status, result.version) == (Status.ABORTED, AbortReason.SESSION_FULL)
     check_places(history.store.records)
 
 
@@ -273,50 +274,54 @@ def result_of(history: History, transaction: Transaction) -> Result:
 
 def test_a_transaction_keeps_or_changes_what_keys_end_by() -> None:
     """With the value or without it."""
-    history = history_of(Write(b"k", b"v", ends=Ends(TTL_MS)), Write(b"stays", b"v"))
+    history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)), Write(b"stays", b"v"))
     session = history.open()
 
-    def ends_by(store: Store) -> Ending | None:
+    def ends_by(store: Put) -> Expiry | None:
         assert result_of(history, Transaction((), (store,))).status is Status.DONE
         found = history.machine.get(store.key)
         assert found is not None
         assert found.value == (store.value or b"v")
-        return found.ending
+        return found.expiry
 
     place_ms = 1 + TTL_MS
-    assert ends_by(Store(b"k", b"v", keeps_ends=True)) == Ending(TTL_MS, 1, place_ms)
-    assert ends_by(Store(b"k", None, keeps_ends=True)) == Ending(TTL_MS, 1, place_ms)
-    assert ends_by(Store(b"k", None, by(session))) == Ending(session=session_id(session, TOKEN))
-    assert ends_by(Store(b"k", b"v", keeps_ends=True)) == Ending(session=session_id(session, TOKEN))
-    assert ends_by(Store(b"k", None)) is None
-    assert ends_by(Store(b"stays", b"w", keeps_ends=True)) is None
-    missing = result_of(history, Transaction((), (Store(b"nobody", b"v", keeps_ends=True),)))
-    assert (missing.status, missing.version) == (Status.IMPOSSIBLE, Impossible.NO_VALUE)
+    assert ends_by(Put(b"k", b"v", keeps_lifetime=True)) == Expiry(TTL_MS, 1, place_ms)
+    assert ends_by(Put(b"k", None, keeps_lifetime=True)) == Expiry(TTL_MS, 1, place_ms)
+    assert ends_by(Put(b"k", None, by(session))) == Expiry(session=session_id(session, TOKEN))
+    assert ends_by(Put(b"k", b"v", keeps_lifetime=True)) == Expiry(
+        session=session_id(session, TOKEN)
+    )
+    assert ends_by(Put(b"k", None)) is None
+    assert ends_by(Put(b"stays", b"w", keeps_lifetime=True)) is None
+    missing = result_of(history, Transaction((), (Put(b"nobody", b"v", keeps_lifetime=True),)))
+    assert (missing.status, missing.version) == (Status.ABORTED, AbortReason.NO_VALUE)
 
 
 def test_what_is_due_ends_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """With the next entries, whoever writes them; a session ends as a whole."""
-    monkeypatch.setattr(expiry, "MOST_AT_ONCE", Held(3, 1 << 20))
+    monkeypatch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", AttachedKeys(3, 1 << 20))
     history = history_of()
     sessions = [history.open(ttl_ms=1000) for _ in range(2)]
     for session in sessions:
-        history.do(*(Write(b"%d %d" % (session, n), b"v", ends=by(session)) for n in range(4)))
-    history.do(*(Write(b"%d" % number, b"v", ends=Ends(1000)) for number in range(5)))
+        history.do(*(Write(b"%d %d" % (session, n), b"v", lifetime=by(session)) for n in range(4)))
+    history.do(*(Write(b"%d" % number, b"v", lifetime=Lifetime(1000)) for number in range(5)))
     history.pass_time(3000)
     assert len(ended(history)) == 4 + 3
-    left = [history.machine.has_more_to_end]
+    left = [history.machine.has_more_to_expire]
     for expected in (4 + 4 + 5, 4 + 4 + 5):
         history.do()
         assert len(ended(history)) == expected
-        left.append(history.machine.has_more_to_end)
+        left.append(history.machine.has_more_to_expire)
     assert left == [True, False, False]
-    assert history.machine.nothing_ends_before_ms > 10**15
+    assert history.machine.earliest_expiry_ms > 10**15
 
 
 def test_large_values_end_fewer_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """What they were is kept for the past, and has to be written."""
-    monkeypatch.setattr(expiry, "MOST_AT_ONCE", Held(100, 1500))
-    history = history_of(*(Write(key, bytes(1000), ends=Ends(1000)) for key in (b"a", b"b", b"c")))
+    monkeypatch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", AttachedKeys(100, 1500))
+    history = history_of(
+        *(Write(key, bytes(1000), lifetime=Lifetime(1000)) for key in (b"a", b"b", b"c"))
+    )
     history.pass_time(3000)
     assert [key for _, key in ended(history)] == [b"a", b"b"]
 
@@ -325,11 +330,11 @@ def test_no_session_with_keys_makes_room() -> None:
     """And where all hold some, there is no room for one more."""
     history = history_of()
     holding, free = history.open(max_sessions=2), history.open(max_sessions=2)
-    history.write_once(Write(b"k", b"v", ends=by(holding)))
+    history.write_once(Write(b"k", b"v", lifetime=by(holding)))
     second = history.open(max_sessions=2)
     assert history.do(KeepAlive(free, TOKEN)) == [SessionResult(free, 0, Status.NO_SESSION)]
-    history.write_once(Write(b"l", b"v", ends=by(second)))
-    refused = [SessionResult(0, 0, Status.IMPOSSIBLE)]
+    history.write_once(Write(b"l", b"v", lifetime=by(second)))
+    refused = [SessionResult(0, 0, Status.ABORTED)]
     assert history.do(OpenSession(TTL_MS, TOKEN, 2)) == refused
     history.machine = StateMachine(history.store)
     assert history.do(OpenSession(TTL_MS, TOKEN, 2)) == refused
@@ -343,7 +348,7 @@ def test_what_was_undone_ends_when_it_would_have() -> None:
     """Whatever was worked out ahead, by a clock further on, in another term."""
     history = history_of()
     session = history.open()
-    history.write_once(Write(b"k", b"v", ends=by(session)))
+    history.write_once(Write(b"k", b"v", lifetime=by(session)))
     index = len(history.log) + 1
     ahead = [
         entry_of(index, clock_ms=500, has_revisions=True),
@@ -361,16 +366,16 @@ def test_sessions_that_come_and_go_leave_nothing_in_memory() -> None:
     history = history_of()
     for _ in range(300):
         history.do(CloseSession(history.open(), TOKEN))
-    assert len(history.machine._sessions._ends) < 150
+    assert len(history.machine._sessions._expiry_heap) < 150
 
 
 def test_the_past_shows_when_a_key_was_to_end() -> None:
     """At each revision, also once it has ended."""
-    history = history_of(Write(b"k", b"v", ends=Ends(TTL_MS)), Write(b"k", b"w"))
-    history.write_once(Write(b"k", b"x", ends=Ends(1000)))
+    history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)), Write(b"k", b"w"))
+    history.write_once(Write(b"k", b"x", lifetime=Lifetime(1000)))
     history.pass_time(2000)
     endings = [history.machine.get_as_of(b"k", revision) for revision in range(2, 6)]
-    assert [each and (each.value, each.ending and each.ending.ttl_ms) for each in endings] == [
+    assert [each and (each.value, each.expiry and each.expiry.ttl_ms) for each in endings] == [
         (b"v", TTL_MS),
         (b"w", None),
         (b"x", 1000),
@@ -380,13 +385,13 @@ def test_the_past_shows_when_a_key_was_to_end() -> None:
 
 def test_a_restart_finds_what_ends_next() -> None:
     """Without a look at all there is."""
-    history = history_of(Write(b"k", b"v", ends=Ends(TTL_MS)))
-    assert StateMachine(history.store).nothing_ends_before_ms == 1 + TTL_MS
+    history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
+    assert StateMachine(history.store).earliest_expiry_ms == 1 + TTL_MS
 
 
 def test_a_damaged_record_of_a_key_that_ends_is_not_passed_over() -> None:
     """It could be taken for one that stays."""
-    history = history_of(Write(b"k", b"", ends=Ends(TTL_MS)))
+    history = history_of(Write(b"k", b"", lifetime=Lifetime(TTL_MS)))
     for damaged in (history.store.records[b"kk"][:-1], b"\x05" + bytes(80)):
         history.store.records[b"kk"] = damaged
         with pytest.raises(MalformedStateError, match="a value's record"):
@@ -396,10 +401,10 @@ def test_a_damaged_record_of_a_key_that_ends_is_not_passed_over() -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        pytest.param(Write(b"k", b"", ends=Ends(2**62)), id="never"),
-        pytest.param(Write(b"k", b"v", ends=Ends(0, b"short")), id="with no session's id"),
-        pytest.param(Write(b"k", None, ends=Ends(1)), id="deleted"),
-        pytest.param(Transaction((), (Store(b"k", b"v", Ends(1, bytes(16))),)), id="by both"),
+        pytest.param(Write(b"k", b"", lifetime=Lifetime(2**62)), id="never"),
+        pytest.param(Write(b"k", b"v", lifetime=Lifetime(0, b"short")), id="with no session's id"),
+        pytest.param(Write(b"k", None, lifetime=Lifetime(1)), id="deleted"),
+        pytest.param(Transaction((), (Put(b"k", b"v", Lifetime(1, bytes(16))),)), id="by both"),
     ],
 )
 def test_what_makes_no_sense_is_refused_before_it_is_proposed(command: Write) -> None:
@@ -411,41 +416,41 @@ def test_what_makes_no_sense_is_refused_before_it_is_proposed(command: Write) ->
 def test_a_transaction_is_read_as_it_was_written() -> None:
     """With all that its keys may end by."""
     stores = (
-        Store(b"a", b"v", Ends(5)),
-        Store(b"b", None, Ends(0, bytes(16))),
-        Store(b"c", b"v", None, keeps_ends=True),
+        Put(b"a", b"v", Lifetime(5)),
+        Put(b"b", None, Lifetime(0, bytes(16))),
+        Put(b"c", b"v", None, keeps_lifetime=True),
     )
     check_batch(encode_batch(0, 0, [encode_command(Transaction((), stores, (DeleteRange(b"a"),)))]))
 
 
 def test_what_ends_is_not_exported() -> None:
     """Whoever wrote it somewhere else would make it stay."""
-    history = history_of(Write(b"ends", b"v", ends=Ends(1000)), Write(b"stays", b"v"))
-    assert list(entries_below(history.store, b"")) == [(b"stays", b"v")]
+    history = history_of(Write(b"ends", b"v", lifetime=Lifetime(1000)), Write(b"stays", b"v"))
+    assert list(export_entries(history.store, b"")) == [(b"stays", b"v")]
 
 
 def test_a_closed_session_is_nothing_to_wait_for() -> None:
     """The leader looks for the next end among those there are."""
     history = history_of()
     history.do(CloseSession(history.open(), TOKEN))
-    assert history.machine.nothing_ends_before_ms > 10**15
+    assert history.machine.earliest_expiry_ms > 10**15
 
 
 def test_who_asked_for_many_writes_learns_which_could_not_be_done() -> None:
     """The first of them, and what its key was to end by."""
     history = history_of()
-    writes = [Write(b"a", b"v"), Write(b"b", b"v", ends=by(1)), Write(b"c", b"v")]
+    writes = [Write(b"a", b"v"), Write(b"b", b"v", lifetime=by(1)), Write(b"c", b"v")]
     commands = [encode_command(write) for write in writes]
     outcomes = history.machine.apply(
         [entry_of(index, *writes[:count]) for index, count in ((1, 1), (2, 3))]
     )
-    assert [each and each.first_impossible() for each in outcomes] == [
+    assert [each and each.first_aborted() for each in outcomes] == [
         None,
-        (1, Impossible.NO_SESSION),
+        (1, AbortReason.NO_SESSION),
     ]
-    assert list(map(ends_of_write, commands)) == [None, by(1), None]
+    assert list(map(lifetime_of_write, commands)) == [None, by(1), None]
 
 
 def test_the_bounds_are_those_of_one_command() -> None:
     """The keys of a session end at once: as many as a transaction may delete."""
-    assert MOST_HELD == (10_000, 16 << 20)
+    assert MAX_ATTACHED == (10_000, 16 << 20)

@@ -10,25 +10,25 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import (
+    AbortReason,
     CloseSession,
     Command,
     DeleteRange,
-    Ends,
-    Impossible,
     KeepAlive,
+    Lifetime,
     OpenSession,
+    Put,
     Result,
     SessionResult,
     StateMachine,
     Status,
-    Store,
     Transaction,
     Write,
-    has_ended,
+    has_expired,
     session_id,
 )
 from anchor.fsm.apply import expiry
-from anchor.fsm.encoding.session_records import Held
+from anchor.fsm.encoding.session_records import AttachedKeys
 from tests.fsm.entries import entry_of
 from tests.fsm.places import check_places
 from tests.fsm.stores import DictStore
@@ -47,7 +47,7 @@ class ModelSession(NamedTuple):
 
     ttl_ms: int
     used_ms: int
-    used_at: int
+    used_index: int
 
 
 class ModelKey(NamedTuple):
@@ -55,7 +55,7 @@ class ModelKey(NamedTuple):
 
     value: bytes
     written_ms: int
-    ends: Ends | None
+    lifetime: Lifetime | None
 
 
 @dataclass
@@ -78,7 +78,7 @@ class Model:
             self.term, self.grace_ms = term, self.clock_ms
         self.clock_ms = max(self.clock_ms, clock_ms)
         self.end(self.clock_ms // 1000 * 1000)
-        return [self.do(place, command) for place, command in enumerate(commands)]
+        return [self.execute(place, command) for place, command in enumerate(commands)]
 
     def end(self, due_ms: int) -> None:
         """End what ends by then."""
@@ -109,7 +109,7 @@ class Model:
             return called
         return next((each for each in self.sessions if each[:8] == called[:8]), called)
 
-    def do(self, place: int, command: Command) -> object:
+    def execute(self, place: int, command: Command) -> object:
         """Do one command; what it says, or a part of that."""
         if isinstance(command, OpenSession):
             return self.open(place, command)
@@ -124,50 +124,50 @@ class Model:
                 self.sessions[called] = self.sessions[called]._replace(**used)
             return Status.DONE
         if isinstance(command, Write):
-            return self.store([Store(command.key, command.value, command.ends)])
+            return self.store([Put(command.key, command.value, command.lifetime)])
         assert isinstance(command, Transaction)
         return self.store(list(command.success))
 
     def open(self, place: int, command: OpenSession) -> Status:
         """Drop only those that hold nothing; no two have the same number."""
-        if command.number and self.has(command.number):
+        if command.number and self.contains(command.number):
             return Status.REUSED
-        holding = {each.ends.session for each in self.keys.values() if each.ends} - {b""}
+        holding = {each.lifetime.session for each in self.keys.values() if each.lifetime} - {b""}
         if len(holding) >= command.max_sessions:
-            return Status.IMPOSSIBLE
+            return Status.ABORTED
         while len(self.sessions) >= command.max_sessions:
             free = self.sessions.keys() - holding
-            del self.sessions[min(free, key=lambda each: (self.sessions[each].used_at, each))]
+            del self.sessions[min(free, key=lambda each: (self.sessions[each].used_index, each))]
         number = command.number or self.index << 20 | place
-        while self.has(number):
+        while self.contains(number):
             number += 1
         called = session_id(number, TOKEN)
         self.sessions[called] = ModelSession(command.ttl_ms, self.clock_ms, self.index)
         return Status.DONE
 
-    def has(self, number: int) -> bool:
+    def contains(self, number: int) -> bool:
         """Whether a session has it."""
         return session_id(number, TOKEN) in self.sessions
 
-    def store(self, steps: list[object]) -> Status | Impossible:
+    def store(self, steps: list[object]) -> Status | AbortReason:
         """Do all, in one revision, or nothing."""
-        known = {key: each.ends for key, each in self.keys.items()}
+        known = {key: each.lifetime for key, each in self.keys.items()}
         after = dict(self.keys)
         for step in steps:
-            if isinstance(step, DeleteRange) or (isinstance(step, Store) and step.value is None):
+            if isinstance(step, DeleteRange) or (isinstance(step, Put) and step.value is None):
                 after.pop(step.key, None)
                 continue
-            assert isinstance(step, Store)
+            assert isinstance(step, Put)
             assert step.value is not None
-            if step.keeps_ends and step.key not in known:
-                return Impossible.NO_VALUE
-            ends = known[step.key] if step.keeps_ends else step.ends
+            if step.keeps_lifetime and step.key not in known:
+                return AbortReason.NO_VALUE
+            ends = known[step.key] if step.keeps_lifetime else step.lifetime
             if ends is not None and ends.session:
-                ends = Ends(session=self.find(ends.session))
+                ends = Lifetime(session=self.find(ends.session))
             if ends is not None and ends.session and ends.session not in self.sessions:
-                return Impossible.NO_SESSION
+                return AbortReason.NO_SESSION
             after[step.key] = ModelKey(step.value, self.clock_ms, ends)
-        changes = [step for step in steps if isinstance(step, Store) and step.value is not None]
+        changes = [step for step in steps if isinstance(step, Put) and step.value is not None]
         self.revision += bool(changes) or after.keys() != self.keys.keys()
         self.keys = after
         return Status.DONE
@@ -175,13 +175,13 @@ class Model:
 
 def ends_with(key: ModelKey, called: bytes) -> bool:
     """Whether this session holds it."""
-    return key.ends is not None and key.ends.session == called
+    return key.lifetime is not None and key.lifetime.session == called
 
 
 def said(result: Result | SessionResult) -> object:
     """What the model says of it too."""
-    if isinstance(result, Result) and result.status is Status.IMPOSSIBLE:
-        return Impossible(result.version)
+    if isinstance(result, Result) and result.status is Status.ABORTED:
+        return AbortReason(result.version)
     return result.status
 
 
@@ -196,7 +196,9 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
     taken = [(model.index + 1 << 20) + place for place in range(3)]
     chosen = st.sampled_from([0, 0, 0, 1, 2**63, *taken])
     ends = (
-        st.none() | st.builds(Ends, TTLS_MS, st.just(b"")) | st.builds(Ends, st.just(0), sessions)
+        st.none()
+        | st.builds(Lifetime, TTLS_MS, st.just(b""))
+        | st.builds(Lifetime, st.just(0), sessions)
     )
     for _ in range(draw(st.integers(0, 3))):
         kind = draw(
@@ -215,25 +217,27 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
                 Write(free.pop(), value, None, None, None if value is None else draw(ends))
             )
         elif len(free) > 1:
-            stored = Store(
-                free.pop(), b"t", draw(ends), draw(st.sampled_from([False, False, True]))
-            )
+            stored = Put(free.pop(), b"t", draw(ends), draw(st.sampled_from([False, False, True])))
             drawn.append(Transaction((), (stored, DeleteRange(free.pop()))))
     return drawn
 
 
-@pytest.mark.parametrize("most", [Held(10_000, 16 << 20), Held(2, 70)])
+@pytest.mark.parametrize("most", [AttachedKeys(10_000, 16 << 20), AttachedKeys(2, 70)])
 @given(data=st.data())
-def test_keys_end_as_the_model_says_however_the_log_is_cut(most: Held, data: st.DataObject) -> None:
+def test_keys_end_as_the_model_says_however_the_log_is_cut(
+    most: AttachedKeys, data: st.DataObject
+) -> None:
     """At the same time, in as many revisions; with a restart anywhere, or what was prepared undone.
 
     Where less ends with an entry than is due, all has ended some entries later.
     """
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(expiry, "MOST_AT_ONCE", most)
+        patch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", most)
         model, store = Model(), DictStore()
         log: list[Entry] = []
-        machine = StateMachine(store, entries_a_write=data.draw(st.integers(1, 4), label="a write"))
+        machine = StateMachine(
+            store, entries_per_write=data.draw(st.integers(1, 4), label="a write")
+        )
         term = clock_ms = 1
         for _ in range(data.draw(st.integers(1, 14), label="entries")):
             index = len(log) + 1
@@ -250,7 +254,7 @@ def test_keys_end_as_the_model_says_however_the_log_is_cut(most: Held, data: st.
                 machine.prepare([overruled])
             (outcome,) = machine.apply(log[-1:])
             assert outcome is not None
-            while machine.has_more_to_end:
+            while machine.has_more_to_expire:
                 log.append(entry_of(len(log) + 1, term=term, clock_ms=clock_ms))
                 machine.apply(log[-1:])
             if most.keys < 10_000:
@@ -259,7 +263,7 @@ def test_keys_end_as_the_model_says_however_the_log_is_cut(most: Held, data: st.
                 term, clock_ms, batch
             )
             check_against(machine, model)
-        machine.write_out()
+        machine.flush()
         check_places(store.records)
         pieces = DictStore()
         position = 0
@@ -285,6 +289,6 @@ def check_against(machine: StateMachine, model: Model) -> None:
     ended: dict[int, set[bytes]] = {}
     for changes in machine.recent.after(machine.recent.since):
         for revision, stored_key, after, before in changes:
-            if after is None and before is not None and has_ended(before):
+            if after is None and before is not None and has_expired(before):
                 ended.setdefault(revision, set()).add(stored_key[1:])
     assert sorted(map(sorted, ended.values())) == sorted(map(sorted, model.ended))

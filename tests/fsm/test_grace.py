@@ -7,7 +7,7 @@ import pytest
 from anchor.fsm import (
     LIMITS_GRACE_SUFFIX,
     Command,
-    Ends,
+    Lifetime,
     MalformedPayloadError,
     OpenSession,
     StateMachine,
@@ -31,7 +31,10 @@ class Log:
         self.machine = StateMachine(DictStore())
         self._restarting = DictStore()
         self._term = 1
-        session, key = OpenSession(ttl_ms, 1, 10, SESSION), Write(b"k", b"v", ends=Ends(ttl_ms))
+        session, key = (
+            OpenSession(ttl_ms, 1, 10, SESSION),
+            Write(b"k", b"v", lifetime=Lifetime(ttl_ms)),
+        )
         self.apply(START_MS, session, key, limits_grace=limits_grace)
 
     def apply(self, clock_ms: int, *commands: Command, limits_grace: bool = False) -> None:
@@ -58,8 +61,8 @@ class Log:
         session, key = self.machine.session(SESSION), self.machine.get(b"k")
         assert session is not None
         assert key is not None
-        assert key.ending is not None
-        assert session.end_ms == self.machine.ends_at_ms(key.ending) == clock_ms
+        assert key.expiry is not None
+        assert session.expires_at_ms == self.machine.expires_at_ms(key.expiry) == clock_ms
         self.apply(clock_ms)
         assert (self.machine.session(SESSION), self.machine.get(b"k")) == (None, None)
         assert not self.machine.has_ttls

@@ -9,32 +9,32 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import (
-    ALL_BEHIND,
-    MOST_KEYS,
+    FROM_KEY,
+    MAX_SCANNED_KEYS,
+    AbortReason,
+    BumpRevision,
     Command,
     Compact,
     DeleteRange,
-    Impossible,
-    InSession,
-    KeyRange,
-    Leap,
+    HistoryReader,
+    KeysAtRevision,
+    ListQuery,
     MalformedStateError,
     OpenSession,
-    Past,
-    PastKeys,
+    Put,
     Range,
     Result,
     SessionResult,
+    SessionSequence,
     StateMachine,
     Status,
-    Store,
     Transaction,
     Write,
     decode_counts,
-    forgetful_suffix,
     list_keys,
+    no_history_suffix,
+    records_without_history,
     session_id,
-    without_past,
 )
 from anchor.fsm.apply import history, txn
 from anchor.fsm.encoding.records import unpack_header
@@ -74,7 +74,7 @@ class Member:
 def test_changes_have_revisions_once_a_leader_says_so() -> None:
     """What was written before keeps the indexes of its entries, and revisions begin far higher."""
     member = Member()
-    member.do(Leap(5000), Write(b"old", b"1"), has_revisions=False)
+    member.do(BumpRevision(5000), Write(b"old", b"1"), has_revisions=False)
     assert member.machine.revision == 0
     member.do(Write(b"new", b"2"))
     old, new = member.machine.get(b"old"), member.machine.get(b"new")
@@ -86,13 +86,13 @@ def test_changes_have_revisions_once_a_leader_says_so() -> None:
 
 def test_what_is_forgotten_goes_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """It cannot be read any more at once; no command takes long."""
-    monkeypatch.setattr(history, "TRIMMED_AT_ONCE", 4)
+    monkeypatch.setattr(history, "MAX_TRIMMED_RECORDS", 4)
     member = Member()
     member.put(*[b"k"] * 10)
     assert member.machine.history_bytes() > 0
     left = []
     forget = Compact(member.machine.revision)
-    while member.machine.forgets_with(forget):
+    while member.machine.would_compact(forget):
         member.do(forget)
         assert member.machine.compacted == member.machine.revision
         left.append(member.records_of_changes())
@@ -107,18 +107,18 @@ def test_where_nothing_is_kept_the_last_of_the_past_goes_too() -> None:
     member = Member()
     member.put(b"k")
     entry = entry_of(member.machine.applied_index + 1, Write(b"k", b"v"))
-    member.machine.apply([replace(entry, payload=entry.payload + forgetful_suffix())])
-    assert member.machine.forgets_with(Compact(kept_bytes=1))
+    member.machine.apply([replace(entry, payload=entry.payload + no_history_suffix())])
+    assert member.machine.would_compact(Compact(kept_bytes=1))
     member.do(Compact(kept_bytes=1))
     assert member.records_of_changes() == 0
-    assert not member.machine.forgets_with(Compact(kept_bytes=1))
+    assert not member.machine.would_compact(Compact(kept_bytes=1))
 
 
 def test_who_had_a_restart_reads_changes_from_the_store() -> None:
     """The same as from memory, also from the midst of an entry, and only what is wanted."""
     member = Member()
     member.put(b"a", b"b")
-    member.do(Write(b"a", b"x"), Write(b"b", None), Transaction((), (Store(b"b", b"y"),)))
+    member.do(Write(b"a", b"x"), Write(b"b", None), Transaction((), (Put(b"b", b"y"),)))
     restarted = StateMachine(member.store)
     for revision in range(1, 7):
         for wanted in (b"ka", b"kb"):
@@ -153,7 +153,7 @@ def test_what_has_just_happened_is_remembered_though_it_is_forgotten() -> None:
     assert found.version == 1
     restarted = StateMachine(member.store)
     for machine, oldest in ((member.machine, 1), (restarted, 4)):
-        assert [machine.remembers(revision) for revision in (oldest - 1, oldest)] == [False, True]
+        assert [machine.can_read(revision) for revision in (oldest - 1, oldest)] == [False, True]
 
 
 def test_it_is_known_when_a_key_was_deleted() -> None:
@@ -164,7 +164,7 @@ def test_it_is_known_when_a_key_was_deleted() -> None:
     member.put(b"a")
     member.do(Write(b"a", None))
     machine = member.machine
-    deleted = [machine.deleted_before(b"a", revision) for revision in range(3, 7)]
+    deleted = [machine.last_deletion(b"a", revision) for revision in range(3, 7)]
     assert deleted == [None, 4, 4, 6]
     assert machine.get_first(b"a") == b"ab"
     assert machine.get_first(b"b") is None
@@ -176,10 +176,10 @@ def test_a_key_that_is_gone_is_listed_where_it_was() -> None:
     member.put(b"a", b"b", b"c", b"d", b"e")
     revision = member.machine.revision
     member.do(*(Write(key, None) for key in (b"a", b"c", b"e")), Write(b"f", b"new"))
-    keys = PastKeys(member.store, Past(member.store), revision, b"k")
-    assert len(list(keys.look_back())) == 1
-    assert [each.name for each in list_keys(keys, KeyRange())] == [b"a", b"b", b"c", b"d", b"e"]
-    assert [each.name for each in list_keys(keys, KeyRange(after=b"b"))] == [b"c", b"d", b"e"]
+    keys = KeysAtRevision(member.store, HistoryReader(member.store), revision, b"k")
+    assert len(list(keys.scan_changes())) == 1
+    assert [each.name for each in list_keys(keys, ListQuery())] == [b"a", b"b", b"c", b"d", b"e"]
+    assert [each.name for each in list_keys(keys, ListQuery(after=b"b"))] == [b"c", b"d", b"e"]
 
 
 def test_who_lists_what_was_reads_the_changes_since_in_one_go(
@@ -188,7 +188,7 @@ def test_who_lists_what_was_reads_the_changes_since_in_one_go(
     """To look each of them up took minutes where there were a million."""
     member = Member()
     member.put(b"a", b"b", b"c", b"d")
-    keys = PastKeys(member.store, Past(member.store), 2, b"k")
+    keys = KeysAtRevision(member.store, HistoryReader(member.store), 2, b"k")
     iterate, begun = member.store.iterate, []
 
     def count(prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
@@ -196,7 +196,7 @@ def test_who_lists_what_was_reads_the_changes_since_in_one_go(
         return iterate(prefix, start)
 
     monkeypatch.setattr(member.store, "iterate", count)
-    assert (len(list(keys.look_back())), len(begun)) == (3, 1)
+    assert (len(list(keys.scan_changes())), len(begun)) == (3, 1)
 
 
 @pytest.mark.parametrize("changes", [1, 100])
@@ -206,7 +206,7 @@ def test_what_is_known_of_the_past_takes_no_more_memory_than_it_may(changes: int
     record = encode_changes(0, 0, happened)
     tracemalloc.start()
     try:
-        entries = [reader.PastEntry(0, changes, record) for _ in range(100)]
+        entries = [reader.HistoryEntry(0, changes, record) for _ in range(100)]
         taken_bytes, _ = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
@@ -229,7 +229,7 @@ def test_a_backup_has_no_past() -> None:
     member = Member()
     member.put(b"a", b"b", b"a")
     member.do(Write(b"b", None))
-    copy = DictStore(dict(without_past(member.store)))
+    copy = DictStore(dict(records_without_history(member.store)))
     assert not [key for key in copy.records if key[:1] in (b"h", b"d")]
     machine = StateMachine(copy)
     assert (machine.revision, machine.compacted) == (5, 5)
@@ -242,9 +242,9 @@ def test_a_transaction_of_a_session_is_done_once() -> None:
     member = Member()
     (opened,) = member.do(OpenSession(1000, 7, 10))
     assert isinstance(opened, SessionResult)
-    once = InSession(session_id(opened.number, 7), 1, 1, 99)
+    once = SessionSequence(session_id(opened.number, 7), 1, 1, 99)
     twice = [
-        member.do(Transaction((), (Store(b"a", b"1"), DeleteRange(b"b")), (), once))[0]
+        member.do(Transaction((), (Put(b"a", b"1"), DeleteRange(b"b")), (), once))[0]
         for _ in range(2)
     ]
     first, second = twice
@@ -257,31 +257,31 @@ def test_a_transaction_that_cannot_be_done_whole_does_nothing() -> None:
     """Whatever stands before what is impossible, and however deep that is."""
     member = Member()
     for impossible, why in (
-        (Range(b"a", b"", 99), Impossible.FUTURE_REVISION),
-        (Store(b"nobody", None), Impossible.NO_VALUE),
+        (Range(b"a", b"", 99), AbortReason.FUTURE_REVISION),
+        (Put(b"nobody", None), AbortReason.NO_VALUE),
     ):
         inner = Transaction((), (impossible,))
-        (result,) = member.do(Transaction((), (Store(b"a", b"1"), inner)))
+        (result,) = member.do(Transaction((), (Put(b"a", b"1"), inner)))
         assert isinstance(result, Result)
-        assert (result.status, result.version) == (Status.IMPOSSIBLE, why)
+        assert (result.status, result.version) == (Status.ABORTED, why)
         assert (member.machine.get(b"a"), member.machine.revision) == (None, 1)
 
 
 def test_no_transaction_looks_at_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is refused whole, unless it says that it takes a part."""
     member = Member()
-    member.do(*(Write(b"%05d" % number, b"") for number in range(MOST_KEYS + 1)))
-    all_of_them = DeleteRange(b"", ALL_BEHIND)
-    (result,) = member.do(Transaction((), (Store(b"a", b""), all_of_them._replace(key=b"0"))))
+    member.do(*(Write(b"%05d" % number, b"") for number in range(MAX_SCANNED_KEYS + 1)))
+    all_of_them = DeleteRange(b"", FROM_KEY)
+    (result,) = member.do(Transaction((), (Put(b"a", b""), all_of_them._replace(key=b"0"))))
     assert isinstance(result, Result)
-    assert (result.status, result.version) == (Status.IMPOSSIBLE, Impossible.TOO_LARGE)
+    assert (result.status, result.version) == (Status.ABORTED, AbortReason.TOO_LARGE)
     assert member.machine.get(b"a") is None
-    (result,) = member.do(Transaction((), (all_of_them._replace(limit=MOST_KEYS),)))
+    (result,) = member.do(Transaction((), (all_of_them._replace(limit=MAX_SCANNED_KEYS),)))
     assert isinstance(result, Result)
-    assert decode_counts(result.counts) == (MOST_KEYS,)
+    assert decode_counts(result.counts) == (MAX_SCANNED_KEYS,)
     member.put(b"a", b"b", b"c")
-    monkeypatch.setattr(txn, "MOST_BYTES", 150)
-    (result,) = member.do(Transaction((), (all_of_them._replace(limit=MOST_KEYS),)))
+    monkeypatch.setattr(txn, "MAX_SCANNED_BYTES", 150)
+    (result,) = member.do(Transaction((), (all_of_them._replace(limit=MAX_SCANNED_KEYS),)))
     assert isinstance(result, Result)
     assert decode_counts(result.counts) == (2,)
 
@@ -304,8 +304,8 @@ def test_what_a_change_made_is_found_however_far_the_next_one_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Beside the next change, in what the key is now, or beside one that is far away."""
-    monkeypatch.setattr(read_ahead, "AHEAD_BYTES", 1)  # an entry
-    monkeypatch.setattr(reader, "KNOWN_BYTES", 2000)  # two or three entries
+    monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1)  # an entry
+    monkeypatch.setattr(reader, "MAX_CACHE_BYTES", 2000)  # two or three entries
     member = Member()
     member.do(Write(b"a", b"1"), Write(b"a", b"2"), Write(b"gone", b"1"), Write(b"b", b"1"))
     member.put(b"c", b"d", b"a", b"e", b"f", b"a", b"b")
@@ -327,7 +327,7 @@ def test_an_entry_that_is_known_is_found_by_each_of_its_revisions() -> None:
     """Whichever was asked for first."""
     member = Member()
     member.do(*(Write(b"%d" % number, b"v") for number in range(5)))
-    looked_at = Past(member.store)
+    looked_at = HistoryReader(member.store)
     assert looked_at.entry_after(5) is looked_at.entry_after(2) is looked_at.entry_after(3)
     assert looked_at.entry_after(6) is None
 
@@ -349,9 +349,9 @@ def test_what_is_removed_of_the_past_is_known_by_size_and_place() -> None:
     """So that its space can be given back."""
     member = Member()
     member.put(b"a", b"a", b"a", b"a")
-    assert member.machine.forgotten()[0] == 0
+    assert member.machine.trimmed_history()[0] == 0
     member.do(Compact(4))
-    forgotten_bytes, (start, end) = member.machine.forgotten()
+    forgotten_bytes, (start, end) = member.machine.trimmed_history()
     assert forgotten_bytes > 0
     assert not [key for key in member.store.records if start <= key < end]
     assert [key for key in member.store.records if key >= end and key.startswith(b"h")]
@@ -364,8 +364,8 @@ def test_a_key_that_came_later_is_not_listed() -> None:
     revision = member.machine.revision
     member.put(b"a", b"b", b"c", b"e")
     member.do(Write(b"d", None), Write(b"c", None))
-    keys = PastKeys(member.store, Past(member.store), revision, b"k")
-    list(keys.look_back())
+    keys = KeysAtRevision(member.store, HistoryReader(member.store), revision, b"k")
+    list(keys.scan_changes())
     found = [(key, unpack_header(record)[4]) for key, record in keys.iterate(b"k")]
     assert found == [(b"kb", 2), (b"kd", 3)]
 
@@ -376,21 +376,21 @@ def test_the_last_key_of_all_is_listed_though_it_is_gone() -> None:
     member.put(b"a", b"b", b"x")
     revision = member.machine.revision
     member.do(Write(b"b", None), Write(b"x", None))
-    keys = PastKeys(member.store, Past(member.store), revision, b"k")
-    list(keys.look_back())
-    assert [each.name for each in list_keys(keys, KeyRange())] == [b"a", b"b", b"x"]
-    below = PastKeys(member.store, Past(member.store), revision, b"kb")
-    list(below.look_back())
-    assert [each.name for each in list_keys(below, KeyRange(b"b"))] == [b"b"]
+    keys = KeysAtRevision(member.store, HistoryReader(member.store), revision, b"k")
+    list(keys.scan_changes())
+    assert [each.name for each in list_keys(keys, ListQuery())] == [b"a", b"b", b"x"]
+    below = KeysAtRevision(member.store, HistoryReader(member.store), revision, b"kb")
+    list(below.scan_changes())
+    assert [each.name for each in list_keys(below, ListQuery(b"b"))] == [b"b"]
 
 
 def test_a_cluster_that_went_back_in_time_names_nothing_twice() -> None:
     """It goes on far beyond, and finds nothing that was before."""
     member = Member()
     member.put(b"a", b"b")
-    member.do(Leap(1003))
+    member.do(BumpRevision(1003))
     assert (member.machine.revision, member.machine.compacted) == (1003, 1003)
-    assert (member.machine.remembers(1002), list(member.machine.recent.after(1003))) == (False, [])
+    assert (member.machine.can_read(1002), list(member.machine.recent.after(1003))) == (False, [])
     member.put(b"a")
     found = member.machine.get(b"a")
     assert found is not None
@@ -417,7 +417,10 @@ def test_those_who_begin_with_the_oldest_revision_are_told_its_changes() -> None
     for compacted in (4, 5):  # one is in the midst of an entry
         member.do(Compact(compacted))
         restarted = StateMachine(member.store)
-        told = [restarted.tells_after(revision) for revision in range(compacted - 2, compacted + 1)]
+        told = [
+            restarted.has_changes_after(revision)
+            for revision in range(compacted - 2, compacted + 1)
+        ]
         assert told == [False, True, True]
         first, *_ = restarted.changes_after(compacted - 1, lambda _: True)
         assert [change[:2] for change in first[1]] == [
@@ -427,7 +430,10 @@ def test_those_who_begin_with_the_oldest_revision_are_told_its_changes() -> None
     member.do(Compact(kept_bytes=1))
     restarted = StateMachine(member.store)
     compacted = restarted.compacted
-    assert [restarted.tells_after(each) for each in (compacted - 1, compacted)] == [False, True]
+    assert [restarted.has_changes_after(each) for each in (compacted - 1, compacted)] == [
+        False,
+        True,
+    ]
 
 
 def _upgraded() -> DictStore:
@@ -442,8 +448,10 @@ def _restored(*, has_past: bool) -> DictStore:
     """Give one that goes on from a backup, or from what one member had."""
     member = Member()
     member.put(b"a", b"b")
-    restored = Member(member.store if has_past else DictStore(dict(without_past(member.store))))
-    restored.do(Leap(5000))
+    restored = Member(
+        member.store if has_past else DictStore(dict(records_without_history(member.store)))
+    )
+    restored.do(BumpRevision(5000))
     return restored.store
 
 
@@ -474,7 +482,7 @@ def test_whoever_asks_how_all_is_may_be_told_of_changes_from_that_revision_on(
     for keys in ([], [b"c"], [b"d"]):
         member.put(*keys)
         for machine in (member.machine, StateMachine(store)):
-            assert [machine.tells_after(each) for each in (now - 2, now - 1, now)] == [
+            assert [machine.has_changes_after(each) for each in (now - 2, now - 1, now)] == [
                 False, True, True,
             ]  # fmt: skip
             found = machine.changes_after(now - 1, lambda _: True)
@@ -521,4 +529,4 @@ def test_there_is_nothing_to_forget_where_nothing_has_changed() -> None:
     """As in a new store."""
     member = Member()
     member.do()
-    assert not member.machine.forgets_with(Compact(revision=9))
+    assert not member.machine.would_compact(Compact(revision=9))

@@ -8,30 +8,30 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import (
-    ByKey,
+    BumpRevision,
     Command,
     Compact,
     Comparison,
     DeleteRange,
-    KeyRange,
-    Leap,
+    HistoryReader,
+    IdempotencyKey,
+    KeysAtRevision,
     ListedKey,
+    ListQuery,
     Operation,
-    Past,
-    PastKeys,
+    Put,
     Range,
     Relation,
     Result,
     SetAccess,
     StateMachine,
-    Store,
     Target,
     Transaction,
     Write,
     decode_counts,
     decode_value,
-    forgetful_suffix,
     list_keys,
+    no_history_suffix,
 )
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.model import Model
@@ -66,7 +66,7 @@ def transactions(draw: st.DrawFn, depth: int = 2) -> Transaction:
             kind = draw(st.sampled_from(["store", "store", "delete", "range", "nested"]))
             if kind == "nested" and depth:
                 ours = [free.pop()] if free else []
-                inner = [Store(key, draw(VALUES | st.none())) for key in ours]
+                inner = [Put(key, draw(VALUES | st.none())) for key in ours]
                 nested = draw(transactions(depth - 1))
                 drawn.append(Transaction(nested.comparisons, tuple(inner), tuple(inner)))
             elif kind == "range":
@@ -74,7 +74,7 @@ def transactions(draw: st.DrawFn, depth: int = 2) -> Transaction:
             elif free:
                 key = free.pop()
                 drawn.append(
-                    Store(key, draw(VALUES | st.none()))
+                    Put(key, draw(VALUES | st.none()))
                     if kind == "store"
                     else DeleteRange(key, draw(st.sampled_from([b"", key + b"\0"])))
                 )
@@ -98,7 +98,7 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
     WRITES,
     transactions(),
     st.integers(0, 20).map(Compact),
-    st.builds(Leap, st.sampled_from([1, 4000, 5000])),
+    st.builds(BumpRevision, st.sampled_from([1, 4000, 5000])),
     st.builds(
         SetAccess, st.integers(0, 2), st.lists(st.tuples(KEYS, VALUES), max_size=3).map(tuple)
     ),
@@ -109,7 +109,7 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
 def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> None:
     """At each revision that is not forgotten: keys, listings, changes. And all members agree."""
     model, store, log = Model(), DictStore(), []
-    machine = StateMachine(store, entries_a_write=data.draw(st.integers(1, 4), label="a write"))
+    machine = StateMachine(store, entries_per_write=data.draw(st.integers(1, 4), label="a write"))
     begins_at = data.draw(st.integers(1, 4), label="there are revisions from")
     for index in range(1, data.draw(st.integers(1, 12), label="entries") + 1):
         model.index = index
@@ -123,7 +123,7 @@ def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> No
         known = len(model.changes)
         expected = [model.do(command) if has_revisions else None for command in commands]
         if has_revisions and data.draw(st.integers(0, 5), label="keeps no past") == 5:
-            log[-1] = replace(log[-1], payload=log[-1].payload + forgetful_suffix())
+            log[-1] = replace(log[-1], payload=log[-1].payload + no_history_suffix())
             if len(model.changes) > known:
                 model.compacted = model.revision
         if not has_revisions:
@@ -137,7 +137,7 @@ def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> No
         assert (machine.revision, machine.compacted) == (model.revision, model.compacted)
         assert (machine.access_version, machine.access()) == (model.access_version, model.access)
     check_recent(machine, model)
-    machine.write_out()
+    machine.flush()
     if model.revision:
         check_past(machine, store, model)
     pieces = DictStore()
@@ -166,15 +166,15 @@ def check_recent(machine: StateMachine, model: Model) -> None:
 
 def check_past(machine: StateMachine, store: DictStore, model: Model) -> None:
     """Look at all there was from the store, which a member may just have got."""
-    past = Past(store)
+    past = HistoryReader(store)
     for revision in [r for r in model.states if r >= model.compacted]:
         state = model.states[revision]
         for key in (b"a", b"ab", b"b", b"\xff", b"nobody"):
             assert machine.get_as_of(key, revision) == state.get(key)
-        keys = PastKeys(store, past, revision, b"k")
-        for _ in keys.look_back():
+        keys = KeysAtRevision(store, past, revision, b"k")
+        for _ in keys.scan_changes():
             pass
-        listed = list(list_keys(keys, KeyRange(b"", b"a")))
+        listed = list(list_keys(keys, ListQuery(b"", b"a")))
         assert [each.name for each in listed] == sorted(key for key in state if key > b"a")
         assert all(isinstance(each, ListedKey) for each in listed)
         found = [
@@ -202,7 +202,7 @@ def test_what_is_beyond_the_limits_is_forgotten_and_removed() -> None:
     def forget(limits: Compact) -> int:
         nonlocal index
         index += 1
-        would = machine.forgets_with(limits)
+        would = machine.would_compact(limits)
         before = machine.compacted, len(store.records)
         machine.apply([entry_of(index, limits)])
         assert would == ((machine.compacted, len(store.records)) != before)
@@ -225,7 +225,7 @@ def test_without_room_for_the_past_changes_are_told_and_not_kept() -> None:
     machine.apply([entry_of(1, Write(b"k", bytes(KIB)), has_revisions=True)])
     size_bytes = sum(map(len, store.records.values()))
     plain = entry_of(2, Write(b"k", None))
-    machine.apply([replace(plain, payload=plain.payload + forgetful_suffix())])
+    machine.apply([replace(plain, payload=plain.payload + no_history_suffix())])
     assert sum(map(len, store.records.values())) < size_bytes - KIB // 2
     assert machine.compacted == machine.revision == 3
     ((change,),) = machine.recent.after(2)
@@ -235,8 +235,8 @@ def test_without_room_for_the_past_changes_are_told_and_not_kept() -> None:
 def test_a_transaction_is_done_once_and_its_answer_kept() -> None:
     """With an idempotency key: a second copy changes nothing and says the same."""
     machine = StateMachine(DictStore())
-    once = ByKey(b"x" * 16, 1)
-    transaction = Transaction((), (Store(b"a", b"1"), DeleteRange(b"b")), (), once)
+    once = IdempotencyKey(b"x" * 16, 1)
+    transaction = Transaction((), (Put(b"a", b"1"), DeleteRange(b"b")), (), once)
     for index in (1, 2):
         (outcome,) = machine.apply([entry_of(index, transaction, has_revisions=index == 1)])
         assert outcome is not None

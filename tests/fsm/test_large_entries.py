@@ -9,10 +9,10 @@ import pytest
 from anchor.fsm import (
     CloseSession,
     DeleteRange,
-    Ends,
+    Lifetime,
     OpenSession,
+    Put,
     StateMachine,
-    Store,
     Transaction,
     Write,
     session_id,
@@ -30,15 +30,15 @@ LEASE, TOKEN = 5, 7
 KEYS = [b"k%04d" % number for number in range(LARGE_DELETION_KEYS + 1)]
 DELETE_ALL = Transaction(success=(DeleteRange(b"k", b"l"),))
 REVOKE = CloseSession(LEASE, TOKEN)
-WITH_LEASE = Ends(session=session_id(LEASE, TOKEN))
+WITH_LEASE = Lifetime(session=session_id(LEASE, TOKEN))
 
 
-def filled(ends: Ends | None, *, may_pause: bool) -> tuple[StateMachine, DictStore]:
+def filled(ends: Lifetime | None, *, may_pause: bool) -> tuple[StateMachine, DictStore]:
     """Return a state machine with one lease and all of ``KEYS``, and its store."""
     store = DictStore()
     machine = StateMachine(store)
     machine.may_pause = may_pause
-    puts = [Transaction(success=(Store(key, b"value", ends),)) for key in KEYS]
+    puts = [Transaction(success=(Put(key, b"value", ends),)) for key in KEYS]
     lease = OpenSession(60_000, TOKEN, 10, LEASE)
     machine.apply([entry_of(1, lease, *puts, has_revisions=True)])
     return machine, store
@@ -53,13 +53,13 @@ def followed_by_a_put(command: Command) -> list[Entry]:
     ("command", "ends", "digest"),
     [
         (DELETE_ALL, None, "176672fdec8f4c071839e1b2ae18e7e7"),
-        (DELETE_ALL, Ends(ttl_ms=60_000), "f539d2e5d69ba977cffc51ae75fe4b1a"),
+        (DELETE_ALL, Lifetime(ttl_ms=60_000), "f539d2e5d69ba977cffc51ae75fe4b1a"),
         (DELETE_ALL, WITH_LEASE, "8c2a7d1fced4d864dd4b0cdd35382ab3"),
         (REVOKE, WITH_LEASE, "4d2db0ca517dde3bb165053dcf247b4e"),
     ],
 )
 def test_a_large_deletion_is_invisible_until_its_last_call(
-    command: Command, ends: Ends | None, digest: str
+    command: Command, ends: Lifetime | None, digest: str
 ) -> None:
     """The digests are those that the release of protocol 4 computes."""
     entries = followed_by_a_put(command)

@@ -5,21 +5,21 @@ from __future__ import annotations
 import pytest
 
 from anchor.fsm import (
-    PLACE_BITS,
+    BATCH_POSITION_BITS,
     CloseSession,
     Comparison,
-    Ending,
-    Ends,
-    InSession,
+    Expiry,
     KeepAlive,
-    KnownSession,
+    Lifetime,
     OpenSession,
+    Put,
     Relation,
     Result,
+    SessionInfo,
     SessionResult,
+    SessionSequence,
     StateMachine,
     Status,
-    Store,
     Target,
     Transaction,
     Write,
@@ -51,7 +51,7 @@ def test_a_number_will_do_to_keep_a_session_and_to_end_it(history: History) -> N
     for number in (CHOSEN, history.open()):
         history.pass_time(1000)
         assert history.do(KeepAlive(number)) == [SessionResult(number, TTL_MS)]
-        assert history.machine.session(number) == KnownSession(
+        assert history.machine.session(number) == SessionInfo(
             session_id(number, TOKEN), TTL_MS, history.clock_ms + TTL_MS
         )
         assert history.do(CloseSession(number)) == [SessionResult(number, 0)]
@@ -62,26 +62,26 @@ def test_a_number_will_do_to_keep_a_session_and_to_end_it(history: History) -> N
 
 def test_a_number_will_do_to_have_keys_end_with_a_session(history: History) -> None:
     """By a write and by a transaction; who reads them learns the session's own id."""
-    by_number = Ends(session=session_id(CHOSEN))
-    history.write_once(Write(b"b", b"v", ends=by_number))
-    history.do(Transaction((), (Store(b"a", b"v", by_number),)))
-    ending = Ending(session=session_id(CHOSEN, TOKEN))
+    by_number = Lifetime(session=session_id(CHOSEN))
+    history.write_once(Write(b"b", b"v", lifetime=by_number))
+    history.do(Transaction((), (Put(b"a", b"v", by_number),)))
+    ending = Expiry(session=session_id(CHOSEN, TOKEN))
     for key in (b"a", b"b"):
         found = history.machine.get(key)
         assert found is not None
-        assert (found.ending, ending.lease) == (ending, -7)
+        assert (found.expiry, ending.lease) == (ending, -7)
     assert history.machine.keys_of_session(ending.session) == [b"a", b"b"]
     check_places(history.store.records)
     revision = history.machine.revision
     history.do(CloseSession(CHOSEN))
     assert history.machine.get(b"a") is history.machine.get(b"b") is None
     assert history.machine.revision == revision + 1
-    assert history.write_once(Write(b"a", b"v", ends=by_number)).status is Status.IMPOSSIBLE
+    assert history.write_once(Write(b"a", b"v", lifetime=by_number)).status is Status.ABORTED
 
 
 def test_a_number_will_not_do_to_write_in_a_session(history: History) -> None:
     """It is no secret, and the next write of the session is its owner's."""
-    once = InSession(session_id(CHOSEN), 1, 1, 5)
+    once = SessionSequence(session_id(CHOSEN), 1, 1, 5)
     assert history.write_once(Write(b"k", b"v", None, once)).status is Status.NO_SESSION
 
 
@@ -89,7 +89,7 @@ def test_no_two_sessions_have_the_same_number(history: History) -> None:
     """Who asks for one that is taken gets none, and nobody has to make room for that."""
     refused = [SessionResult(CHOSEN, 0, Status.REUSED)]
     assert history.do(open_as(CHOSEN, max_sessions=1)) == refused
-    place = (len(history.log) + 2) << PLACE_BITS
+    place = (len(history.log) + 2) << BATCH_POSITION_BITS
     history.do(open_as(place + 1))
     opened = history.do(*(OpenSession(TTL_MS, TOKEN + 1, 100) for _ in range(3)))
     assert [each.number for each in opened if isinstance(each, SessionResult)] == [
@@ -163,8 +163,8 @@ def test_the_lease_of_a_key_can_be_compared(
 ) -> None:
     """It is 0 for a key that stays, or is not there."""
     history.do(
-        Write(b"k", b"v", ends=Ends(session=session_id(CHOSEN))),
-        Write(b"timed", b"v", ends=Ends(TTL_MS)),
+        Write(b"k", b"v", lifetime=Lifetime(session=session_id(CHOSEN))),
+        Write(b"timed", b"v", lifetime=Lifetime(TTL_MS)),
         Write(b"stays", b"v"),
     )
     (result,) = history.do(Transaction((Comparison(key, Target.LEASE, relation, lease),)))

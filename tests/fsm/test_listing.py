@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.fsm import CommonPrefix, KeyRange, ListedKey, StateMachine, list_keys
-from anchor.fsm.listing import entries_below
+from anchor.fsm import CommonPrefix, ListedKey, ListQuery, StateMachine, list_keys
+from anchor.fsm.listing import export_entries
 from tests.fsm.entries import command, put
 from tests.fsm.stores import DictStore
 
@@ -25,7 +25,7 @@ def store_of(keys: Iterable[bytes]) -> DictStore:
     return store
 
 
-def names(store: DictStore, asked: KeyRange) -> list[bytes]:
+def names(store: DictStore, asked: ListQuery) -> list[bytes]:
     """List the names alone."""
     return [each.name for each in list_keys(store, asked)]
 
@@ -34,7 +34,7 @@ def test_a_key_comes_with_what_is_known_of_it() -> None:
     """Its last index, its version, the size of its value; not the value."""
     store = store_of([b"a", b"b"])
     StateMachine(store).apply([command(2, put(b"b", b""))])
-    assert list(list_keys(store, KeyRange())) == [
+    assert list(list_keys(store, ListQuery())) == [
         ListedKey(b"a", 1, 1, 5, 1, 1),
         ListedKey(b"b", 2, 2, 0, 1, 2),
     ]
@@ -43,25 +43,25 @@ def test_a_key_comes_with_what_is_known_of_it() -> None:
 def test_keys_are_below_a_prefix_and_behind_a_key() -> None:
     """Also where that one is not there, or not below the prefix."""
     store = store_of([b"a", b"a/1", b"a/2", b"a0", b"b"])
-    assert names(store, KeyRange(b"a/")) == [b"a/1", b"a/2"]
-    assert names(store, KeyRange(b"a/", b"a/1")) == [b"a/2"]
-    assert names(store, KeyRange(b"a/", b"a/11")) == [b"a/2"]
-    assert names(store, KeyRange(b"a/", b"a")) == [b"a/1", b"a/2"]
-    assert names(store, KeyRange(b"a/", b"b")) == []
+    assert names(store, ListQuery(b"a/")) == [b"a/1", b"a/2"]
+    assert names(store, ListQuery(b"a/", b"a/1")) == [b"a/2"]
+    assert names(store, ListQuery(b"a/", b"a/11")) == [b"a/2"]
+    assert names(store, ListQuery(b"a/", b"a")) == [b"a/1", b"a/2"]
+    assert names(store, ListQuery(b"a/", b"b")) == []
 
 
 def test_a_listing_goes_on_behind_a_common_prefix() -> None:
     """Though it was asked to begin in the midst of what that stands for."""
     store = store_of([b"a/1", b"a/2", b"a/3", b"b"])
-    assert names(store, KeyRange(b"", b"a/2", b"/")) == [b"b"]
-    assert names(store, KeyRange(b"", b"a/2")) == [b"a/3", b"b"]
+    assert names(store, ListQuery(b"", b"a/2", b"/")) == [b"b"]
+    assert names(store, ListQuery(b"", b"a/2")) == [b"a/3", b"b"]
 
 
 def test_all_below_a_prefix_come_with_their_values() -> None:
     """In order, and nothing that is no key."""
     store = store_of([b"b/2", b"a", b"b/1"])
-    assert list(entries_below(store, b"b/")) == [(b"b/1", b"value"), (b"b/2", b"value")]
-    assert len(list(entries_below(store, b""))) == 3
+    assert list(export_entries(store, b"b/")) == [(b"b/1", b"value"), (b"b/2", b"value")]
+    assert len(list(export_entries(store, b""))) == 3
 
 
 @given(st.sets(KEYS, max_size=12), KEYS | st.just(b""), KEYS | st.just(b""))
@@ -74,7 +74,7 @@ def test_a_delimiter_makes_one_of_all_that_begin_alike(
         if key.startswith(prefix):
             head, slash, _ = key[len(prefix) :].partition(b"/")
             expected.add(prefix + head + slash)
-    listed = list(list_keys(store_of(keys), KeyRange(prefix, after, b"/")))
+    listed = list(list_keys(store_of(keys), ListQuery(prefix, after, b"/")))
     assert [each.name for each in listed] == sorted(name for name in expected if name > after)
     for each in listed:
         is_common = b"/" in each.name[len(prefix) :]
@@ -93,5 +93,5 @@ def test_what_a_common_prefix_stands_for_is_passed_over() -> None:
                 yield item
 
     store = Counting(store_of(b"%d/%d" % (i % 3, i) for i in range(300)).records)
-    assert names(store, KeyRange(delimiter=b"/")) == [b"0/", b"1/", b"2/"]
+    assert names(store, ListQuery(delimiter=b"/")) == [b"0/", b"1/", b"2/"]
     assert store.looks == 3

@@ -8,8 +8,8 @@ from hashlib import blake2b
 import pytest
 
 from anchor.fsm import (
-    DIGESTS_KEPT,
-    ORIGINS_KEPT,
+    MAX_DIGESTS,
+    MAX_ORIGINS,
     Condition,
     EntryKind,
     FsmError,
@@ -23,7 +23,7 @@ from anchor.fsm import (
     decode_value,
     encode_batch,
     encode_command,
-    position_of,
+    read_position,
 )
 from anchor.fsm.apply import batch as draft_module
 from anchor.raft.entry import EntryKind as LogEntryKind
@@ -165,17 +165,17 @@ def test_the_origin_not_heard_of_for_longest_is_forgotten(
     machine: StateMachine, store: DictStore
 ) -> None:
     """Of more origins than are kept, the one with the oldest last batch goes."""
-    for index in range(1, ORIGINS_KEPT + 1):
+    for index in range(1, MAX_ORIGINS + 1):
         machine.apply([command(index, origin=index)])
-    machine.apply([command(ORIGINS_KEPT + 1, origin=1)])  # heard of again
+    machine.apply([command(MAX_ORIGINS + 1, origin=1)])  # heard of again
     again = StateMachine(store)  # the order survives
-    again.apply([command(ORIGINS_KEPT + 2, origin=9999)])
+    again.apply([command(MAX_ORIGINS + 2, origin=9999)])
     origins = [key for key in store.records if key.startswith(b"o")]
-    assert len(origins) == ORIGINS_KEPT
+    assert len(origins) == MAX_ORIGINS
     (kept, forgotten) = again.apply(
         [
-            command(ORIGINS_KEPT + 3, put(b"k", b"v"), origin=1, number=1),
-            command(ORIGINS_KEPT + 4, put(b"k", b"v"), origin=2, number=2),
+            command(MAX_ORIGINS + 3, put(b"k", b"v"), origin=1, number=1),
+            command(MAX_ORIGINS + 4, put(b"k", b"v"), origin=2, number=2),
         ]
     )
     assert kept is not None
@@ -194,9 +194,9 @@ def test_the_newest_configuration_is_kept_with_its_index(machine: StateMachine) 
 
 def test_a_store_says_how_far_it_is(store: DictStore, machine: StateMachine) -> None:
     """Without all that a state machine reads of it."""
-    assert position_of(store) == (0, 0, None, 0)
+    assert read_position(store) == (0, 0, None, 0)
     machine.apply([entry(1, EntryKind.CONFIGURATION, b"a"), command(2, put(b"k", b"v"))])
-    assert position_of(store) == (2, machine.applied_term, b"a", 1)
+    assert read_position(store) == (2, machine.applied_term, b"a", 1)
 
 
 @pytest.mark.parametrize("index", [0, 1, 2, 4, 100])
@@ -262,7 +262,7 @@ def test_what_is_prepared_shows_only_once_it_is_applied(
         machine.prepare(entries)
         assert machine.get(b"k") == held(b"v", 1, 1, 1)
         assert machine.session_count == 0
-        machine.write_out()
+        machine.flush()
         assert (store.records, machine.digest, machine.applied_index) == before
         assert machine.session_count == 0
     machine.prepare([session])
@@ -288,7 +288,7 @@ def test_what_was_prepared_is_not_worked_out_again(machine: StateMachine, store:
 
 def test_only_what_comes_next_is_prepared_and_once(store: DictStore) -> None:
     """What waits for the store goes there first if there would soon be too much of it."""
-    machine = StateMachine(store, entries_a_write=4)
+    machine = StateMachine(store, entries_per_write=4)
     entries = [command(index, put(b"k", b"%d" % index)) for index in (1, 2, 3)]
     machine.prepare(entries[1:])
     machine.apply(entries[:2])
@@ -344,11 +344,11 @@ def test_the_digest_is_one_of_all_there_is(machine: StateMachine, size: int) -> 
 def test_digests_of_the_last_entries_are_known(machine: StateMachine, store: DictStore) -> None:
     """The newest few thousand by index; after a restart the newest."""
     digests = [machine.digest]
-    count = DIGESTS_KEPT + 5
+    count = MAX_DIGESTS + 5
     for index in range(1, count + 1):
         machine.apply([entry(index, EntryKind.NOOP)])
         digests.append(machine.digest)
-    first = count - DIGESTS_KEPT + 1
+    first = count - MAX_DIGESTS + 1
     assert [machine.digest_at(index) for index in range(first, count + 1)] == digests[first:]
     assert machine.digest_at(first - 1) is None
     assert machine.digest_at(count + 1) is None
@@ -422,7 +422,7 @@ def test_many_writes_do_what_each_does_by_itself(monkeypatch: pytest.MonkeyPatch
     entries = [entry_of(i + 1, *writes[20 * i : 20 * i + 20]) for i in range(3)]
     seen = []
     for many in (1, 1000):
-        monkeypatch.setattr(draft_module, "MANY_WRITES", many)
+        monkeypatch.setattr(draft_module, "MIN_BULK_WRITES", many)
         store = DictStore()
         results = [outcome and outcome.results for outcome in StateMachine(store).apply(entries)]
         seen.append((results, store.records))

@@ -9,17 +9,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.fsm import (
-    ANSWERS_KEPT,
-    KEPT_MS,
-    ByKey,
+    IDEMPOTENCY_TTL_MS,
+    MAX_CACHED_RESULTS,
     CloseSession,
     Command,
     Condition,
-    InSession,
+    IdempotencyKey,
     KeepAlive,
     OpenSession,
     Result,
     SessionResult,
+    SessionSequence,
     StateMachine,
     Status,
     Write,
@@ -40,8 +40,8 @@ CONDITIONS = st.none() | st.builds(
     st.booleans(),
 )
 # Long enough to let sessions and keys end, in few steps.
-STEPS_MS = st.sampled_from([0, 0, 1, 400, 1000, 5000, KEPT_MS - 1, KEPT_MS])
-TTLS_MS = st.sampled_from([1000, 5000, 2 * KEPT_MS])
+STEPS_MS = st.sampled_from([0, 0, 1, 400, 1000, 5000, IDEMPOTENCY_TTL_MS - 1, IDEMPOTENCY_TTL_MS])
+TTLS_MS = st.sampled_from([1000, 5000, 2 * IDEMPOTENCY_TTL_MS])
 
 
 @dataclass
@@ -50,7 +50,7 @@ class ModelSession:
 
     ttl_ms: int
     used_ms: int
-    used_at: int
+    used_index: int
     answers: dict[int, tuple[int, Result]] = field(default_factory=dict)
     last: int = 0
 
@@ -74,20 +74,22 @@ class Model:
             self.term, self.grace_ms = term, self.clock_ms
         before, self.clock_ms = self.clock_ms, max(self.clock_ms, clock_ms)
         if before // 1000 != self.clock_ms // 1000:
-            self.sessions = {n: s for n, s in self.sessions.items() if not self.is_over(s)}
-        return [self.do(position, command) for position, command in enumerate(commands)]
+            self.sessions = {n: s for n, s in self.sessions.items() if not self.is_closed(s)}
+        return [self.run(position, command) for position, command in enumerate(commands)]
 
-    def is_over(self, session: ModelSession) -> bool:
+    def is_closed(self, session: ModelSession) -> bool:
         """Whether its time is up."""
         return max(session.used_ms, self.grace_ms) + session.ttl_ms <= self.clock_ms
 
-    def do(self, position: int, command: Command) -> object:
+    def run(self, position: int, command: Command) -> object:
         """Do one command."""
         if isinstance(command, Write):
             return self.write(command)
         if isinstance(command, OpenSession):
             while len(self.sessions) >= command.max_sessions:
-                del self.sessions[min(self.sessions, key=lambda n: (self.sessions[n].used_at, n))]
+                del self.sessions[
+                    min(self.sessions, key=lambda n: (self.sessions[n].used_index, n))
+                ]
             number = self.index << 20 | position
             self.sessions[number] = ModelSession(command.ttl_ms, self.clock_ms, self.index)
             return SessionResult(number, command.ttl_ms)
@@ -98,31 +100,33 @@ class Model:
         if isinstance(command, CloseSession):
             del self.sessions[command.session]
             return SessionResult(command.session, 0)
-        session.used_ms, session.used_at = self.clock_ms, self.index
+        session.used_ms, session.used_index = self.clock_ms, self.index
         return SessionResult(command.session, session.ttl_ms)
 
     def write(self, write: Write) -> Result:
         """Write once, if that is asked."""
-        if write.once is None:
+        if write.dedup is None:
             return self.write_if(write)
-        if isinstance(write.once, ByKey):
-            return self.write_by_key(write, write.once)
-        session = self.sessions.get(number_of(write.once))
+        if isinstance(write.dedup, IdempotencyKey):
+            return self.write_by_key(write, write.dedup)
+        session = self.sessions.get(number_of(write.dedup))
         if session is None:
             return refused(Status.NO_SESSION)
-        if write.once.sequence <= session.last:
-            return first_answer(session, write.once)
-        if write.once.sequence > session.last + 1:
+        if write.dedup.sequence <= session.last:
+            return first_answer(session, write.dedup)
+        if write.dedup.sequence > session.last + 1:
             return refused(Status.SEQUENCE_GAP)
         result = self.write_if(write)
         session.last += 1
-        session.answers[session.last] = (write.once.fingerprint, result)
-        for forgotten in sorted(session.answers)[: -max(1, min(write.once.kept, ANSWERS_KEPT))]:
+        session.answers[session.last] = (write.dedup.fingerprint, result)
+        for forgotten in sorted(session.answers)[
+            : -max(1, min(write.dedup.kept, MAX_CACHED_RESULTS))
+        ]:
             del session.answers[forgotten]
-        session.used_ms, session.used_at = self.clock_ms, self.index
+        session.used_ms, session.used_index = self.clock_ms, self.index
         return result
 
-    def write_by_key(self, write: Write, once: ByKey) -> Result:
+    def write_by_key(self, write: Write, once: IdempotencyKey) -> Result:
         """Write once for each key."""
         if once.digest in self.remembered:
             expires_ms, fingerprint, first = self.remembered[once.digest]
@@ -133,7 +137,11 @@ class Model:
             if expires_ms > self.clock_ms and fingerprint == once.fingerprint:
                 return answer(once.fingerprint, fingerprint, first)
         result = self.write_if(write)
-        self.remembered[once.digest] = (self.clock_ms + KEPT_MS, once.fingerprint, result)
+        self.remembered[once.digest] = (
+            self.clock_ms + IDEMPOTENCY_TTL_MS,
+            once.fingerprint,
+            result,
+        )
         return result
 
     def write_if(self, write: Write) -> Result:
@@ -160,7 +168,7 @@ class Model:
         return self.keys[write.key]
 
 
-def number_of(once: InSession) -> int:
+def number_of(once: SessionSequence) -> int:
     """Give the number of the session that is written in."""
     return int.from_bytes(once.session[:8], "big")
 
@@ -170,10 +178,10 @@ def refused(status: Status) -> Result:
     return Result(existed=False, create_index=0, mod_index=0, version=0, status=status)
 
 
-def first_answer(session: ModelSession, once: InSession) -> Result:
+def first_answer(session: ModelSession, once: SessionSequence) -> Result:
     """What a session says to a write that it has seen, or forgotten."""
     if once.sequence not in session.answers:
-        return refused(Status.SEQUENCE_FORGOTTEN)
+        return refused(Status.SEQUENCE_TOO_OLD)
     return answer(once.fingerprint, *session.answers[once.sequence])
 
 
@@ -200,17 +208,17 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
             drawn.append(CloseSession(draw(numbers), 5))
         elif free:
             key = free.pop(draw(st.integers(0, len(free) - 1)))
-            once: InSession | ByKey | None = None
+            once: SessionSequence | IdempotencyKey | None = None
             fingerprint = draw(st.sampled_from([1, 1, 1, 2]))
             if draw(st.booleans()):
                 number = draw(numbers)
                 last = model.sessions[number].last if number in model.sessions else 0
                 sequence = max(0, last + 1 + draw(st.sampled_from([0, 0, 0, -1, -2, 1])))
                 kept = draw(st.sampled_from([1, 1, 0, 2, 3, 255]))
-                once = InSession(session_id(number, 5), sequence, kept, fingerprint)
+                once = SessionSequence(session_id(number, 5), sequence, kept, fingerprint)
             elif draw(st.booleans()):
                 digests = st.sampled_from([b"x" * 16, b"y" * 16])
-                once = ByKey(draw(digests), fingerprint, draw(st.just(b"") | digests))
+                once = IdempotencyKey(draw(digests), fingerprint, draw(st.just(b"") | digests))
             drawn.append(Write(key, draw(VALUES), draw(CONDITIONS), once))
     return drawn
 
@@ -223,7 +231,7 @@ def test_machine_and_model_agree_however_the_log_is_cut(data: st.DataObject) -> 
     """
     model, store = Model(), DictStore()
     log: list[Entry] = []
-    machine = StateMachine(store, entries_a_write=data.draw(st.integers(1, 6), label="a write"))
+    machine = StateMachine(store, entries_per_write=data.draw(st.integers(1, 6), label="a write"))
     term = clock_ms = 1
     for index in range(1, data.draw(st.integers(1, 12), label="entries") + 1):
         term += data.draw(st.sampled_from([0, 0, 0, 1]), label="terms")
@@ -242,7 +250,7 @@ def test_machine_and_model_agree_however_the_log_is_cut(data: st.DataObject) -> 
                 {"it": log[-1:], "another": [overruled], "more": [log[-1], next_one]}[prepare]
             )
         if data.draw(st.sampled_from([False, False, False, True]), label="written out"):
-            machine.write_out()
+            machine.flush()
         expected = model.apply(term, max(0, said_ms), batch)
         (outcome,) = machine.apply(log[-1:])
         assert outcome is not None
@@ -256,6 +264,6 @@ def test_machine_and_model_agree_however_the_log_is_cut(data: st.DataObject) -> 
         other.apply(log[position : position + step])
         other = StateMachine(pieces)
         position += step
-    machine.write_out()
+    machine.flush()
     assert pieces.records == store.records
     assert other.session_count == machine.session_count == len(model.sessions)

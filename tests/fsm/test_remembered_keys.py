@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import (
-    KEPT_MS,
-    ByKey,
+    IDEMPOTENCY_TTL_MS,
+    IdempotencyKey,
     MalformedStateError,
     Result,
     StateMachine,
     Status,
     Write,
-    digest_of_key,
+    idempotency_digest,
 )
 from anchor.fsm.apply import idempotency as module
 from tests.fsm.entries import entry_of
@@ -46,11 +46,11 @@ def test_a_key_is_forgotten_when_its_time_is_up() -> None:
     """Not before; and nothing of it stays."""
     history = History()
     history.write_by_key(b"once")
-    history.pass_time(KEPT_MS - 1)
+    history.pass_time(IDEMPOTENCY_TTL_MS - 1)
     assert history.write_by_key(b"once").replayed
     history.pass_time(1001)
     assert not [key for key in history.store.records if key[:1] in b"ij"]
-    assert history.machine.nothing_ends_before_ms > 10**15
+    assert history.machine.earliest_expiry_ms > 10**15
     assert not history.write_by_key(b"once").replayed
     assert history.version() == 2
 
@@ -60,11 +60,11 @@ def test_a_key_is_forgotten_to_the_moment_though_its_record_is_still_there() -> 
     history = History()
     history.clock_ms = 100
     history.write_by_key(b"once")
-    history.pass_time(KEPT_MS - 50)
+    history.pass_time(IDEMPOTENCY_TTL_MS - 50)
     assert history.write_by_key(b"once").replayed
     history.clock_ms += 100  # the same second
     assert not history.write_by_key(b"once").replayed
-    history.pass_time(KEPT_MS - 100)
+    history.pass_time(IDEMPOTENCY_TTL_MS - 100)
     assert history.write_by_key(b"once").replayed
     history.pass_time(1100)
     assert not [key for key in history.store.records if key[:1] in b"ij"]
@@ -76,7 +76,7 @@ def test_a_key_is_known_after_a_restart_too() -> None:
     history.write_by_key(b"once")
     history.machine = StateMachine(history.store)
     assert history.write_by_key(b"once").replayed
-    history.pass_time(KEPT_MS - 1)
+    history.pass_time(IDEMPOTENCY_TTL_MS - 1)
     assert not history.write_by_key(b"later").replayed
     assert history.write_by_key(b"once").replayed
     history.pass_time(1001)
@@ -88,7 +88,7 @@ def test_a_key_is_known_whatever_a_leader_prepared_that_was_never_committed() ->
     """Its clock may have been ahead: what came by then must not seem to be long ago."""
     history = History()
     history.write_by_key(b"once")
-    retry = Write(b"k", b"v", None, ByKey(b"once".rjust(16), 1))
+    retry = Write(b"k", b"v", None, IdempotencyKey(b"once".rjust(16), 1))
     history.machine.prepare([entry_of(2, retry, clock_ms=history.clock_ms + 70_000)])
     assert history.write_by_key(b"once").replayed
     assert history.version() == 1
@@ -99,32 +99,34 @@ def test_a_request_may_be_remembered_by_another_digest_that_it_had() -> None:
 
     def again(value: bytes) -> Result:
         digests = b"own".rjust(16), b"once".rjust(16)
-        return history.write_once(Write(b"k", value, None, ByKey(digests[0], value[0], digests[1])))
+        return history.write_once(
+            Write(b"k", value, None, IdempotencyKey(digests[0], value[0], digests[1]))
+        )
 
     history = History()
-    first = history.write_once(Write(b"k", b"v", None, ByKey(b"once".rjust(16), b"v"[0])))
+    first = history.write_once(Write(b"k", b"v", None, IdempotencyKey(b"once".rjust(16), b"v"[0])))
     assert again(b"v") == first._replace(replayed=True)
     assert not again(b"w").replayed  # that was somebody else's
     assert again(b"w").replayed
     assert again(b"v").status is Status.REUSED
     history = History()
     history.clock_ms = 100
-    history.write_once(Write(b"k", b"v", None, ByKey(b"once".rjust(16), b"v"[0])))
-    history.pass_time(KEPT_MS - 50)
+    history.write_once(Write(b"k", b"v", None, IdempotencyKey(b"once".rjust(16), b"v"[0])))
+    history.pass_time(IDEMPOTENCY_TTL_MS - 50)
     history.clock_ms += 100  # the same second: its record is still there
     assert not again(b"v").replayed
 
 
 def test_no_more_are_remembered_than_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """One too many is refused, not done without being remembered; also after a restart."""
-    monkeypatch.setattr(module, "KEYS_MAX", 2)
+    monkeypatch.setattr(module, "MAX_IDEMPOTENCY_KEYS", 2)
     history = History()
     history.write_by_key(b"a")
     history.write_by_key(b"b")
     history.machine = StateMachine(history.store)
     assert history.write_by_key(b"c").status is Status.TOO_MANY_KEYS
     assert history.write_by_key(b"a").replayed
-    history.pass_time(KEPT_MS + 1000)
+    history.pass_time(IDEMPOTENCY_TTL_MS + 1000)
     assert history.write_by_key(b"c").status is Status.DONE
 
 
@@ -134,7 +136,7 @@ def test_keys_end_at_the_same_entry_however_the_log_is_cut(cut: int) -> None:
     history = History()
     for number in range(6):
         history.write_by_key(b"%d" % number)
-        history.pass_time(KEPT_MS // 3)
+        history.pass_time(IDEMPOTENCY_TTL_MS // 3)
     whole = History()
     whole.machine.apply(history.log[:cut])
     whole.machine.apply(history.log[cut:])
@@ -148,7 +150,7 @@ def test_each_key_ends_in_its_own_second() -> None:
     for number in range(4):
         history.write_by_key(b"%d" % number)
         history.pass_time(1000)
-    history.pass_time(KEPT_MS - 5000)
+    history.pass_time(IDEMPOTENCY_TTL_MS - 5000)
     left = []
     for _ in range(4):
         history.pass_time(1000)
@@ -161,7 +163,7 @@ def test_keys_are_counted_before_there_is_a_clock() -> None:
     history = History()
     history.clock_ms = 0
     history.write_by_key(b"once")
-    assert StateMachine(history.store).nothing_ends_before_ms == 0
+    assert StateMachine(history.store).earliest_expiry_ms == 0
 
 
 @pytest.mark.parametrize("damage", [lambda r: r[:-1], lambda r: r[:8], lambda r: r + b"x"])
@@ -177,6 +179,6 @@ def test_a_damaged_record_is_not_passed_over(damage: Callable[[bytes], bytes]) -
 
 def test_keys_that_differ_have_digests_that_differ() -> None:
     """Sixteen bytes each."""
-    digests = {digest_of_key(b"%d" % number) for number in range(100)}
+    digests = {idempotency_digest(b"%d" % number) for number in range(100)}
     assert len(digests) == 100
     assert {len(digest) for digest in digests} == {16}

@@ -7,16 +7,16 @@ import gc
 import pytest
 
 from anchor.fsm import (
-    ANSWERS_KEPT,
+    MAX_CACHED_RESULTS,
     CloseSession,
     Condition,
-    Ends,
-    InSession,
     KeepAlive,
+    Lifetime,
     MalformedStateError,
     OpenSession,
     Result,
     SessionResult,
+    SessionSequence,
     StateMachine,
     Status,
     Write,
@@ -24,7 +24,7 @@ from anchor.fsm import (
     fingerprint_of,
     session_id,
 )
-from anchor.fsm.encoding.cached_results import ANSWER_FIELDS
+from anchor.fsm.encoding.cached_results import CACHED_RESULT_FIELDS
 from tests.fsm.entries import entry_of
 from tests.fsm.history import TOKEN, TTL_MS, History
 
@@ -70,8 +70,8 @@ def test_a_deletion_is_remembered_too() -> None:
     [
         pytest.param(4, Status.SEQUENCE_GAP, id="a gap"),
         pytest.param(2**63 - 1, Status.SEQUENCE_GAP, id="a wide gap"),
-        pytest.param(1, Status.SEQUENCE_FORGOTTEN, id="acknowledged"),
-        pytest.param(0, Status.SEQUENCE_FORGOTTEN, id="before all"),
+        pytest.param(1, Status.SEQUENCE_TOO_OLD, id="acknowledged"),
+        pytest.param(0, Status.SEQUENCE_TOO_OLD, id="before all"),
         pytest.param(2, Status.REUSED, id="another request"),
     ],
 )
@@ -92,10 +92,10 @@ def test_the_newest_answers_are_kept_though_nobody_acknowledges_any() -> None:
     """And no more than that: a client that never acknowledges costs no more memory than others."""
     history = History()
     session = history.open()
-    for sequence in range(1, ANSWERS_KEPT + 6):
+    for sequence in range(1, MAX_CACHED_RESULTS + 6):
         history.write(session, sequence, value=b"%d" % sequence)
-    assert history.write(session, 5, value=b"5").status is Status.SEQUENCE_FORGOTTEN
-    for sequence in range(6, ANSWERS_KEPT + 6):
+    assert history.write(session, 5, value=b"5").status is Status.SEQUENCE_TOO_OLD
+    for sequence in range(6, MAX_CACHED_RESULTS + 6):
         again = history.write(session, sequence, value=b"%d" % sequence)
         assert (again.replayed, again.version) == (True, sequence)
 
@@ -108,8 +108,8 @@ def test_the_collector_passes_over_what_sessions_remember() -> None:
         history.write(session, sequence)
     for _ in range(2):  # it finds out from the inside
         gc.collect()
-    (known,) = history.machine._sessions._known.values()
-    assert len(known[-1]) == 2 * ANSWER_FIELDS  # and the last one
+    (known,) = history.machine._sessions._by_id.values()
+    assert len(known[-1]) == 2 * CACHED_RESULT_FIELDS  # and the last one
     assert not gc.is_tracked(known)
 
 
@@ -304,7 +304,7 @@ def test_a_restart_finds_the_sessions_as_they_are_after_any_entry() -> None:
         history.write(session, entries, key=b"%d" % entries)
         history.write(kept[entries % 5], 1 + entries // 5)
         found = StateMachine(history.store)
-        assert found._sessions._known == history.machine._sessions._known
+        assert found._sessions._by_id == history.machine._sessions._by_id
         if entries % 10 == 0:
             history.machine = found
 
@@ -323,8 +323,8 @@ def test_a_session_has_the_owner_that_opened_it_for_good(owner: bytes) -> None:
     for sequence in (1, 2, 3):
         history.write(5, sequence)
         assert is_known()
-    by = Ends(session=session_id(5, TOKEN))
-    history.do(KeepAlive(5, TOKEN), Write(b"held", b"v", ends=by))
+    by = Lifetime(session=session_id(5, TOKEN))
+    history.do(KeepAlive(5, TOKEN), Write(b"held", b"v", lifetime=by))
     assert is_known()
     history.machine = StateMachine(history.store)
     assert history.write(5, 3).replayed
@@ -339,7 +339,7 @@ def test_what_could_not_be_stored_has_not_happened() -> None:
     history = History()
     used, ended = history.open(), history.open()
     history.write(used, 1)
-    index, once = len(history.log) + 1, InSession(session_id(used, TOKEN), 2, 1, 5)
+    index, once = len(history.log) + 1, SessionSequence(session_id(used, TOKEN), 2, 1, 5)
     commands = (Write(b"k", b"v", None, once), CloseSession(ended, TOKEN), OpenSession(9, 9, 9))
     entry = entry_of(index, *commands, clock_ms=1)
     history.store.refuse_writes = True
@@ -379,8 +379,8 @@ def test_a_damaged_session_is_not_passed_over(spoil: object, owner: bytes) -> No
 def test_nothing_is_due_where_there_is_nothing() -> None:
     """A leader of an idle cluster has no reason to write entries."""
     history = History()
-    assert history.machine.nothing_ends_before_ms > 10**15
+    assert history.machine.earliest_expiry_ms > 10**15
     history.open()
-    assert history.machine.nothing_ends_before_ms <= 1 + TTL_MS
+    assert history.machine.earliest_expiry_ms <= 1 + TTL_MS
     history.pass_time(TTL_MS + 1000)
-    assert history.machine.nothing_ends_before_ms > 10**15
+    assert history.machine.earliest_expiry_ms > 10**15

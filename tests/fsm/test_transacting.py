@@ -5,21 +5,21 @@ from __future__ import annotations
 import pytest
 
 from anchor.fsm import (
-    ALL_BEHIND,
+    FROM_KEY,
+    AbortReason,
     Compact,
     Comparison,
-    Impossible,
     MalformedPayloadError,
+    Put,
     Range,
     Relation,
     Result,
     Status,
-    Store,
     Target,
     Transaction,
     Write,
 )
-from anchor.fsm.encoding.transactions import decode_transaction, message_of
+from anchor.fsm.encoding.transactions import decode_transaction, transaction_to_message
 from anchor.fsm.fsm_pb2 import Comparison as ComparisonMessage
 from anchor.fsm.fsm_pb2 import Operation as OperationMessage
 from anchor.fsm.fsm_pb2 import Transaction as TransactionMessage
@@ -49,7 +49,7 @@ def three_keys() -> Member:
         (Comparison(b"nobody", Target.VERSION, EQUAL, 0), True),
         (Comparison(b"nobody", Target.VALUE, NOT_EQUAL, b"x"), False),
         (Comparison(b"a", Target.VALUE, LESS, b"2", b"c"), True),
-        (Comparison(b"a", Target.VALUE, LESS, b"2", ALL_BEHIND), False),
+        (Comparison(b"a", Target.VALUE, LESS, b"2", FROM_KEY), False),
         (Comparison(b"x", Target.MOD_REVISION, EQUAL, 0, b"z"), True),
         (Comparison(b"x", Target.VALUE, NOT_EQUAL, b"x", b"z"), False),
     ],
@@ -58,7 +58,7 @@ def test_a_comparison_holds_for_all_it_names(
     member: Member, comparison: Comparison, *, holds: bool
 ) -> None:
     """A key that is not there has 0 in all numbers, and matches nothing by value."""
-    (result,) = member.do(Transaction((comparison,), (Store(b"yes", b""),), (Store(b"no", b""),)))
+    (result,) = member.do(Transaction((comparison,), (Put(b"yes", b""),), (Put(b"no", b""),)))
     assert isinstance(result, Result)
     assert result.existed == holds
     assert (member.machine.get(b"yes") is not None, member.machine.get(b"no") is None) == (
@@ -70,7 +70,7 @@ def test_a_comparison_holds_for_all_it_names(
 def test_a_transaction_sees_what_was_done_just_before(member: Member) -> None:
     """By another one of the same entry."""
     is_new = Comparison(b"x", Target.VERSION, EQUAL, 0)
-    takes = Transaction((is_new,), (Store(b"x", b"mine"),))
+    takes = Transaction((is_new,), (Put(b"x", b"mine"),))
     first, second = member.do(takes, takes)
     assert isinstance(first, Result)
     assert isinstance(second, Result)
@@ -79,7 +79,7 @@ def test_a_transaction_sees_what_was_done_just_before(member: Member) -> None:
 
 def test_a_key_can_be_written_and_keep_its_value(member: Member) -> None:
     """It has a new revision then."""
-    member.do(Transaction((), (Store(b"a", None),)))
+    member.do(Transaction((), (Put(b"a", None),)))
     found = member.machine.get(b"a")
     assert found is not None
     assert (found.value, found.version, found.mod_revision) == (b"0", 3, 6)
@@ -89,12 +89,12 @@ def test_what_is_forgotten_is_not_read(member: Member) -> None:
     """By no part of a transaction, which does nothing then."""
     member.put(b"d")
     member.do(Compact(6))
-    for revision, status in ((5, Status.IMPOSSIBLE), (6, Status.DONE)):
-        transaction = Transaction((), (Store(b"e", b"x"), Range(b"a", b"", revision)))
+    for revision, status in ((5, Status.ABORTED), (6, Status.DONE)):
+        transaction = Transaction((), (Put(b"e", b"x"), Range(b"a", b"", revision)))
         (result,) = member.do(transaction)
         assert isinstance(result, Result)
         assert result.status is status
-        assert result.version == (Impossible.COMPACTED if status is Status.IMPOSSIBLE else 0)
+        assert result.version == (AbortReason.COMPACTED if status is Status.ABORTED else 0)
 
 
 def test_an_operation_of_a_newer_version_is_refused() -> None:
@@ -109,7 +109,7 @@ def test_an_operation_of_a_newer_version_is_refused() -> None:
 def test_each_part_of_a_transaction_is_read_as_it_was_written() -> None:
     """Also what is empty."""
     looks = Range(b"a", b"b", 7), Range(b"")
-    inner = Transaction((Comparison(b"", Target.VERSION, EQUAL, 0),), (Store(b"a", b""),), looks)
+    inner = Transaction((Comparison(b"", Target.VERSION, EQUAL, 0),), (Put(b"a", b""),), looks)
     value = Comparison(b"a", Target.VALUE, LESS, b"x", b"b")
-    transaction = Transaction((value,), (inner, Store(b"b", None)), ())
-    assert decode_transaction(message_of(transaction)) == transaction
+    transaction = Transaction((value,), (inner, Put(b"b", None)), ())
+    assert decode_transaction(transaction_to_message(transaction)) == transaction

@@ -7,29 +7,29 @@ from typing import get_args
 import pytest
 
 from anchor.fsm import (
-    ALL_BEHIND,
-    MOST_OPERATIONS,
-    ByKey,
+    FROM_KEY,
+    MAX_OPERATIONS,
     Comparison,
     DeleteRange,
+    IdempotencyKey,
     InvalidTransactionError,
     Operation,
+    Put,
     Range,
     Relation,
     Result,
     StateMachine,
-    Store,
     Target,
     Transaction,
+    accessed_ranges,
     check_transaction,
     decode_counts,
     prefix_end,
-    spans_of,
 )
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
 
-A, B = Store(b"a", b"1"), Store(b"b", None)
+A, B = Put(b"a", b"1"), Put(b"b", None)
 
 
 def nested(*operations: Operation) -> Transaction:
@@ -42,7 +42,7 @@ def nested(*operations: Operation) -> Transaction:
     [
         ((A, B, A), (2,)),
         ((DeleteRange(b"a"), A), (1,)),
-        ((A, DeleteRange(b"", ALL_BEHIND)), (1,)),
+        ((A, DeleteRange(b"", FROM_KEY)), (1,)),
         ((A, B, DeleteRange(b"b", b"c")), (2,)),
         ((A, nested(B, A)), (1,)),
         ((nested(B, A, B),), (0, "success", 2)),
@@ -56,27 +56,27 @@ def test_no_key_is_written_twice(operations: tuple[Operation, ...], place: tuple
     ):
         with pytest.raises(InvalidTransactionError, match="writes the same key") as caught:
             check_transaction(transaction)
-        assert caught.value.place == (name, *place)
+        assert caught.value.path == (name, *place)
 
 
 def test_what_overlaps_without_harm_is_allowed() -> None:
     """Two deletions, reads, either way of a condition, and what a range ends before."""
-    deletions = DeleteRange(b"a", b"c"), DeleteRange(b"b"), Range(b"a", b"z"), Store(b"c", b"")
+    deletions = DeleteRange(b"a", b"c"), DeleteRange(b"b"), Range(b"a", b"z"), Put(b"c", b"")
     check_transaction(Transaction((), deletions, (A, B, Transaction((), (), (DeleteRange(b"c"),)))))
     check_transaction(nested(A, Transaction((), (B,), (B,))))
 
 
 def test_there_are_only_so_many_operations() -> None:
     """A nested transaction has what the longest list around it leaves."""
-    looks = (Range(b"a"),) * MOST_OPERATIONS
+    looks = (Range(b"a"),) * MAX_OPERATIONS
     check_transaction(Transaction((), looks))
     with pytest.raises(InvalidTransactionError) as caught:
         check_transaction(Transaction((), (), (*looks, Range(b"b"))))
-    assert caught.value.place == ("failure",)
+    assert caught.value.path == ("failure",)
     check_transaction(Transaction((), (nested(*looks[:-1]),)))
     with pytest.raises(InvalidTransactionError) as caught:
         check_transaction(Transaction((), (nested(*looks),)))
-    assert caught.value.place == ("success", 0, "success")
+    assert caught.value.path == ("success", 0, "success")
 
 
 def test_what_a_transaction_did_can_be_remembered() -> None:
@@ -87,7 +87,7 @@ def test_what_a_transaction_did_can_be_remembered() -> None:
     with pytest.raises(InvalidTransactionError, match="in all"):
         check_transaction(Transaction((), level))
     most = Transaction((), (Range(b"a"),) * 62)
-    whole = Transaction((), (most,) * 64, (), ByKey(bytes(16), 1))
+    whole = Transaction((), (most,) * 64, (), IdempotencyKey(bytes(16), 1))
     check_transaction(whole)
     machine = StateMachine(DictStore())
     for index in (1, 2):
@@ -102,13 +102,13 @@ def test_a_range_may_have_all_keys_with_a_prefix() -> None:
     """Its end is the first key behind them, if there can be any."""
     assert prefix_end(b"app/") == b"app0"
     assert prefix_end(b"a\xff\xff") == b"b"
-    assert prefix_end(b"\xff") == prefix_end(b"") == ALL_BEHIND
+    assert prefix_end(b"\xff") == prefix_end(b"") == FROM_KEY
 
 
 TOUCHED: list[tuple[Operation, bool, bool]] = [
-    (Store(b"k", b"v"), False, True),
-    (Store(b"k", None), True, True),
-    (Store(b"k", b"v", keeps_ends=True), True, True),
+    (Put(b"k", b"v"), False, True),
+    (Put(b"k", None), True, True),
+    (Put(b"k", b"v", keeps_lifetime=True), True, True),
     (DeleteRange(b"k"), False, True),
     (Range(b"k"), True, False),
     (Transaction((), (Range(b"k"),)), True, False),
@@ -121,7 +121,7 @@ def test_what_an_operation_looks_at_and_what_it_writes(
 ) -> None:
     """What keeps something of a key tells whether that is there."""
     span = (b"k", b"k\0")
-    assert spans_of(Transaction((), (operation,))) == ([span] * is_read, [span] * is_written)
+    assert accessed_ranges(Transaction((), (operation,))) == ([span] * is_read, [span] * is_written)
 
 
 def test_it_is_known_of_each_kind_of_operation_what_it_touches() -> None:
@@ -131,9 +131,9 @@ def test_it_is_known_of_each_kind_of_operation_what_it_touches() -> None:
 
 def test_all_that_a_transaction_may_touch_can_be_told() -> None:
     """Whichever way it goes, and however deep: what is compared is looked at too."""
-    inner = Transaction((), (Range(b"r", b"s"),), (DeleteRange(b"d", ALL_BEHIND),))
+    inner = Transaction((), (Range(b"r", b"s"),), (DeleteRange(b"d", FROM_KEY),))
     compared = Comparison(b"c", Target.VERSION, Relation.EQUAL, 0)
     transaction = Transaction((compared,), (A,), (inner,))
-    reads, writes = spans_of(transaction)
+    reads, writes = accessed_ranges(transaction)
     assert reads == [(b"c", b"c\0"), (b"r", b"s")]
     assert writes == [(b"a", b"a\0"), (b"d", None)]

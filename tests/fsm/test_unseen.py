@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from anchor.fsm import StateMachine, Write, revision_by_clock
-from anchor.fsm.mvcc.revision_bump import LEAP, unseen_revision
+from anchor.fsm.mvcc.revision_bump import FALLBACK_BUMP, unused_revision
 from tests.fsm.entries import BY_CLOCK, entry_of
 from tests.fsm.stores import DictStore
 
@@ -23,7 +23,7 @@ def test_each_life_of_a_backup_begins_beyond_those_before_it() -> None:
     """Whatever they did, at 100,000 changes a second; also if it is of one of them."""
     backup, seen = 5000, 0
     for seconds in (0, 1, 2, 60, 3600):
-        begin = unseen_revision(backup, at(RESTORED + timedelta(seconds=seconds)))
+        begin = unused_revision(backup, at(RESTORED + timedelta(seconds=seconds)))
         assert begin > seen
         seen = begin + 100_000
         if seconds == 2:
@@ -35,7 +35,7 @@ def test_each_life_of_a_backup_begins_beyond_those_before_it() -> None:
 def test_a_clock_that_must_be_wrong_leaves_a_thousand_million(year: int) -> None:
     """It says less than the state has, or is of another age."""
     known = at(RESTORED)
-    assert unseen_revision(known, at(RESTORED.replace(year=year))) == known + LEAP
+    assert unused_revision(known, at(RESTORED.replace(year=year))) == known + FALLBACK_BUMP
 
 
 @pytest.mark.parametrize(

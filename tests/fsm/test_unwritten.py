@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.fsm import InSession, StateMachine, Status, Write, session_id
-from anchor.fsm.write_buffer import MOST_BYTES, Unwritten
+from anchor.fsm import SessionSequence, StateMachine, Status, Write, session_id
+from anchor.fsm.write_buffer import MAX_BYTES, WriteBuffer
 from tests.fsm.entries import command, entry_of, put
 from tests.fsm.history import TOKEN, History
 from tests.fsm.stores import DictStore
@@ -28,7 +28,7 @@ def test_it_looks_as_if_all_were_written(
     for each in (store, whole):
         each.write(written)
     whole.write(waiting)
-    unwritten = Unwritten(store)
+    unwritten = WriteBuffer(store)
     assert unwritten.add(waiting, 0)
     keys = sorted({*written, *waiting, prefix})
     assert unwritten.get_many(keys) == [*map(unwritten.get, keys)] == whole.get_many(keys)
@@ -40,7 +40,7 @@ def test_it_looks_as_if_all_were_written(
 def test_what_waits_is_found_among_what_is_written() -> None:
     """Before it, in its place, between and behind."""
     store = DictStore(dict.fromkeys((b"b", b"d", b"f"), b"old"))
-    unwritten = Unwritten(store)
+    unwritten = WriteBuffer(store)
     assert [*unwritten.iterate(b"", b"c")] == [(b"d", b"old"), (b"f", b"old")]
     assert unwritten.get_many([b"a", b"b"]) == [None, b"old"]
     changes = dict.fromkeys((b"a", b"b", b"e", b"g"), b"new")
@@ -58,7 +58,7 @@ def test_what_waits_is_found_among_what_is_written() -> None:
 def test_a_store_gets_what_many_entries_share_once() -> None:
     """And is whole by itself whenever it gets anything."""
     store = DictStore()
-    machine = StateMachine(store, entries_a_write=4)
+    machine = StateMachine(store, entries_per_write=4)
     for index in range(1, 11):
         machine.apply([command(index, put(b"k", b"%d" % index))])
         found = StateMachine(store)
@@ -66,28 +66,28 @@ def test_a_store_gets_what_many_entries_share_once() -> None:
         assert (found.get(b"k") or (b"0",))[0] == b"%d" % found.applied_index
         assert (machine.get(b"k") or (b"",))[0] == b"%d" % index
     assert store.writes == 2
-    machine.write_out()
+    machine.flush()
     assert StateMachine(store).digest == machine.digest
 
 
 def test_large_values_do_not_wait() -> None:
     """What waits is held in memory."""
     store = DictStore()
-    machine = StateMachine(store, entries_a_write=100)
-    machine.apply([command(1, put(b"a", bytes(MOST_BYTES // 2)))])
+    machine = StateMachine(store, entries_per_write=100)
+    machine.apply([command(1, put(b"a", bytes(MAX_BYTES // 2)))])
     assert store.writes == 0
-    machine.apply([command(2, put(b"b", bytes(MOST_BYTES)))])
+    machine.apply([command(2, put(b"b", bytes(MAX_BYTES)))])
     assert store.writes == 1
 
 
 def test_a_write_that_fails_loses_nothing_that_waited() -> None:
     """Neither the keys nor the sessions of the entries before; the last one may be tried again."""
     history = History()
-    history.machine = StateMachine(history.store, entries_a_write=4)
+    history.machine = StateMachine(history.store, entries_per_write=4)
     session = history.open()
     history.write(session, 1)
     history.write(session, 2, acknowledged=1)
-    index, once = len(history.log) + 1, InSession(session_id(session, TOKEN), 3, 2, 5)
+    index, once = len(history.log) + 1, SessionSequence(session_id(session, TOKEN), 3, 2, 5)
     entry = entry_of(index, Write(b"x", b"v", None, once), clock_ms=1)
     history.store.refuse_writes = True
     with pytest.raises(OSError, match="space"):

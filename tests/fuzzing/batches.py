@@ -7,22 +7,22 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 from anchor.fsm import (
-    ByKey,
     CloseSession,
     Condition,
-    Ends,
     FsmError,
-    InSession,
+    IdempotencyKey,
     KeepAlive,
+    Lifetime,
     MalformedPayloadError,
     OpenSession,
+    SessionSequence,
     StateMachine,
     Write,
     check_batch,
     clock_suffix,
     session_id,
 )
-from anchor.fsm.commands import named_write
+from anchor.fsm.commands import write_from_fields
 from anchor.fsm.encoding import commands
 from anchor.fsm.encoding.fast_path import read_writes
 from anchor.raft import Entry, EntryKind
@@ -42,23 +42,27 @@ DIGEST = b"d" * 16
 CLOCK_MS = 5000
 HISTORY = [
     entry_of(1, OpenSession(60_000, TOKEN, 9), OpenSession(1000, TOKEN, 9), clock_ms=10),
-    entry_of(2, Write(b"a", b"1"), Write(b"b", b"2", None, ByKey(DIGEST, 5)), clock_ms=20),
-    entry_of(3, Write(b"a", b"3", None, InSession(CALLED, 1, 1, 5)), origin=7, number=3),
-    entry_of(4, Write(b"d", b"4", ends=Ends(1000)), clock_ms=30, has_revisions=True),
-    entry_of(5, Write(b"e", b"5", ends=Ends(0, CALLED))),
+    entry_of(2, Write(b"a", b"1"), Write(b"b", b"2", None, IdempotencyKey(DIGEST, 5)), clock_ms=20),
+    entry_of(3, Write(b"a", b"3", None, SessionSequence(CALLED, 1, 1, 5)), origin=7, number=3),
+    entry_of(4, Write(b"d", b"4", lifetime=Lifetime(1000)), clock_ms=30, has_revisions=True),
+    entry_of(5, Write(b"e", b"5", lifetime=Lifetime(0, CALLED))),
     entry_of(6, OpenSession(60_000, TOKEN, 9, 7, b"billing")),
 ]
 FORWARDED = [
     entry_of(4, Write(b"a", b"4"), Write(b"c", None), origin=7, number=4),
     entry_of(4, Write(b"a", b"4", Condition((3, 9))), origin=2**64 - 1, number=1),
-    entry_of(4, Write(b"b", None, Condition(present=True), ByKey(b"e" * 16, 6)), number=1),
-    entry_of(4, Write(b"a", b"5", None, InSession(CALLED, 2, 1, 6)), number=2),
-    entry_of(4, Write(b"a", b"3", Condition(absent=True), InSession(CALLED, 1, 1, 5))),
-    entry_of(4, Write(b"a", b"4", ends=Ends(5000)), Write(b"d", b"4", ends=Ends(0, CALLED))),
+    entry_of(4, Write(b"b", None, Condition(present=True), IdempotencyKey(b"e" * 16, 6)), number=1),
+    entry_of(4, Write(b"a", b"5", None, SessionSequence(CALLED, 2, 1, 6)), number=2),
+    entry_of(4, Write(b"a", b"3", Condition(absent=True), SessionSequence(CALLED, 1, 1, 5))),
+    entry_of(
+        4,
+        Write(b"a", b"4", lifetime=Lifetime(5000)),
+        Write(b"d", b"4", lifetime=Lifetime(0, CALLED)),
+    ),
     entry_of(4, OpenSession(1000, 5, 2), KeepAlive(SESSION, TOKEN), CloseSession(SESSION, TOKEN)),
     entry_of(4, OpenSession(1000, 5, 2, 2**63), KeepAlive(SESSION), CloseSession(2**63)),
-    entry_of(4, Write(b"d", b"4", ends=Ends(0, session_id(SESSION)))),
-    entry_of(4, Write(b"b", b"2", None, ByKey(b"e" * 16, 5, DIGEST))),
+    entry_of(4, Write(b"d", b"4", lifetime=Lifetime(0, session_id(SESSION)))),
+    entry_of(4, Write(b"b", b"2", None, IdempotencyKey(b"e" * 16, 5, DIGEST))),
     entry_of(4, OpenSession(1000, 5, 9, 0, b"billing"), CloseSession(7)),
 ]
 
@@ -102,7 +106,7 @@ def _read(given: bytes) -> object:
         batch = commands.decode_batch(given)
     except MalformedPayloadError:
         return None
-    return (*batch[:3], [*map(named_write, batch.writes), *batch.others])
+    return (*batch[:3], [*map(write_from_fields, batch.writes), *batch.others])
 
 
 def _read_by_protobuf(given: bytes) -> object:
@@ -123,7 +127,7 @@ def _applied_unchecked(given: bytes) -> set[str]:
         require(unchanged, "what was refused has changed something")
         return {f"applied: {kind_of(error)}"}
     StateMachine(store).apply(
-        [entry_of(len(HISTORY) + 2, Write(b"x", b"y", None, ByKey(b"f" * 16, 1)))]
+        [entry_of(len(HISTORY) + 2, Write(b"x", b"y", None, IdempotencyKey(b"f" * 16, 1)))]
     )
     return {"applied"}
 

@@ -19,7 +19,13 @@ from anchor.transport.outbox import Outbox
 from anchor.transport.rpc import CallFailed, Status
 from tests.fuzzing.conversation import said
 from tests.fuzzing.target import Target, kind_of, require
-from tests.transport.harness import CLUSTER, Answers, FakeNode, incarnation_of, net_of
+from tests.transport.harness import (
+    CLUSTER,
+    FakeNode,
+    ResponseIterator,
+    incarnation_of,
+    running_network,
+)
 from tests.transport.test_hostile import Caller
 
 if TYPE_CHECKING:
@@ -32,7 +38,7 @@ METHODS = {
     "decode_timeout_now": channels.TIMEOUT_NOW,
     "decode_join": channels.JOIN,
     "decode_remove": channels.REMOVE,
-    "decode_order": channels.ORDER,
+    "decode_order": channels.ADMIN,
     "decode_identify": channels.IDENTIFY,
     "decode_compare_digest": channels.COMPARE_DIGEST,
     "decode_forward": channels.FORWARD_STREAM,
@@ -98,8 +104,8 @@ class Port:
             require(error.status not in OURS, "a status that nobody chose", error.status, error)
             outcome = f"{error.status.name} {kind_of(error)}"
         self._complaints.check()
-        self._node.heard.clear()
-        self._node.asked.clear()
+        self._node.last_contacts.clear()
+        self._node.forwarded.clear()
         return {f"{path}: {outcome}"}
 
     def _say(self, path: str, wire: bytes) -> None:
@@ -108,7 +114,7 @@ class Port:
             return
         outbox: Outbox[bytes] = Outbox(9, 1 << 30)
         outbox.put(wire)
-        answers = Answers(self._caller.channel, path, outbox)
+        answers = ResponseIterator(self._caller.channel, path, outbox)
         outbox.close()
         for _ in answers:
             pass
@@ -118,9 +124,9 @@ class Port:
 def opened(_heard: Path | None = None) -> Iterator[Target]:
     """Begin with what a member of its own cluster would say."""
     options = TransportOptions(silence_timeout_ms=60_000)
-    with complaints() as heard, net_of("b", options=options) as net:
+    with complaints() as heard, running_network("b", options=options) as net:
         net.add_remote("a", 1)
-        net.acquaint()
+        net.share_members()
         with closing(Caller(net.members["b"].address)) as caller:
             yield Target(Port(net.nodes["b"], caller, heard).fuzz, _seeds(), head_bytes=1)
 

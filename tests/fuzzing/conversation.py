@@ -19,11 +19,11 @@ from anchor.raft import (
     TimeoutNow,
 )
 from anchor.transport import (
+    AdminRequest,
+    AdminResponse,
     Identification,
     JoinRequest,
     JoinResponse,
-    OrderRequest,
-    OrderResponse,
     RemoveRequest,
     RemoveResponse,
     SnapshotFile,
@@ -50,7 +50,7 @@ NAMES: dict[type[Message], str] = {
     RequestVoteResponse: "vote_response",
     TimeoutNow: "timeout_now",
 }
-ORDERS: list[admin_requests.Order] = [
+ORDERS: list[admin_requests.AdminOperation] = [
     admin_requests.Promote("n4"),
     admin_requests.Transfer(),
     admin_requests.Replace((TargetMember("n4", "h:1", "h:2", voter=True),), force=True),
@@ -89,8 +89,8 @@ def _encoded(header: codec.Header, message: Message) -> tuple[str, bytes]:
         wire = codec.encode_snapshot_manifest(header, message, FILES)
         return "decode_snapshot_manifest", wire
     if isinstance(message, InstallSnapshotResponse):
-        answer = codec.SnapshotAnswer(message, SnapshotPosition(2, 0))
-        return "decode_snapshot_answer", codec.encode_snapshot_answer(header, answer)
+        answer = codec.SnapshotResult(message, SnapshotPosition(2, 0))
+        return "decode_snapshot_answer", codec.encode_snapshot_result(header, answer)
     name = NAMES[type(message)]
     return f"decode_{name}", getattr(codec, f"encode_{name}")(header, message)
 
@@ -111,10 +111,10 @@ def _questions(header: codec.Header) -> Iterable[tuple[str, bytes]]:
 def _joining(header: codec.Header) -> Iterable[tuple[str, bytes]]:
     yield "join", codec.encode_join(header, JoinRequest("n4", "h:1", "h:2", 9, voter=True))
     for order in ORDERS:
-        asked = OrderRequest(order, forwarded=True)
-        yield "order", codec.encode_order(header, asked)
-        yield "join", codec.encode_order_as_join(header, asked)
-    yield "order_response", codec.encode_order_response(OrderResponse("not_a_member", "no"))
+        asked = AdminRequest(order, forwarded=True)
+        yield "order", codec.encode_admin_request(header, asked)
+        yield "join", codec.encode_admin_request_as_join(header, asked)
+    yield "order_response", codec.encode_admin_response(AdminResponse("not_a_member", "no"))
     yield (
         "join_response",
         codec.encode_join_response(JoinResponse("", "", "c1u57e4", "n1", "h:1", True)),

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 from hpack import Decoder, Encoder, HPACKError
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.methods import CALLS
+from anchor.etcd.methods import METHODS
 from tests.api.serving import Server
 from tests.api.test_two_paths import plain
 from tests.etcd.raw import (
@@ -57,7 +57,7 @@ def asked(*requests: Message) -> bytes:
     encoder = Encoder()
     said = frame(SETTINGS, 0, 0) + frame(WINDOW, 0, 0, (1 << 20).to_bytes(4, "big"))
     for number, request in enumerate(requests):
-        path = next(path for path, call in CALLS.items() if call.request is type(request))
+        path = next(path for path, call in METHODS.items() if call.request_type is type(request))
         wire = request.SerializeToString()
         headers = {
             ":method": "POST",
@@ -78,7 +78,7 @@ def asked(*requests: Message) -> bytes:
 def _seeds() -> list[bytes]:
     drawing, chance = Drawing(random.Random(1)), random.Random(2)
     drawn: list[Message] = [drawing.draw() for _ in range(DRAWN)]
-    drawn += [*OF_STREAMS, *(call.request() for call in CALLS.values())]
+    drawn += [*OF_STREAMS, *(call.request_type() for call in METHODS.values())]
     singly = [asked(each) for each in drawn]
     return [*singly, *(asked(*chance.sample(drawn, 5)) for _ in range(DRAWN))]
 

@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.api.http.responses import Problem
-from anchor.api.kv.ndjson import Lines
+from anchor.api.kv.ndjson import NdjsonReader
 from anchor.api.limits import Limits
-from anchor.cli.importers import Unreadable, bbolt, content_of
+from anchor.cli.importers import ImportFormatError, bbolt, read_source
 from anchor.etcd import etcd_pb2 as pb
 from tests.cli.test_foreign import FILES
 from tests.fuzzing.target import Target, kind_of, require
@@ -41,7 +41,7 @@ def fuzz(given: bytes) -> set[str]:
     if given[:1] == PUT_RIGHT:
         file = put_right(file)
     one, other = (_read(file, size) for size in SIZES)
-    if one.unit == other.unit and one.is_as_written == other.is_as_written:
+    if one.unit == other.unit and one.is_verbatim == other.is_verbatim:
         require(one == other, "it depends on how much is read at once", one, other)
     return {one.said or "whole", _taken(one.lines)}
 
@@ -50,19 +50,19 @@ class Read(NamedTuple):
     """What is sent of a file, and what is said at its end."""
 
     unit: str
-    is_as_written: bool
+    is_verbatim: bool
     lines: bytes = b""
     said: str = ""
 
 
 def _read(file: bytes, size: int) -> Read:
-    found, lines = Read("", is_as_written=False), b""
+    found, lines = Read("", is_verbatim=False), b""
     try:
-        content = content_of(io.BytesIO(file), size)
-        found = Read(content.unit, content.is_as_written)
-        for piece in content.pieces:
+        content = read_source(io.BytesIO(file), size)
+        found = Read(content.unit, content.is_verbatim)
+        for piece in content.chunks:
             lines += piece
-    except Unreadable as error:
+    except ImportFormatError as error:
         require("\n" not in str(error), "more than a line", error)
         return found._replace(lines=lines, said=kind_of(error))
     return found._replace(lines=lines)
@@ -70,7 +70,7 @@ def _read(file: bytes, size: int) -> Read:
 
 def _taken(lines: bytes) -> str:
     """Say what a node makes of them."""
-    reading = Lines(Limits())
+    reading = NdjsonReader(Limits())
     try:
         for _ in reading.read(lines + b"\n"):
             pass

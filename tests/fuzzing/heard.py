@@ -66,7 +66,7 @@ def _live(cluster: Cluster) -> None:
     for number in range(150):  # until it needs a snapshot
         node1.request("PUT", f"/kv/k{number}", b"x" * number)
     node3.start()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()
     node2.request("POST", "/leader", b"{}")
     node1.request("POST", "/remove", b'{"id": "node3"}')
     eventually("node3 is out", lambda: len((node1.status() or {})["peers"]) == 1)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from anchor.security.credentials import Credentials
 from anchor.transport import TransportOptions
-from anchor.transport.mtls import Encryption
+from anchor.transport.mtls import PeerTls
 from tests.api.serving import Server, say_no_more, serving
 from tests.api.test_two_paths import plain
 from tests.etcd.raw import PREFACE, SETTINGS, frame
@@ -23,7 +23,7 @@ from tests.fuzzing.calls import Complaints, complaints
 from tests.fuzzing.target import Target, require
 from tests.security.folders import files_in, made_in
 from tests.security.test_hello import hello_of
-from tests.transport.harness import net_of
+from tests.transport.harness import running_network
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -83,10 +83,10 @@ def opened(_heard: Path | None = None) -> Iterator[Target]:
         ]
         heard = stack.enter_context(complaints())
         options = TransportOptions(silence_timeout_ms=60_000)
-        net = stack.enter_context(net_of(options=options))
+        net = stack.enter_context(running_network(options=options))
         for name, is_permissive in (("a", False), ("b", True)):
             credentials = Credentials(files_in(folder / name), name)
-            net.encryption[name] = Encryption(credentials, is_permissive=is_permissive)
+            net.tls[name] = PeerTls(credentials, is_permissive=is_permissive)
             net.add(name)
         nodes = [int(each.address.rpartition(":")[2]) for each in net.members.values()]
         yield Target(Ports(servers, nodes, heard).fuzz, _seeds(), head_bytes=1)

@@ -20,9 +20,9 @@ def _start_node() -> Store:
     from anchor.api.server import dispatch  # noqa: PLC0415
 
     def never_plain(buffer: bytes, max_body_bytes: int) -> None:
-        fast_parser.recognise(buffer, max_body_bytes)  # which may want more of it first
+        fast_parser.parse_head(buffer, max_body_bytes)  # which may want more of it first
 
-    mock.patch.object(dispatch, "recognise", never_plain).start()
+    mock.patch.object(dispatch, "parse_head", never_plain).start()
     return start_node()
 
 

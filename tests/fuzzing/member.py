@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 from anchor.raft import (
     AppendEntriesResponse,
+    FreeSpace,
     HardState,
     InstallSnapshot,
     InstallSnapshotResponse,
@@ -20,8 +21,7 @@ from anchor.raft import (
     Message,
     Progress,
     Raft,
-    Refused,
-    Room,
+    RejectedError,
 )
 from tests.fuzzing.choices import Choices
 from tests.fuzzing.lies import CONFIGURATIONS, Liar
@@ -129,7 +129,7 @@ class Scene:
             lambda: self.server.transfer_leadership(choices.one_of(["n2", "n3"])),
             lambda: self.server.disconnected(choices.one_of(["n2", "n3"])),
             lambda: self.server.snapshot_sent("n2", success=choices.below(2) == 1),
-            lambda: self.server.raft.set_room(Room(choices.below(len(Room)))),
+            lambda: self.server.raft.set_free_space(FreeSpace(choices.below(len(FreeSpace)))),
             self._compact,
             self._crash,
         ]
@@ -148,7 +148,7 @@ class Scene:
             return
         try:
             self.choices.one_of(self._events)()
-        except Refused as error:
+        except RejectedError as error:
             self.seen.add(kind_of(error))
         del self.server.network.sent[:-SENT_KEPT], self.server.network.in_flight[:]
 
@@ -196,11 +196,11 @@ def appearance(raft: Raft) -> tuple[object, ...]:
     slots = [name for name in Progress.__slots__ if name != "_options"]
     elections, log = raft._elections, raft.log
     return (
-        (raft.term, raft.voted_for, raft.role, raft.leader_id, raft.is_told_removed),
-        (log.last_index, log.last_term, log.commit_index, log.handed_out_index, log._unwritten),
+        (raft.term, raft.voted_for, raft.role, raft.leader_id, raft.is_marked_removed),
+        (log.last_index, log.last_term, log.commit_index, log.applying_index, log._next_unwritten),
         (raft.configuration_index, raft.configuration, raft._confirmed_reads),
         (elections._withholding_ticks, elections._elapsed_ticks, elections._timeout_ticks),
-        (len(raft._messages), len(raft._promises), raft._snapshot),
+        (len(raft._messages), len(raft._after_persist), raft._snapshot),
         [(i, [str(getattr(p, name)) for name in slots]) for i, p in raft.progress.items()],
     )
 

@@ -14,13 +14,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.security import pki_directory
-from anchor.security.admin_hash import hash_in
+from anchor.security.admin_hash import read_admin_hash
 from anchor.security.client_hello import prefers_x25519
 from anchor.security.credentials import BadCredentials, load
-from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, AUTHORITY_KEY_FILE, NODE_FILES
-from anchor.security.passwords import kept_of, login_token
-from anchor.security.permissions import Rights, span_of_key, span_of_prefix
-from anchor.security.tokens import token_in
+from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, CA_KEY_FILE, NODE_FILES
+from anchor.security.passwords import hash_password, login_token
+from anchor.security.permissions import Permissions, prefix_range, single_key_range
+from anchor.security.tokens import parse_authorization
 from anchor.security.users import (
     LOGINS,
     ROLE,
@@ -30,8 +30,8 @@ from anchor.security.users import (
     Token,
     User,
     encode_role,
-    hash_of_token,
-    token_name,
+    hash_token,
+    token_record_name,
 )
 from tests.fuzzing.target import Target, kind_of, require
 from tests.security.folders import files_in, made_in
@@ -40,9 +40,9 @@ from tests.security.test_hello import hello_of
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-RIGHTS = Rights((span_of_prefix(b"a/"),), (span_of_key(b"b"),), sees_state=True)
+RIGHTS = Permissions((prefix_range(b"a/"),), (single_key_range(b"b"),), sees_state=True)
 KEY = b"k" * 32
-HASHED = hash_of_token(b"t")
+HASHED = hash_token(b"t")
 
 
 class Reader(NamedTuple):
@@ -54,11 +54,11 @@ class Reader(NamedTuple):
 
 
 def _records() -> dict[bytes, bytes]:
-    kept = kept_of("secret")
+    kept = hash_password("secret")
     return {
         USER + b"u": User(RIGHTS, ("r",), kept).encode(),
         ROLE + b"r": encode_role(RIGHTS),
-        token_name(HASHED): Token("u", 5).encode(),
+        token_record_name(HASHED): Token("u", 5).encode(),
         LOGINS: LoginKeys((KEY,), 5).encode(),
     }
 
@@ -66,9 +66,9 @@ def _records() -> dict[bytes, bytes]:
 def _use(records: dict[bytes, bytes], name: bytes, record: bytes) -> object:
     """Have everybody's rights looked up where one record is another. Nothing is declared."""
     accounts = Accounts.load(3, {**records, name: record})
-    rights = [accounts.rights_of(user) for user in accounts.users]
+    rights = [accounts.permissions_of(user) for user in accounts.users]
     login = login_token("u", User().password or "x", KEY)
-    found = accounts.who_logged_in(login), accounts.tokens_of("u")
+    found = accounts.login_user(login), accounts.tokens_of("u")
     for user in accounts.users.values():
         user.encode()
     accounts.with_login_key()
@@ -85,19 +85,17 @@ class Folder:
     def readers(self) -> Iterator[Reader]:
         """Give who reads its files."""
         files = files_in(self.node)
-        for name in (*NODE_FILES, AUTHORITY_FILE):
+        for name in (*NODE_FILES, CA_FILE):
             use = partial(self._with, self.node / name, lambda: load(files, "node1"))
             yield Reader(use, (self.node / name).read_bytes(), (BadCredentials,))
-        for name in (AUTHORITY_FILE, AUTHORITY_KEY_FILE):
-            use = partial(
-                self._with, self.path / name, lambda: pki_directory._authority_in(self.path)
-            )
-            yield Reader(use, (self.path / name).read_bytes(), (pki_directory.FolderError,))
+        for name in (CA_FILE, CA_KEY_FILE):
+            use = partial(self._with, self.path / name, lambda: pki_directory._load_ca(self.path))
+            yield Reader(use, (self.path / name).read_bytes(), (pki_directory.PkiError,))
         certificate = self.node / NODE_FILES[0]
         use = partial(self._with, certificate, lambda: pki_directory.renew(self.path))
-        yield Reader(use, certificate.read_bytes(), (pki_directory.FolderError,))
+        yield Reader(use, certificate.read_bytes(), (pki_directory.PkiError,))
         hashed = self.node / ADMIN_HASH_FILE
-        use = partial(self._with, hashed, lambda: hash_in(hashed))
+        use = partial(self._with, hashed, lambda: read_admin_hash(hashed))
         yield Reader(use, hashed.read_bytes(), (ValueError,))
 
     def _with(self, path: Path, do: Callable[[], object], content: bytes) -> object:
@@ -136,7 +134,7 @@ def opened(_heard: Path | None = None) -> Iterator[Target]:
     """Begin with good ones."""
     records = _records()
     readers = [Reader(partial(_use, records, name), record) for name, record in records.items()]
-    readers.append(Reader(lambda given: token_in(given) is None, b"Bearer anchor_x"))
+    readers.append(Reader(lambda given: parse_authorization(given) is None, b"Bearer anchor_x"))
     for curve in ("prime256v1", "secp384r1"):
         with suppress(ssl.SSLError):
             readers.append(Reader(prefers_x25519, hello_of(curve)))

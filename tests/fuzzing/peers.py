@@ -16,7 +16,7 @@ from hpack import Encoder
 from anchor.transport import TransportOptions, codec
 from anchor.transport import channel as channels
 from anchor.transport.rpc import CallFailed
-from anchor.transport.rpc.framing import RESPONSE, framed, request, trailers
+from anchor.transport.rpc.framing import RESPONSE_HEADERS, request_headers, trailers, with_prefix
 from anchor.transport.rpc.status import Status
 from tests.api.serving import say_no_more
 from tests.etcd.raw import (
@@ -37,7 +37,7 @@ from tests.fuzzing.conversation import said
 from tests.fuzzing.door import understood
 from tests.fuzzing.frames import with_another_frame
 from tests.fuzzing.target import Target, kind_of, require
-from tests.transport.harness import CLUSTER, incarnation_of, net_of
+from tests.transport.harness import CLUSTER, incarnation_of, running_network
 from tests.transport.test_hostile import Caller
 
 if TYPE_CHECKING:
@@ -110,9 +110,9 @@ class Neighbour:
 def opened(_heard: Path | None = None) -> Iterator[Target]:
     """Begin with what members say, and how they answer."""
     options = TransportOptions(silence_timeout_ms=60_000)
-    with complaints() as heard, net_of("b", options=options) as net:
+    with complaints() as heard, running_network("b", options=options) as net:
         net.add_remote("a", 1)
-        net.acquaint()
+        net.share_members()
         port = int(net.members["b"].address.rpartition(":")[2])
         with (
             closing(Caller(net.members["b"].address)) as caller,
@@ -130,7 +130,7 @@ def _seeds() -> list[bytes]:
     several = [_call(encoder, 2 * at + 1, *each) for at, each in enumerate(calls[:5])]
     seeds.append(CALLED + greeting + b"".join(several) + frame(PING, 0, 0, bytes(8)))
     seeds += [ANSWERED + greeting + _answer(b"yes"), ANSWERED + greeting + _answer(b"x" * 9000)]
-    failed = Encoder().encode(RESPONSE + trailers(Status.UNAVAILABLE, "100 % größer\n"))
+    failed = Encoder().encode(RESPONSE_HEADERS + trailers(Status.UNAVAILABLE, "100 % größer\n"))
     seeds.append(ANSWERED + greeting + frame(HEADERS, END_HEADERS | END_STREAM, 1, failed))
     seeds.append(ANSWERED + greeting + frame(RESET, 0, 1, b"\0\0\0\7"))
     seeds.append(ANSWERED + greeting + frame(GOAWAY, 0, 0, bytes(8) + b"a reason"))
@@ -138,13 +138,13 @@ def _seeds() -> list[bytes]:
 
 
 def _call(encoder: Encoder, number: int, path: str, wire: bytes) -> bytes:
-    block = encoder.encode(request(path, "h:1", 2.0))
-    data = frame(DATA, END_STREAM, number, framed(wire))
+    block = encoder.encode(request_headers(path, "h:1", 2.0))
+    data = frame(DATA, END_STREAM, number, with_prefix(wire))
     return frame(HEADERS, END_HEADERS, number, block) + data
 
 
 def _answer(message: bytes) -> bytes:
     encoder = Encoder()
-    begins = frame(HEADERS, END_HEADERS, 1, encoder.encode(RESPONSE))
+    begins = frame(HEADERS, END_HEADERS, 1, encoder.encode(RESPONSE_HEADERS))
     ends = frame(HEADERS, END_HEADERS | END_STREAM, 1, encoder.encode(trailers(Status.OK, "")))
-    return begins + frame(DATA, 0, 1, framed(message)) + ends
+    return begins + frame(DATA, 0, 1, with_prefix(message)) + ends

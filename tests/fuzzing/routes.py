@@ -22,7 +22,7 @@ from anchor.api.admin import events
 from anchor.api.app import create_app
 from anchor.api.kv import queries
 from anchor.api.limits import Limits
-from anchor.security.access_policy import NOBODY, current
+from anchor.security.access_policy import NO_CALLER, current_caller
 from tests.api.callers import TABLE, Door
 from tests.fuzzing.answers import Answer
 from tests.fuzzing.calls import Complaints, complaints
@@ -101,7 +101,7 @@ class Asking:
             app = create_app(self._door.store, Limits(request_timeout=1.0))
             self._apps = {True: self._door.client.app, False: app}
         before = self._door.store.content()
-        current.set(NOBODY)
+        current_caller.set(NO_CALLER)
         status, headers, said = _ask(
             self._apps[bool(caller)], _environ(method, target, fields, body, caller)
         )
@@ -181,7 +181,7 @@ def opened(_heard: Path | None = None) -> Iterator[Target]:
         mock.patch.object(queries, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "MAX_WAIT_SECONDS", 0.001),
         mock.patch.object(events, "KEEP_ALIVE_SECONDS", 0.0001),
-        mock.patch.object(etcd_gateway, "_BEGIN_SECONDS", 0.001),
+        mock.patch.object(etcd_gateway, "_FIRST_RESPONSE_SECONDS", 0.001),
     ):
         yield Target(Asking(heard).fuzz, _seeds(), head_bytes=1)
 

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
     NODE_OPTIONS,
-    OFFLINE_OPTIONS,
+    RECOVER_OPTIONS,
     SECURE_OPTIONS,
-    VERB_OPTIONS,
+    SUBCOMMAND_OPTIONS,
 )
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import VERBS
-from anchor.cli.parse import Mistakes, RunInstall, plan_for
+from anchor.cli.help import SUBCOMMANDS
+from anchor.cli.parse import RunInstall, UsageErrors, parse_command_line
 from anchor.cli.systemd import settings_file
 from anchor.settings import split_address
 from tests.fuzzing.target import Target, kind_of, require
@@ -30,7 +30,13 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import Setting
     from anchor.settings import Settings
 
-OPTIONS = [*NODE_OPTIONS, *VERB_OPTIONS, *DASHBOARD_OPTIONS, *OFFLINE_OPTIONS, *SECURE_OPTIONS]
+OPTIONS = [
+    *NODE_OPTIONS,
+    *SUBCOMMAND_OPTIONS,
+    *DASHBOARD_OPTIONS,
+    *RECOVER_OPTIONS,
+    *SECURE_OPTIONS,
+]
 NODE = b"--id\nn1\n--port=9001\n--peers\na.example:9001,[::1]:9002"
 VARIABLES = b"ANCHOR_HEARTBEAT=100ms\nANCHOR_LOG_LEVEL='debug'\nANCHOR_PORT=tcp://10.0.0.1:7001"
 FILE = b"""# a node
@@ -54,7 +60,7 @@ SEEDS = [
         (b"lock\nx\n--ttl\n5s\n--wait=1m\n--\nsleep\n1", b"ANCHOR_ENDPOINTS=h:1,https://h:2", b""),
         (b"install\n--id\nn1", b"A=b", FILE),
         (b"help\nflags", b"A=b", b""),
-        *((f"{verb}\na\nb".replace(" ", "\n").encode(), b"A=b", b"") for verb in VERBS),
+        *((f"{verb}\na\nb".replace(" ", "\n").encode(), b"A=b", b"") for verb in SUBCOMMANDS),
     )
 ]
 TOKENS = [f"\n{each.flag}\n".encode() for each in OPTIONS]
@@ -93,10 +99,10 @@ class People:
         if content:
             self._file.write_bytes(content)
             environ["ANCHOR_CONFIG"] = str(self._file)
-        plan = plan_for(arguments, environ, "anchor")
+        plan = parse_command_line(arguments, environ, "anchor")
         for line in getattr(plan, "warnings", ()):
             require(_is_line(line), "a warning that is no line", line)
-        if isinstance(plan, Mistakes):
+        if isinstance(plan, UsageErrors):
             for line in plan.lines:
                 require(_is_line(line), "a mistake that is no line", line)
             return {kind_of(ValueError(line.partition(": ")[2])) for line in plan.lines}
@@ -117,11 +123,11 @@ def _is_line(text: str) -> bool:
 def _check_file(text: str, changes: Mapping[str, Setting]) -> None:
     """Change settings in a file: they have to be there, and all others too."""
     try:
-        before = settings_file.settings_in(text)
+        before = settings_file.parse_settings(text)
     except ValueError:  # who installs is told before
         return
-    after = settings_file.changed(text, changes)
-    require(settings_file.settings_in(after) == {**before, **changes}, "not as wanted", after)
+    after = settings_file.apply_changes(text, changes)
+    require(settings_file.parse_settings(after) == {**before, **changes}, "not as wanted", after)
     settings_file.differences(text, after)
 
 

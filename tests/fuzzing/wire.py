@@ -8,14 +8,14 @@ from __future__ import annotations
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from anchor.node.bootstrap.removal_check import report_of
+from anchor.node.bootstrap.removal_check import parse_report
 from anchor.raft import Message
 from anchor.storage import checked_file
 from anchor.transport import (
+    AdminRequest,
+    AdminResponse,
     ForwardRequest,
     Identification,
-    OrderRequest,
-    OrderResponse,
     SnapshotManifest,
     admin_requests,
     codec,
@@ -69,10 +69,10 @@ def _told(part: object) -> set[str]:
         case ForwardRequest():
             return set().union(*map(batches.fuzz, part.batches))
         case Identification():
-            return {"a report" if report_of(part, "c1u57e4") else "no report"}
+            return {"a report" if parse_report(part, "c1u57e4") else "no report"}
         case SnapshotManifest():
             return _files(part)
-        case OrderRequest(order):
+        case AdminRequest(order):
             return _answered(order)
     return set()
 
@@ -96,11 +96,11 @@ def _files(manifest: SnapshotManifest) -> set[str]:
     return {"files"}
 
 
-def _answered(order: admin_requests.Order) -> set[str]:
+def _answered(order: admin_requests.AdminOperation) -> set[str]:
     """Whatever is said of it has to travel back."""
     if isinstance(order, admin_requests.Replace):
         texts = [f"{each.id} {each.address} {each.http_address}" for each in order.targets]
     else:
         texts = [order.member_id]
-    codec.encode_order_response(OrderResponse("not_a_member", " ".join(texts)))
+    codec.encode_admin_response(AdminResponse("not_a_member", " ".join(texts)))
     return {type(order).__name__}

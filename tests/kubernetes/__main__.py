@@ -33,15 +33,15 @@ def main() -> int:
     if arguments.render:
         plain.write(Path(arguments.render))
         return 0
-    why_not = [
-        f"Kubernetes {version} rejects {refusal}"
+    problems = [
+        f"Kubernetes {version} rejects {error}"
         for version in (checking.OLDEST, checking.NEWEST)
-        for refusal in checking.refusals(rendering.render(), version)
+        for error in checking.schema_errors(rendering.render(), version)
     ]
-    if not why_not and (obstacle := running.obstacle()):
-        why_not = [obstacle]
-    if why_not:
-        print(*why_not, sep="\n", file=sys.stderr)
+    if not problems and (obstacle := running.why_unavailable()):
+        problems = [obstacle]
+    if problems:
+        print(*problems, sep="\n", file=sys.stderr)
         return 1
     if arguments.file is None:
         subprocess.run([sys.executable, "build_zipapp.py"], cwd=ROOT, check=True)

@@ -37,13 +37,13 @@ class Objects(Protocol):
         """Create or replace objects."""
 
 
-class Api(ThreadingHTTPServer):
+class SecretsApi(ThreadingHTTPServer):
     """An HTTPS server on the simulated node, running in background threads."""
 
     daemon_threads = True
 
     def __init__(self, objects: Objects, directory: Path) -> None:
-        super().__init__((NODE_ADDRESS, PORT), _Conversation)
+        super().__init__((NODE_ADDRESS, PORT), _Handler)
         self.objects = objects
         self._directory = directory
         pki_directory.create(directory, {SERVICE: HOSTS})
@@ -53,7 +53,7 @@ class Api(ThreadingHTTPServer):
         self.socket = context.wrap_socket(self.socket, server_side=True)
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
-    def introduce(self, account: str, namespace: str, directory: Path) -> None:
+    def write_service_account(self, account: str, namespace: str, directory: Path) -> None:
         """Write a pod's service account files: token, namespace and CA certificate."""
         directory.mkdir()
         (directory / "token").write_text(account)
@@ -75,31 +75,31 @@ class Api(ThreadingHTTPServer):
         )
 
 
-class _Conversation(BaseHTTPRequestHandler):
+class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
-    server: Api
+    server: SecretsApi
 
     def do_GET(self) -> None:
         *_, resource, name = f"{self.path}/".split("/")[:7]
-        given = json.loads(self.rfile.read(int(self.headers.get("Content-Length", 0))) or "{}")
+        body = json.loads(self.rfile.read(int(self.headers.get("Content-Length", 0))) or "{}")
         account = self.headers.get("Authorization", "").removeprefix("Bearer ")
         if resource != "secrets" or not self.server.allows(account, VERBS[self.command], name):
-            self._answer(403, {"message": f"{account} cannot {self.command} {self.path}"})
+            self._respond(403, {"message": f"{account} cannot {self.command} {self.path}"})
         elif self.command == "GET":
             try:
-                self._answer(200, self.server.objects.find("Secret", name))
+                self._respond(200, self.server.objects.find("Secret", name))
             except KeyError:
-                self._answer(404, {"message": f'secrets "{name}" not found'})
+                self._respond(404, {"message": f'secrets "{name}" not found'})
         else:
-            self.server.objects.apply([{"kind": "Secret", **given}])
-            self._answer(201 if self.command == "POST" else 200, given)
+            self.server.objects.apply([{"kind": "Secret", **body}])
+            self._respond(201 if self.command == "POST" else 200, body)
 
     do_POST = do_PUT = do_GET  # noqa: N815 - the names of http.server
 
     def log_message(self, *_: object) -> None:
         """Suppress the access log."""
 
-    def _answer(self, status: int, content: Manifest) -> None:
+    def _respond(self, status: int, content: Manifest) -> None:
         body = json.dumps(content).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")

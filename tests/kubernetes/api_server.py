@@ -42,10 +42,10 @@ class ApiServer(ThreadingHTTPServer):
     daemon_threads = True
 
     def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Conversation)
+        super().__init__(("127.0.0.1", 0), _Handler)
         self.objects: dict[str, Manifest] = {}  # by title, such as "Service anchor"
         self.applied: list[str] = []  # titles in the order applied; callers may clear the list
-        self.do_jobs_fail = False
+        self.fail_jobs = False
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     @property
@@ -75,56 +75,58 @@ class ApiServer(ThreadingHTTPServer):
         self.applied.append(title)
         manifest["metadata"] |= {"uid": title, "resourceVersion": "1"}
         if manifest["kind"] == "Job":
-            condition = "Failed" if self.do_jobs_fail else "Complete"
+            condition = "Failed" if self.fail_jobs else "Complete"
             manifest["status"] = {"conditions": [{"type": condition, "status": "True"}]}
         self.objects[title] = manifest
         return manifest
 
 
-class _Conversation(BaseHTTPRequestHandler):
+class _Handler(BaseHTTPRequestHandler):
     protocol_version = "HTTP/1.1"
     server: ApiServer
 
     def do_GET(self) -> None:
         address = urlsplit(self.path)
-        if (known := _about_itself(address.path)) is not None:
-            self._answer(known)
+        if (known := _discovery_document(address.path)) is not None:
+            self._respond(known)
         elif "watch" in parse_qs(address.query):
-            self._show_all(*self._asked(address.path)[:2])
+            self._serve_watch(*self._parse_path(address.path)[:2])
         else:
-            self._give(self.server.objects.get(self._title(address.path)))
+            self._respond_with_object(self.server.objects.get(self._title(address.path)))
 
     def do_PATCH(self) -> None:
         body = self.rfile.read(int(self.headers["Content-Length"]))
-        self._answer(self.server.apply(yaml.safe_load(body)))
+        self._respond(self.server.apply(yaml.safe_load(body)))
 
     do_POST = do_PUT = do_PATCH  # noqa: N815 - the names of http.server
 
     def do_DELETE(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self._give(self.server.objects.pop(self._title(urlsplit(self.path).path), None))
+        self._respond_with_object(
+            self.server.objects.pop(self._title(urlsplit(self.path).path), None)
+        )
 
     def log_message(self, *_: object) -> None:
         """Suppress the access log."""
 
     @staticmethod
-    def _asked(path: str) -> tuple[str, str, str]:
+    def _parse_path(path: str) -> tuple[str, str, str]:
         """Split ``/apis/apps/v1/namespaces/default/statefulsets/a`` into version, kind and name."""
         found = re.fullmatch(r"/apis?/(.+)/namespaces/[^/]+/([^/]+)/?(.*)", path)
         assert found is not None, path
         return found[1], KINDS[found[1]][found[2]], found[3]
 
     def _title(self, path: str) -> str:
-        return " ".join(self._asked(path)[1:])
+        return " ".join(self._parse_path(path)[1:])
 
-    def _give(self, found: Manifest | None) -> None:
+    def _respond_with_object(self, found: Manifest | None) -> None:
         if found is not None:
-            self._answer(found)
+            self._respond(found)
         else:
             why = {"kind": "Status", "status": "Failure", "reason": "NotFound", "code": 404}
-            self._answer(why, 404)
+            self._respond(why, 404)
 
-    def _answer(self, content: Manifest, status: int = 200) -> None:
+    def _respond(self, content: Manifest, status: int = 200) -> None:
         body = json.dumps(content).encode()
         self.send_response(status)
         self.send_header("Content-Type", "application/json")
@@ -132,7 +134,7 @@ class _Conversation(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
-    def _show_all(self, version: str, kind: str) -> None:
+    def _serve_watch(self, version: str, kind: str) -> None:
         """Serve a watch: all existing objects, then the end-of-initial-events bookmark."""
         found = [each for each in self.server.objects.values() if each["kind"] == kind]
         marked = {"resourceVersion": "1", "annotations": {"k8s.io/initial-events-end": "true"}}
@@ -148,13 +150,13 @@ class _Conversation(BaseHTTPRequestHandler):
         self.rfile.read(1)  # wait until the client disconnects
 
 
-def _about_itself(path: str) -> Manifest | None:
+def _discovery_document(path: str) -> Manifest | None:
     """Return the discovery document at a path, or None if the path is not one."""
     named = {f"/api/{each}" if each == "v1" else f"/apis/{each}": each for each in KINDS}
     if path in named:
         return _kinds_of(named[path])
     if path.startswith("/openapi/v3/"):
-        return _checks_of(named[path.removeprefix("/openapi/v3")])
+        return _openapi_document(named[path.removeprefix("/openapi/v3")])
     groups = [_group(each) for each in KINDS if "/" in each]
     others: Manifest = {
         "/version": {"major": "1", "minor": "34", "gitVersion": "v1.34.0"},
@@ -181,7 +183,7 @@ def _kinds_of(version: str) -> Manifest:
     return {"kind": "APIResourceList", "groupVersion": version, "resources": resources}
 
 
-def _checks_of(version: str) -> Manifest:
+def _openapi_document(version: str) -> Manifest:
     """Declare server-side field validation for each kind, so that Helm needs no schemas."""
     group, _, number = version.rpartition("/")
     checked = {"parameters": [{"name": "fieldValidation", "in": "query"}], "responses": {}}

@@ -14,19 +14,22 @@ if TYPE_CHECKING:
     from tests.kubernetes.rendering import Manifest
 
 OLDEST, NEWEST = "1.30", "1.37"  # the oldest is the minimum in examples/helm/Chart.yaml
-OF_OTHERS = ("cert-manager.io/", "monitoring.coreos.com/")  # CRDs without a bundled schema
+CUSTOM_RESOURCE_GROUPS = (
+    "cert-manager.io/",
+    "monitoring.coreos.com/",
+)  # CRDs without a bundled schema
 
 
-def refusals(manifests: Iterable[Manifest], version: str) -> list[str]:
+def schema_errors(manifests: Iterable[Manifest], version: str) -> list[str]:
     """Return one message for each manifest that this Kubernetes version would reject."""
-    written = dict.fromkeys(json.dumps(manifest, sort_keys=True) for manifest in manifests)
-    return [refusal for each in written if (refusal := _refusal(each, version))]
+    serialized = dict.fromkeys(json.dumps(manifest, sort_keys=True) for manifest in manifests)
+    return [message for each in serialized if (message := _schema_error(each, version))]
 
 
 @cache
-def _refusal(written: str, version: str) -> str:
-    manifest = json.loads(written)
-    if manifest["apiVersion"].startswith(OF_OTHERS):
+def _schema_error(serialized: str, version: str) -> str:
+    manifest = json.loads(serialized)
+    if manifest["apiVersion"].startswith(CUSTOM_RESOURCE_GROUPS):
         return ""
     try:
         kubernetes_validate.validate(manifest, version, strict=True)
@@ -37,27 +40,33 @@ def _refusal(written: str, version: str) -> str:
     return ""
 
 
-def loose_ends(manifests: Collection[Manifest], given: Collection[str] = ()) -> list[str]:
+def reference_errors(
+    manifests: Collection[Manifest], external_secrets: Collection[str] = ()
+) -> list[str]:
     """Report references to missing objects, and job pods that a member selector would match.
 
     ``external_secrets`` names the Secrets that are created outside the chart.
     """
-    there = {title(manifest) for manifest in manifests} | {f"Secret {name}" for name in given}
+    existing = {title(manifest) for manifest in manifests} | {
+        f"Secret {name}" for name in external_secrets
+    }
     for manifest in manifests:
         if manifest["kind"] == "Certificate":
-            there.add(f"Secret {manifest['spec']['secretName']}")
+            existing.add(f"Secret {manifest['spec']['secretName']}")
     found = []
     for manifest in manifests:
         if (pod := pod_of(manifest)) is None:
             continue
-        found += [f"{title(manifest)} needs {each}" for each in _wanted(pod) if each not in there]
+        found += [
+            f"{title(manifest)} needs {each}" for each in _references(pod) if each not in existing
+        ]
         if manifest["kind"] != "StatefulSet":
             labels = pod["metadata"]["labels"]
-            seekers = [each for each in manifests if each["kind"] in {"Service", "StatefulSet"}]
+            selectors = [each for each in manifests if each["kind"] in {"Service", "StatefulSet"}]
             found += [
                 f"{title(each)} selects {title(manifest)}"
-                for each in seekers
-                if seeks(each, labels)
+                for each in selectors
+                if selects(each, labels)
             ]
     return found
 
@@ -70,7 +79,7 @@ def pod_of(manifest: Manifest) -> Manifest | None:
     return template if manifest["apiVersion"] in {"apps/v1", "batch/v1"} else None
 
 
-def seeks(manifest: Manifest, labels: Manifest) -> bool:
+def selects(manifest: Manifest, labels: Manifest) -> bool:
     """Return whether the object's selector matches a pod with these labels."""
     selector = manifest["spec"].get("selector") or manifest["spec"]["podSelector"]
     wanted: Manifest = selector.get("matchLabels", selector)
@@ -82,11 +91,11 @@ def title(manifest: Manifest) -> str:
     return f"{manifest['kind']} {manifest['metadata']['name']}"
 
 
-def _wanted(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
+def _references(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
     """Yield the title of every ConfigMap, Secret and claim that a pod refers to."""
     if isinstance(value, list):
         for each in value:
-            yield from _wanted(each)
+            yield from _references(each)
     if isinstance(value, dict):
         for field, kind in (("secret", "Secret"), ("configMap", "ConfigMap")):
             for named in (value.get(field), value.get(f"{field}KeyRef")):
@@ -95,4 +104,4 @@ def _wanted(value: Any) -> Iterator[str]:  # noqa: ANN401 - JSON
         if claimed := value.get("persistentVolumeClaim"):
             yield f"PersistentVolumeClaim {claimed['claimName']}"
         for each in value.values():
-            yield from _wanted(each)
+            yield from _references(each)

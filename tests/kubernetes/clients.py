@@ -22,7 +22,7 @@ from tests.soak.keys import Keys
 from tests.soak.requests import Request
 
 PAUSE_SECONDS = 0.02
-PATIENCE_SECONDS = 1.0  # after this, the client continues on a new connection
+TIMEOUT_SECONDS = 1.0  # after this, the client continues on a new connection
 OWN_KEYS_SHARE = 0.5  # share of writes to write-once keys, which must all exist at the end
 READS_SHARE = 0.3
 
@@ -33,52 +33,52 @@ class Client(threading.Thread):
     def __init__(self, name: str, service: NodeProcess, keys: Keys) -> None:
         super().__init__(name=name, daemon=True)
         self.history: list[Operation] = []
-        self.wrong: list[str] = []
+        self.errors: list[str] = []
         # failed requests, with timestamps in the format of the node logs
         self.notes: list[str] = []
         self.written_at = [time.monotonic()]  # when each write was acknowledged
         self.ended = threading.Event()
         self._service = service
         self._keys = keys
-        self._chance = random.Random(name)
-        self._line = Line(service, PATIENCE_SECONDS)
-        self._lives = 0  # the checker sees a new client after each unknown outcome
+        self._random = random.Random(name)
+        self._connection = Line(service, TIMEOUT_SECONDS)
+        self._incarnation = 0  # the checker sees a new client after each unknown outcome
 
     def run(self) -> None:
         """Send requests until ``ended`` is set."""
         for number in itertools.count():
             if self.ended.wait(PAUSE_SECONDS):
                 break
-            if self._chance.random() < READS_SHARE:
-                self._do(Request(Kind.GET, self._keys.shared(self._chance)))
+            if self._random.random() < READS_SHARE:
+                self._send(Request(Kind.GET, self._keys.shared(self._random)))
                 continue
-            is_own = self._chance.random() < OWN_KEYS_SHARE
-            key = self._keys.own() if is_own else self._keys.shared(self._chance)
-            self._do(Request(Kind.PUT, key, f"{self.name}-{number}"))
-        self._line.close()
+            is_own = self._random.random() < OWN_KEYS_SHARE
+            key = self._keys.own() if is_own else self._keys.shared(self._random)
+            self._send(Request(Kind.PUT, key, f"{self.name}-{number}"))
+        self._connection.close()
 
-    def _do(self, request: Request) -> None:
-        if not self._line.is_open:
-            self._line = Line(self._service, PATIENCE_SECONDS)
+    def _send(self, request: Request) -> None:
+        if not self._connection.is_open:
+            self._connection = Line(self._service, TIMEOUT_SECONDS)
         began = time.monotonic()
         token = {"Authorization": f"Bearer {self._service.token}"} if self._service.token else {}
-        reply = self._line.do(request, token)
-        (asked,) = request.asked()
-        asked = asked._replace(client=f"{self.name}.{self._lives}", began=began)
+        reply = self._connection.run(request, token)
+        (operation,) = request.on_request()
+        operation = operation._replace(client=f"{self.name}.{self._incarnation}", began=began)
         if reply.fate is not Fate.DECIDED:
             self._note(f"{request.kind.value}: {reply.code or 'no response'}", began)
-            self._line.close()
+            self._connection.close()
             if reply.fate is Fate.IN_DOUBT and request.kind is Kind.PUT:
-                self.history.append(asked)
-                self._lives += 1
+                self.history.append(operation)
+                self._incarnation += 1
             return
-        told = request.told(reply)
-        if told is None:
-            self.wrong.append(f"{request}: {reply}")
+        operations = request.on_announcement(reply)
+        if operations is None:
+            self.errors.append(f"{request}: {reply}")
             return
         ended = time.monotonic()
         self.history += [
-            each._replace(client=asked.client, began=began, ended=ended) for each in told
+            each._replace(client=operation.client, began=began, ended=ended) for each in operations
         ]
         if request.kind is Kind.PUT:
             self.written_at.append(ended)
@@ -109,7 +109,7 @@ class Clients:
         notes = sorted(note for client in self._all for note in client.notes)
         self._service.directory.with_name("clients.log").write_text("\n".join(notes))
 
-    def go_on(self, writes: int = 10) -> None:
+    def wait_for_progress(self, writes: int = 10) -> None:
         """Wait until every client has had ``writes`` more writes acknowledged."""
         wanted = [(client, len(client.written_at) + writes) for client in self._all]
         eventually(
@@ -130,15 +130,15 @@ class Clients:
         """Return the number of acknowledged writes."""
         return sum(len(client.written_at) - 1 for client in self._all)
 
-    def complaints(self) -> list[str]:
+    def violations(self) -> list[str]:
         """Return unexpected responses and linearizability violations.
 
         Call after the clients stop.
         """
         history = [operation for client in self._all for operation in client.history]
         history += self._read_all(sorted({operation.key for operation in history}))
-        wrong = [complaint for client in self._all for complaint in client.wrong]
-        return wrong + [str(violation) for violation in check(history)]
+        errors = [error for client in self._all for error in client.errors]
+        return errors + [str(violation) for violation in check(history)]
 
     def _read_all(self, keys: list[str]) -> list[Operation]:
         """Read all keys in one request, as an additional client."""

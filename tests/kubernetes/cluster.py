@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING, Self
 from tests.cluster.processes import eventually
 from tests.kubernetes import api
 from tests.kubernetes.controller import StatefulSet
-from tests.kubernetes.names import DOMAIN, Names, resolv_conf
-from tests.kubernetes.network import NODE_ADDRESS, Network, Way
+from tests.kubernetes.names import DOMAIN, DnsServer, resolv_conf
+from tests.kubernetes.network import NODE_ADDRESS, Network, ServiceRoute
 from tests.kubernetes.pods import Pod
-from tests.kubernetes.policies import openings_of, rules_of
+from tests.kubernetes.policies import allowed_ports_of, rules_of
 from tests.kubernetes.volumes import Volumes
 
 if TYPE_CHECKING:
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 NAMESPACE = "default"
 # Delay before a Service drops a terminating or unready pod, as endpoint updates take time.
 SERVICE_LAG_SECONDS = 0.5
-PATIENCE_SECONDS = 180.0
+TIMEOUT_SECONDS = 180.0
 HOOK = "helm.sh/hook"
 
 
@@ -48,19 +48,20 @@ class Kubernetes:
         self._jobs: list[Pod] = []
         own = {"ports": [{"name": "https", "port": 443, "targetPort": api.PORT}]}
         self._objects: dict[tuple[str, str], Manifest] = {("Service", api.SERVICE): {"spec": own}}
-        self._addresses = {api.SERVICE: self.network.address_of_service()}
+        self._addresses = {api.SERVICE: self.network.allocate_service_address()}
         self._numbers = itertools.count()
         self._lock = threading.RLock()
         self._changed = threading.Event()
-        self._has_ended = threading.Event()
-        self._names = Names(self.look_up)
+        self._stopped = threading.Event()
+        self._dns = DnsServer(self.resolve)
         # Let this process resolve names as a pod does.
         (directory / "resolv.conf").write_text(resolv_conf(self.domain))
         bind = ("mount", "--bind", directory / "resolv.conf", "/etc/resolv.conf")
         subprocess.run(bind, check=True)
-        self.api = api.Api(self, directory / "api")
+        self.api = api.SecretsApi(self, directory / "api")
         self._threads = [
-            threading.Thread(target=run, daemon=True) for run in (self._control, self._direct)
+            threading.Thread(target=run, daemon=True)
+            for run in (self._control, self._update_network)
         ]
 
     def __enter__(self) -> Self:
@@ -70,7 +71,7 @@ class Kubernetes:
 
     def __exit__(self, *_: object) -> None:
         """Kill all pods."""
-        self._has_ended.set()
+        self._stopped.set()
         self._changed.set()
         for thread in self._threads:
             thread.join()
@@ -89,13 +90,13 @@ class Kubernetes:
                 name = manifest["metadata"]["name"]
                 self._objects[manifest["kind"], name] = manifest
                 if manifest["kind"] == "Service" and name not in self._addresses:
-                    self._addresses[name] = self.network.address_of_service()
+                    self._addresses[name] = self.network.allocate_service_address()
                 if manifest["kind"] == "StatefulSet":
                     if name in self.sets:
                         self.sets[name].apply(manifest)
                     else:
                         self.sets[name] = StatefulSet(manifest, self._create, self.volumes.lose)
-        self.has_changed()
+        self.notify_change()
 
     def install(self, manifests: Iterable[Manifest], what: str = "install") -> None:
         """Apply manifests as Helm does, running hook jobs to completion before and after."""
@@ -139,7 +140,7 @@ class Kubernetes:
             with self._lock:
                 running = self._create(pod)
                 self._jobs.append(running)
-            running.thread.join(spec.get("activeDeadlineSeconds", PATIENCE_SECONDS))
+            running.thread.join(spec.get("activeDeadlineSeconds", TIMEOUT_SECONDS))
             has_succeeded, log_path = running.succeeded, running.log_path
             running.delete(0)
             running.wait_until_gone()
@@ -153,11 +154,11 @@ class Kubernetes:
         manifest |= {"kind": "Job", "metadata": {"name": f"{name}-{next(self._numbers)}"}}
         return self.run_job(manifest)
 
-    def wait_until_whole(self, seconds: float = PATIENCE_SECONDS) -> None:
+    def wait_until_ready(self, seconds: float = TIMEOUT_SECONDS) -> None:
         """Wait until all pods exist, are ready and use the newest template."""
         eventually(
             "all pods are ready",
-            lambda: all(each.is_whole and each.is_updated for each in self.sets.values()),
+            lambda: all(each.is_ready and each.is_updated for each in self.sets.values()),
             seconds,
         )
 
@@ -181,7 +182,7 @@ class Kubernetes:
             if not _is_headless(manifest)
         ]
 
-    def look_up(self, name: str) -> list[str] | None:
+    def resolve(self, name: str) -> list[str] | None:
         """Resolve a DNS name. Return None if it does not exist."""
         labels = name.removesuffix(f".{self.domain}").split(".")
         service = self._objects.get(("Service", labels[-1]))
@@ -191,11 +192,11 @@ class Kubernetes:
             return [self._addresses[labels[0]]]
         return [
             pod.address
-            for pod in self._behind(service)
+            for pod in self._endpoints(service)
             if len(labels) == 1 or pod.name == labels[0]
         ] or None
 
-    def has_changed(self) -> None:
+    def notify_change(self) -> None:
         """Wake the controller."""
         self._changed.set()
 
@@ -210,7 +211,7 @@ class Kubernetes:
     # ----------------------------------------------------------------- background threads
 
     def _control(self) -> None:
-        while not self._has_ended.is_set():
+        while not self._stopped.is_set():
             self._changed.wait()
             self._changed.clear()
             with self._lock:
@@ -222,40 +223,41 @@ class Kubernetes:
         manifest["metadata"].setdefault("labels", {})
         return Pod(manifest, self, next(self._numbers))
 
-    def _direct(self) -> None:
+    def _update_network(self) -> None:
         """Keep Service routes and network policies up to date, with a short lag."""
         last = None
-        while not self._has_ended.is_set():
-            openings = openings_of(self._all("NetworkPolicy").values(), self._selected)
-            found = [*self._ways()], rules_of(openings)
+        while not self._stopped.is_set():
+            allowed_ports = allowed_ports_of(self._all("NetworkPolicy").values(), self._selected)
+            found = [*self._routes()], rules_of(allowed_ports)
             time.sleep(SERVICE_LAG_SECONDS)
             if found != last:
                 last = found
-                self.network.direct(*found)
+                self.network.set_routes(*found)
 
-    def _ways(self) -> Iterator[Way]:
+    def _routes(self) -> Iterator[ServiceRoute]:
         for name, service in self._all("Service").items():
             if _is_headless(service):
                 continue
             for port in service["spec"]["ports"]:
                 target = port.get("targetPort", port["port"])
-                ends = tuple(
-                    (pod.address, pod.containers[0].port(target)) for pod in self._behind(service)
+                targets = tuple(
+                    (pod.address, pod.containers[0].port(target))
+                    for pod in self._endpoints(service)
                 )
                 if name == api.SERVICE:
-                    ends = ((NODE_ADDRESS, target),)
-                yield Way(self._addresses[name], port["port"], ends)
+                    targets = ((NODE_ADDRESS, target),)
+                yield ServiceRoute(self._addresses[name], port["port"], targets)
 
     def _all(self, kind: str) -> dict[str, Manifest]:
         """Return all objects of a kind, by name."""
         with self._lock:
             return {name: found for (own, name), found in self._objects.items() if own == kind}
 
-    def _behind(self, service: Manifest) -> list[Pod]:
+    def _endpoints(self, service: Manifest) -> list[Pod]:
         """Return the pods that are endpoints of a Service."""
-        everybody = service["spec"].get("publishNotReadyAddresses", False)
+        include_unready = service["spec"].get("publishNotReadyAddresses", False)
         selector = service["spec"].get("selector")
-        return [pod for pod in self._selected(selector or {}) if everybody or pod.is_ready]
+        return [pod for pod in self._selected(selector or {}) if include_unready or pod.is_ready]
 
     def _selected(self, labels: Mapping[str, str]) -> list[Pod]:
         wanted = labels.items()

@@ -52,12 +52,12 @@ def run(container: Container) -> int:
     _check(_libc.unshare(_NEW_NAMESPACES))
     child = os.fork()
     if not child:
-        become(container)
+        exec_container(container)
     code = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
     return 128 - code if code < 0 else code
 
 
-def become(container: Container) -> None:
+def exec_container(container: Container) -> None:
     """Set up the container and exec its command."""
     _mount("none", "/", flags=_RECURSIVE | _PRIVATE)
     _enter(_make_root(container, Path(container.scratch)))

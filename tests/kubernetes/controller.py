@@ -31,7 +31,7 @@ class StatefulSet:
     ) -> None:
         self.pods: dict[int, Pod] = {}
         self.manifest = manifest
-        self._before = manifest  # the manifest for pods that the update has not reached,
+        self._previous = manifest  # the manifest for pods that the update has not reached,
         self._reached = 0  # namely those below this ordinal
         self._create = create
         self._lose = lose
@@ -40,7 +40,7 @@ class StatefulSet:
         """Set the desired state."""
         if revision_of(manifest) != revision_of(self.manifest):
             if self.is_updated:
-                self._before = self.manifest
+                self._previous = self.manifest
             self._reached = len(self.pods)
         self.manifest = manifest
 
@@ -50,7 +50,7 @@ class StatefulSet:
         return int(self.manifest["spec"].get("replicas", 1))
 
     @property
-    def is_whole(self) -> bool:
+    def is_ready(self) -> bool:
         """Whether exactly the desired pods exist and all are ready."""
         return sorted(self.pods) == [*range(self.replicas)] and all(
             pod.is_ready for pod in self.pods.values()
@@ -64,11 +64,11 @@ class StatefulSet:
 
     def step(self) -> None:
         """Take the next reconciliation step. Call it whenever a pod's state changes."""
-        self._forget_those_gone()
+        self._remove_deleted_pods()
         in_order = self.manifest["spec"].get("podManagementPolicy", "OrderedReady") != "Parallel"
         for ordinal in range(self.replicas):
             if ordinal not in self.pods:
-                self.pods[ordinal] = self._create(pod_of(self._made_of(ordinal), ordinal))
+                self.pods[ordinal] = self._create(pod_of(self._manifest_for(ordinal), ordinal))
             if in_order and not self.pods[ordinal].is_ready:
                 return
         for ordinal in sorted(self.pods, reverse=True)[: -self.replicas or None]:
@@ -77,7 +77,7 @@ class StatefulSet:
                 return
         self._update()
 
-    def _forget_those_gone(self) -> None:
+    def _remove_deleted_pods(self) -> None:
         kept = self.manifest["spec"].get("persistentVolumeClaimRetentionPolicy", {})
         for ordinal, pod in list(self.pods.items()):
             if pod.is_gone:
@@ -102,9 +102,9 @@ class StatefulSet:
             if not pod.is_ready:
                 return
 
-    def _made_of(self, ordinal: int) -> Manifest:
+    def _manifest_for(self, ordinal: int) -> Manifest:
         """Return the manifest for a new pod: the newest one once the update has reached it."""
-        return self.manifest if ordinal >= self._reached else self._before
+        return self.manifest if ordinal >= self._reached else self._previous
 
     @staticmethod
     def _revision(pod: Pod) -> str:

@@ -30,13 +30,13 @@ class Image(NamedTuple):
     additions: tuple[tuple[Path, str], ...] = ()
 
 
-def all_of(file: Path) -> dict[str, Image]:
+def build_images(file: Path) -> dict[str, Image]:
     """Return the images by name. ``anchor:latest`` is ``examples/docker`` built with ``file``.
 
     ``anchor:released`` is missing if the checkout has no Git history.
     """
-    made = image_of(file)
-    latest = Image(made.root, made.entrypoint, made.command, made.environment, made.user)
+    built = image_of(file)
+    latest = Image(built.root, built.entrypoint, built.command, built.environment, built.user)
     images = {"anchor:latest": latest}
     with suppress(NoHistoryError):
         images["anchor:released"] = _with_released_code(latest)

@@ -20,7 +20,7 @@ from tests.kubernetes import container as launcher
 from tests.kubernetes.api import ACCOUNT_DIRECTORY
 from tests.kubernetes.network import NAMESPACES
 from tests.kubernetes.probes import Probe
-from tests.kubernetes.specification import command_of, environment_of, rights_of
+from tests.kubernetes.specification import command_of, environment_of, security_of
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -32,17 +32,17 @@ if TYPE_CHECKING:
 # CrashLoopBackOff: the delay after the second consecutive exit, doubled after each further one.
 BACK_OFF_SECONDS = 10.0
 BACK_OFF_MAX_SECONDS = 300.0
-FORGIVEN_SECONDS = 600.0  # a run this long resets the back-off
+BACK_OFF_RESET_SECONDS = 600.0  # a run this long resets the back-off
 GRACE_SECONDS = 30
 
 
 class Container:
     """One container of a pod, restarted according to the pod's restart policy."""
 
-    def __init__(self, pod: Pod, manifest: Manifest, *, is_first: bool = False) -> None:
+    def __init__(self, pod: Pod, manifest: Manifest, *, is_init: bool = False) -> None:
         """Prepare the container. An init container must succeed before the others start."""
         self._policy = pod.manifest["spec"].get("restartPolicy", "Always")
-        if is_first and self._policy == "Always":
+        if is_init and self._policy == "Always":
             self._policy = "OnFailure"
         self._pod = pod
         self._manifest = manifest
@@ -50,7 +50,7 @@ class Container:
         self.is_ready = False
         self.restarts = 0
         self.exit_code: int | None = None  # set once the container will not be restarted
-        self._has_to_end = threading.Event()
+        self._terminating = threading.Event()
         self._lock = threading.Lock()  # prevents a start after termination has begun
         self._process: subprocess.Popen[bytes] | None = None
         self._environment: dict[str, str] = {}
@@ -68,17 +68,17 @@ class Container:
     def execute(self, command: list[str], seconds: float = 60) -> int:
         """Run a command in the container and return its exit code, or -1 on timeout."""
         try:
-            return self.ask(*command, seconds=seconds).returncode
+            return self.run_command(*command, seconds=seconds).returncode
         except subprocess.TimeoutExpired:
             return -1
 
-    def ask(self, *command: str, seconds: float = 60) -> subprocess.CompletedProcess[str]:
+    def run_command(self, *command: str, seconds: float = 60) -> subprocess.CompletedProcess[str]:
         """Run a command in the container as its user, and capture the output."""
-        rights = rights_of(self._manifest, self._pod.manifest, self._image)
+        security = security_of(self._manifest, self._pod.manifest, self._image)
         return subprocess.run(
             [
                 "/usr/bin/nsenter", f"--target={self.first_process()}", "--all",
-                f"--setuid={rights['user']}", f"--setgid={rights['group']}", *command,
+                f"--setuid={security['user']}", f"--setgid={security['group']}", *command,
             ],
             env=self._environment,
             capture_output=True,
@@ -92,14 +92,14 @@ class Container:
     def run(self) -> None:
         """Run the container, restarting it as the policy requires, until it finishes."""
         pause_seconds = 0.0
-        while not self._has_to_end.wait(pause_seconds):
+        while not self._terminating.wait(pause_seconds):
             began = time.monotonic()
             code = self._run_once()
             if self._policy == "Never" or (self._policy == "OnFailure" and code == 0):
                 self.exit_code = code
                 return
             self.restarts += 1
-            if time.monotonic() - began > FORGIVEN_SECONDS:
+            if time.monotonic() - began > BACK_OFF_RESET_SECONDS:
                 pause_seconds = 0
             elif self.restarts > 1:
                 pause_seconds = min(pause_seconds * 2 or BACK_OFF_SECONDS, BACK_OFF_MAX_SECONDS)
@@ -109,29 +109,29 @@ class Container:
         with suppress(ProcessLookupError):
             os.kill(self.first_process(), signal.SIGKILL)
 
-    def end(self, grace_seconds: float) -> None:
+    def terminate(self, grace_seconds: float) -> None:
         """Terminate the container permanently."""
         with self._lock:
-            self._has_to_end.set()
+            self._terminating.set()
         self._stop(grace_seconds)
 
     def _run_once(self) -> int:
         """Start the container and its probes, and return its exit code."""
         with self._lock, self._pod.log_path.open("ab") as log:
-            if self._has_to_end.is_set():
+            if self._terminating.is_set():
                 return 0
-            specified = str(self._write_specification())
-            command = [sys.executable, "-IS", launcher.__file__, specified]
+            specification = str(self._write_specification())
+            command = [sys.executable, "-IS", launcher.__file__, specification]
             self._process = subprocess.Popen(
                 command, stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
         ended = threading.Event()
-        probes = threading.Thread(target=self._ask_probes, args=(ended,), daemon=True)
+        probes = threading.Thread(target=self._run_probes, args=(ended,), daemon=True)
         probes.start()
         code = self._process.wait()
         ended.set()
         probes.join()
-        self._become(ready=False)
+        self._set_ready(ready=False)
         return code
 
     def _stop(self, grace_seconds: float) -> None:
@@ -155,7 +155,7 @@ class Container:
         if "sleep" in hook:
             time.sleep(min(hook["sleep"]["seconds"], seconds))
         elif hook:
-            Probe({**hook, "timeoutSeconds": seconds}).ask(self)
+            Probe({**hook, "timeoutSeconds": seconds}).run(self)
 
     def first_process(self) -> int:
         """Return the host PID of the container's PID 1."""
@@ -174,40 +174,42 @@ class Container:
 
     # ----------------------------------------------------------------- probes
 
-    def _ask_probes(self, ended: threading.Event) -> None:
+    def _run_probes(self, ended: threading.Event) -> None:
         probes = {
             name: Probe(self._manifest[f"{name}Probe"])
             for name in ("startup", "liveness", "readiness")
             if f"{name}Probe" in self._manifest
         }
         if startup := probes.get("startup"):
-            for is_up in startup.verdicts(self, ended):
+            for is_up in startup.results(self, ended):
                 if is_up:
                     break
-                self._say("startup probe failed: killing the container")
+                self._log("startup probe failed: killing the container")
                 self._stop(GRACE_SECONDS)
         if ended.is_set():
             return
         if liveness := probes.get("liveness"):
-            threading.Thread(target=self._watch, args=(liveness, ended), daemon=True).start()
+            threading.Thread(
+                target=self._check_liveness, args=(liveness, ended), daemon=True
+            ).start()
         if readiness := probes.get("readiness"):
-            for is_ready in readiness.verdicts(self, ended):
-                self._become(ready=is_ready and not ended.is_set())
+            for is_ready in readiness.results(self, ended):
+                self._set_ready(ready=is_ready and not ended.is_set())
         else:
-            self._become(ready=True)
+            self._set_ready(ready=True)
 
-    def _watch(self, liveness: Probe, ended: threading.Event) -> None:
-        for is_alive in liveness.verdicts(self, ended):
+    def _check_liveness(self, liveness: Probe, ended: threading.Event) -> None:
+        for is_alive in liveness.results(self, ended):
             if not is_alive:
-                self._say("liveness probe failed: killing the container")
+                self._log("liveness probe failed: killing the container")
                 self._stop(GRACE_SECONDS)
 
-    def _become(self, *, ready: bool) -> None:
+    def _set_ready(self, *, ready: bool) -> None:
         if ready is not self.is_ready:
             self.is_ready = ready
-            self._pod.surroundings.has_changed()
+            self._pod.cluster.notify_change()
 
-    def _say(self, what: str) -> None:
+    def _log(self, what: str) -> None:
         """Append a kubelet message to the pod's log."""
         with self._pod.log_path.open("a") as log:
             log.write(f"kubelet: {self._pod.name}: {what}\n")
@@ -216,14 +218,14 @@ class Container:
 
     @property
     def _image(self) -> Image:
-        name, images = self._manifest["image"], self._pod.surroundings.images
+        name, images = self._manifest["image"], self._pod.cluster.images
         assert name in images, f"there is no image {name} here"
         return images[name]
 
     def _write_specification(self) -> Path:
-        pod, around = self._pod, self._pod.surroundings
+        pod, cluster = self._pod, self._pod.cluster
         self._environment = environment_of(
-            self._manifest, pod.manifest, self._image, around.services(), around.find
+            self._manifest, pod.manifest, self._image, cluster.services(), cluster.find
         )
         directory = pod.directory / self._manifest["name"]
         directory.mkdir(exist_ok=True)
@@ -239,7 +241,7 @@ class Container:
             source = volume.path / mount.get("subPath", "")
             is_read_only = volume.is_read_only or mount.get("readOnly", False)
             mounts.append((str(source), mount["mountPath"], is_read_only))
-        specified = launcher.Container(
+        specification = launcher.Container(
             network=str(NAMESPACES / pod.name),
             root=str(self._image.root),
             scratch=str(directory),
@@ -248,8 +250,8 @@ class Container:
             directory=self._manifest.get("workingDir", "/"),
             command=command_of(self._manifest, self._image, self._environment),
             environment=self._environment,
-            **rights_of(self._manifest, pod.manifest, self._image),
+            **security_of(self._manifest, pod.manifest, self._image),
         )
         path = pod.directory / f"{self._manifest['name']}.json"
-        path.write_text(json.dumps(specified._asdict()))
+        path.write_text(json.dumps(specification._asdict()))
         return path

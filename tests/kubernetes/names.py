@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from dnslib.server import DNSHandler
 
 DOMAIN = "cluster.local"
-KEPT_SECONDS = 5
+CACHE_SECONDS = 5
 
 
 def resolv_conf(domain: str) -> str:
@@ -30,12 +30,12 @@ def resolv_conf(domain: str) -> str:
     return f"search {search}\nnameserver {NODE_ADDRESS}\noptions ndots:5\n"
 
 
-class Names(BaseResolver):  # type: ignore[misc]  # dnslib has no type hints
+class DnsServer(BaseResolver):  # type: ignore[misc]  # dnslib has no type hints
     """Serves the addresses that ``find`` returns for a name, or NXDOMAIN for None."""
 
     def __init__(self, find: Callable[[str], list[str] | None]) -> None:
         self._find = find
-        self._kept: dict[str, tuple[float, list[str] | None]] = {}
+        self._cache: dict[str, tuple[float, list[str] | None]] = {}
         quiet = DNSLogger("-request,-reply,-truncated,-error")
         DNSServer(self, address=NODE_ADDRESS, port=53, logger=quiet).start_thread()
 
@@ -47,12 +47,12 @@ class Names(BaseResolver):  # type: ignore[misc]  # dnslib has no type hints
             reply.header.rcode = RCODE.NXDOMAIN
         elif request.q.qtype in {QTYPE.A, QTYPE.ANY}:
             for address in found:
-                reply.add_answer(RR(request.q.qname, QTYPE.A, rdata=A(address), ttl=KEPT_SECONDS))
+                reply.add_answer(RR(request.q.qname, QTYPE.A, rdata=A(address), ttl=CACHE_SECONDS))
         return reply
 
     def _look_up(self, name: str) -> list[str] | None:
-        until, found = self._kept.get(name, (0.0, None))
-        if time.monotonic() >= until:
+        expires_at, found = self._cache.get(name, (0.0, None))
+        if time.monotonic() >= expires_at:
             found = self._find(name)
-            self._kept[name] = time.monotonic() + KEPT_SECONDS, found
+            self._cache[name] = time.monotonic() + CACHE_SECONDS, found
         return found

@@ -26,7 +26,7 @@ SERVICES_NETWORK = "10.96.0.0/12"
 NAMESPACES = Path("/run/netns")
 
 
-class Way(NamedTuple):
+class ServiceRoute(NamedTuple):
     """A Service port and its endpoints as ``(address, port)``."""
 
     address: str
@@ -81,7 +81,7 @@ class Network:
         )
         return address
 
-    def silence(self, pod: str) -> None:
+    def disconnect(self, pod: str) -> None:
         """Take the pod's link down, so that peers do not even see its connections close."""
         _ip(f"link set {self._links[pod]} down")
 
@@ -90,19 +90,19 @@ class Network:
         _ip(f"link delete {self._links.pop(pod)}")
         _run("ip", "netns", "delete", pod)
 
-    def address_of_service(self) -> str:
+    def allocate_service_address(self) -> str:
         """Allocate a Service address."""
         return next(self._service_addresses)
 
-    def direct(self, ways: Iterable[Way], allowed: str = "") -> None:
+    def set_routes(self, routes: Iterable[ServiceRoute], allowed: str = "") -> None:
         """Atomically replace all Service routes.
 
         ``allowed`` holds the rules for pod-to-pod traffic (see :mod:`.policies`).
         """
-        ways = list(ways)
+        routes = list(routes)
         to_pods, refused = (
-            "\n".join(str(way) for way in ways if bool(way.pods) is there)
-            for there in (True, False)
+            "\n".join(str(route) for route in routes if bool(route.pods) is has_pods)
+            for has_pods in (True, False)
         )
         rules = f"""
             table bridge policies
@@ -135,15 +135,17 @@ class Network:
 def _ip(*commands: str, namespace: str | None = None) -> None:
     """Run several ``ip`` commands in one process."""
     where = ("-n", namespace) if namespace else ()
-    _run("ip", *where, "-batch", "-", given="\n".join(commands))
+    _run("ip", *where, "-batch", "-", stdin="\n".join(commands))
 
 
-def _run(*command: str | Path, given: str = "") -> None:
-    ran = subprocess.run(
+def _run(*command: str | Path, stdin: str = "") -> None:
+    result = subprocess.run(
         command,
-        input=given,
+        input=stdin,
         capture_output=True,
         text=True,
         check=False,
     )
-    assert ran.returncode == 0, f"{' '.join(map(str, command))}: {ran.stderr.strip()}\n{given}"
+    assert result.returncode == 0, (
+        f"{' '.join(map(str, command))}: {result.stderr.strip()}\n{stdin}"
+    )

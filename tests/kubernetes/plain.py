@@ -41,13 +41,13 @@ FILES: dict[str, tuple[str, dict[str, object], tuple[str, ...]]] = {
 def files() -> dict[str, str]:
     """Return the text of each file, by name."""
     rendered = releases({name: values for name, (_, values, _) in FILES.items()})
-    made = {}
+    texts = {}
     for name, (about, _, templates) in FILES.items():
         head = f"{about}\nGenerated from examples/helm by `{COMMAND}`."
         comment = "\n".join(f"# {line}".rstrip() for line in head.splitlines())
         parts = [rendered[name].texts[template] for template in templates]
-        made[name] = "\n---\n".join([comment, *parts]) + "\n"
-    return made
+        texts[name] = "\n---\n".join([comment, *parts]) + "\n"
+    return texts
 
 
 def write(directory: Path) -> None:

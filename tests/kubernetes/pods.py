@@ -14,13 +14,13 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from pathlib import Path
 
-    from tests.kubernetes.api import Api
+    from tests.kubernetes.api import SecretsApi
     from tests.kubernetes.images import Image
     from tests.kubernetes.network import Network
     from tests.kubernetes.volumes import Manifest, Volumes
 
 
-class Surroundings(Protocol):
+class ClusterContext(Protocol):
     """What a pod needs from its cluster."""
 
     directory: Path
@@ -28,7 +28,7 @@ class Surroundings(Protocol):
     volumes: Volumes
     images: Mapping[str, Image]
     domain: str  # of the namespace: NAMESPACE.svc.cluster.local
-    api: Api
+    api: SecretsApi
 
     def find(self, kind: str, name: str) -> Manifest:
         """Return an object, or raise KeyError."""
@@ -36,30 +36,32 @@ class Surroundings(Protocol):
     def services(self) -> list[tuple[str, str, list[Manifest]]]:
         """Return the name, address and ports of each Service that is not headless."""
 
-    def has_changed(self) -> None:
+    def notify_change(self) -> None:
         """Notify the controller that a pod's state changed."""
 
 
 class Pod:
     """One pod, from creation to deletion. A replacement is a new object with the same name."""
 
-    def __init__(self, manifest: Manifest, surroundings: Surroundings, number: int) -> None:
+    def __init__(self, manifest: Manifest, cluster: ClusterContext, number: int) -> None:
         self.manifest = manifest
         self.name: str = manifest["metadata"]["name"]
-        self.surroundings = surroundings
-        self.directory = surroundings.directory / "pods" / f"{self.name}-{number}"
-        self.log_path = surroundings.directory / f"{self.name}.log"
-        self.is_ending = False
+        self.cluster = cluster
+        self.directory = cluster.directory / "pods" / f"{self.name}-{number}"
+        self.log_path = cluster.directory / f"{self.name}.log"
+        self.is_terminating = False
         self._is_lost = False
         self.is_gone = False
-        self.address = surroundings.network.attach(self.name)
+        self.address = cluster.network.attach(self.name)
         manifest["status"] = {"podIP": self.address, "hostIP": NODE_ADDRESS}
         self._write_files()
-        self.mounts = surroundings.volumes.lay_out(manifest, self.directory / "volumes")
-        self.containers = [Container(self, asked) for asked in manifest["spec"]["containers"]]
-        self._first = [
-            Container(self, asked, is_first=True)
-            for asked in manifest["spec"].get("initContainers", ())
+        self.mounts = cluster.volumes.prepare(manifest, self.directory / "volumes")
+        self.containers = [
+            Container(self, requested) for requested in manifest["spec"]["containers"]
+        ]
+        self._init_containers = [
+            Container(self, requested, is_init=True)
+            for requested in manifest["spec"].get("initContainers", ())
         ]
         self.thread = threading.Thread(target=self._run, name=self.name, daemon=True)
         self.thread.start()
@@ -68,7 +70,7 @@ class Pod:
     def is_ready(self) -> bool:
         """Whether Kubernetes considers the pod ready."""
         is_ready = self._is_lost or all(container.is_ready for container in self.containers)
-        return is_ready and not self.is_ending
+        return is_ready and not self.is_terminating
 
     @property
     def succeeded(self) -> bool | None:
@@ -81,10 +83,10 @@ class Pod:
 
         Returns immediately. A grace period of 0 kills the containers at once.
         """
-        if not self.is_ending:
-            self.is_ending = True
-            self.surroundings.has_changed()
-            threading.Thread(target=self._end, args=(grace_seconds,), daemon=True).start()
+        if not self.is_terminating:
+            self.is_terminating = True
+            self.cluster.notify_change()
+            threading.Thread(target=self._terminate, args=(grace_seconds,), daemon=True).start()
 
     def lose_power(self) -> None:
         """Simulate a power failure of the host. The pod appears unchanged until it is deleted.
@@ -93,9 +95,9 @@ class Pod:
         intervenes.
         """
         self._is_lost = self.is_ready
-        self.surroundings.network.silence(self.name)
+        self.cluster.network.disconnect(self.name)
         for container in self.containers:
-            container.end(0)
+            container.terminate(0)
 
     def wait_until_gone(self) -> None:
         """Wait until the pod is deleted."""
@@ -103,7 +105,7 @@ class Pod:
 
     def _write_files(self) -> None:
         self.directory.mkdir(parents=True)
-        domain, spec = self.surroundings.domain, self.manifest["spec"]
+        domain, spec = self.cluster.domain, self.manifest["spec"]
         names = [self.name]
         if "subdomain" in spec:
             names.insert(0, f"{self.name}.{spec['subdomain']}.{domain}")
@@ -113,10 +115,10 @@ class Pod:
         (self.directory / "resolv.conf").write_text(resolv_conf(domain))
         account = spec.get("serviceAccountName", "default")
         namespace = self.manifest["metadata"]["namespace"]
-        self.surroundings.api.introduce(account, namespace, self.directory / "account")
+        self.cluster.api.write_service_account(account, namespace, self.directory / "account")
 
     def _run(self) -> None:
-        for container in self._first:
+        for container in self._init_containers:
             container.run()
             if container.exit_code:  # a failed init container fails the pod
                 self.containers = [container]
@@ -126,19 +128,21 @@ class Pod:
             thread.start()
         for thread in threads:
             thread.join()
-        self.surroundings.has_changed()
+        self.cluster.notify_change()
 
-    def _end(self, grace_seconds: float | None) -> None:
+    def _terminate(self, grace_seconds: float | None) -> None:
         if grace_seconds is None:
-            asked = self.manifest["spec"].get("terminationGracePeriodSeconds")
-            grace_seconds = GRACE_SECONDS if asked is None else asked
-        everybody = self._first + self.containers
-        ends = [threading.Thread(target=each.end, args=(grace_seconds,)) for each in everybody]
-        for end in ends:
-            end.start()
-        for end in ends:
-            end.join()
+            requested = self.manifest["spec"].get("terminationGracePeriodSeconds")
+            grace_seconds = GRACE_SECONDS if requested is None else requested
+        containers = self._init_containers + self.containers
+        threads = [
+            threading.Thread(target=each.terminate, args=(grace_seconds,)) for each in containers
+        ]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join()
         self.thread.join()
-        self.surroundings.network.detach(self.name)
+        self.cluster.network.detach(self.name)
         self.is_gone = True
-        self.surroundings.has_changed()
+        self.cluster.notify_change()

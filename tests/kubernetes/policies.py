@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from tests.kubernetes.volumes import Manifest
 
 
-class Opening(NamedTuple):
+class AllowedPort(NamedTuple):
     """A pod's port and the addresses that may connect to it."""
 
     address: str
@@ -22,38 +22,38 @@ class Opening(NamedTuple):
     sources: tuple[str, ...] | None  # None allows every source
 
 
-def openings_of(
+def allowed_ports_of(
     policies: Iterable[Manifest], select: Callable[[Mapping[str, str]], list[Pod]]
-) -> dict[str, list[Opening]]:
+) -> dict[str, list[AllowedPort]]:
     """Return the allowed ports by pod address. Pods without a policy are unrestricted."""
-    found: dict[str, list[Opening]] = {}
+    found: dict[str, list[AllowedPort]] = {}
     for policy in policies:
         for pod in select(policy["spec"]["podSelector"].get("matchLabels", {})):
-            openings = found.setdefault(pod.address, [])
+            ports = found.setdefault(pod.address, [])
             for rule in policy["spec"].get("ingress", ()):
-                openings += _openings(rule, pod, select)
+                ports += _allowed_ports(rule, pod, select)
     return found
 
 
-def _openings(
+def _allowed_ports(
     rule: Manifest, pod: Pod, select: Callable[[Mapping[str, str]], list[Pod]]
-) -> Iterator[Opening]:
+) -> Iterator[AllowedPort]:
     sources = None
     if "from" in rule:
         selected = (select(source["podSelector"]["matchLabels"]) for source in rule["from"])
         sources = tuple(sorted({each.address for pods in selected for each in pods}))
     for port in rule["ports"]:
-        yield Opening(pod.address, pod.containers[0].port(port["port"]), sources)
+        yield AllowedPort(pod.address, pod.containers[0].port(port["port"]), sources)
 
 
-def rules_of(openings: Mapping[str, list[Opening]]) -> str:
+def rules_of(ports: Mapping[str, list[AllowedPort]]) -> str:
     """Return nftables rules, which filter only the SYN packet of a connection."""
     lines = []
-    for address, allowed in openings.items():
+    for address, allowed in ports.items():
         to = f"ip daddr {address} tcp flags & (syn | ack) == syn"
-        for opening in allowed:
-            of = "" if opening.sources is None else f"ip saddr {{ {', '.join(opening.sources)} }} "
-            if opening.sources != ():
-                lines.append(f"{of}{to} tcp dport {opening.port} accept")
+        for entry in allowed:
+            of = "" if entry.sources is None else f"ip saddr {{ {', '.join(entry.sources)} }} "
+            if entry.sources != ():
+                lines.append(f"{of}{to} tcp dport {entry.port} accept")
         lines.append(f"{to} drop")
     return "\n".join(lines)

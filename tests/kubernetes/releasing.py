@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class Step(NamedTuple):
     """The result of one install or upgrade."""
 
-    refusal: str  # Helm's error message, or ""
+    error_message: str  # Helm's error message, or ""
     applied: list[str]  # kind and name of each applied object, in order
     objects: dict[str, Any]  # the cluster's objects afterwards
     notes: str
@@ -34,7 +34,7 @@ def release_all(
 
     Jobs fail in the steps whose indexes are in ``failing``. Helm may write to ``home``.
     """
-    ran = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", __name__],
         input=json.dumps([steps, failing]),
         env={"PATH": os.environ["PATH"], "HOME": str(home)},
@@ -43,7 +43,7 @@ def release_all(
         text=True,
         check=True,
     )
-    return [Step(*step) for step in json.loads(ran.stdout)]
+    return [Step(*step) for step in json.loads(result.stdout)]
 
 
 def _release(steps: list[dict[str, object]], failing: list[int]) -> list[Step]:
@@ -60,15 +60,15 @@ def _release(steps: list[dict[str, object]], failing: list[int]) -> list[Step]:
     ):
         for number, values in enumerate(steps):
             server.applied = []
-            server.do_jobs_fail = number in failing
-            refusal, notes = "", ""
+            server.fail_jobs = number in failing
+            error_message, notes = "", ""
             try:
                 act = helm.upgrade if number else helm.install
                 notes = act(CHART, NAME, values, wait="hookOnly", timeout=30).get("notes", "")
             except helm_python.HelmError as error:
-                refusal = str(error)
-            there = json.loads(json.dumps(server.objects))
-            done.append(Step(refusal, server.applied, there, notes))
+                error_message = str(error)
+            objects = json.loads(json.dumps(server.objects))
+            done.append(Step(error_message, server.applied, objects, notes))
     return done
 
 

@@ -28,7 +28,7 @@ NAME, NAMESPACE = "anchor", "default"
 Manifest = dict[str, Any]
 
 
-class RefusedError(Exception):
+class RenderError(Exception):
     """Helm rejected the values. The message is Helm's."""
 
 
@@ -51,56 +51,63 @@ def render(**values: object) -> list[Manifest]:
 
 def release(values: Mapping[str, object], name: str = NAME, namespace: str = NAMESPACE) -> Release:
     """Render one release, including its notes."""
-    asked = {"values": values, "name": name, "namespace": namespace}
-    (answer,) = _ask(json.dumps([asked], sort_keys=True))
-    return _read(answer)
+    requests = {"values": values, "name": name, "namespace": namespace}
+    (result,) = _render_in_subprocess(json.dumps([requests], sort_keys=True))
+    return _read(result)
 
 
 def releases(cases: Mapping[str, Mapping[str, object]]) -> dict[str, Release]:
     """Render several named sets of values."""
-    answers = _ask(json.dumps([{"values": values} for values in cases.values()], sort_keys=True))
-    return dict(zip(cases, map(_read, answers), strict=True))
+    results = _render_in_subprocess(
+        json.dumps([{"values": values} for values in cases.values()], sort_keys=True)
+    )
+    return dict(zip(cases, map(_read, results), strict=True))
 
 
-def refusals(cases: Sequence[Mapping[str, object]]) -> list[str]:
+def render_errors(cases: Sequence[Mapping[str, object]]) -> list[str]:
     """Return Helm's error for each set of values, or "" if it accepts them."""
-    asked = [{"values": values} for values in cases]
-    return [answer.get("refused", "") for answer in _ask(json.dumps(asked, sort_keys=True))]
+    requests = [{"values": values} for values in cases]
+    return [
+        result.get("refused", "")
+        for result in _render_in_subprocess(json.dumps(requests, sort_keys=True))
+    ]
 
 
 @cache
-def _ask(asked: str) -> list[dict[str, str]]:
+def _render_in_subprocess(requests: str) -> list[dict[str, str]]:
     command = [sys.executable, "-m", __name__]
-    ran = subprocess.run(command, input=asked, cwd=ROOT, capture_output=True, text=True, check=True)
-    answers: list[dict[str, str]] = json.loads(ran.stdout)
-    return answers
+    process = subprocess.run(
+        command, input=requests, cwd=ROOT, capture_output=True, text=True, check=True
+    )
+    results: list[dict[str, str]] = json.loads(process.stdout)
+    return results
 
 
-def _read(answer: dict[str, str]) -> Release:
+def _read(result: dict[str, str]) -> Release:
     import yaml  # noqa: PLC0415 - the rendering subprocess does not need it
 
-    if "refused" in answer:
-        raise RefusedError(answer["refused"])
-    texts = {Path(path).stem: text.strip() for path, text in sorted(answer.items()) if text.strip()}
+    if "refused" in result:
+        raise RenderError(result["refused"])
+    texts = {Path(path).stem: text.strip() for path, text in sorted(result.items()) if text.strip()}
     notes = texts.pop("NOTES")
     manifests = [each for text in texts.values() for each in yaml.safe_load_all(text) if each]
     return Release(manifests, notes, texts)
 
 
-def _answer_all(asked: list[dict[str, Any]]) -> list[dict[str, str]]:
+def _render_all(requests: list[dict[str, Any]]) -> list[dict[str, str]]:
     import helm_python  # noqa: PLC0415 - see above
 
     with helm_python.Chart.load(CHART) as chart:
-        answers = []
-        for each in asked:
+        results = []
+        for each in requests:
             name, namespace = each.get("name", NAME), each.get("namespace", NAMESPACE)
             try:
                 chart.validate_schema(each["values"])
-                answers.append(chart.render(each["values"], name=name, namespace=namespace))
+                results.append(chart.render(each["values"], name=name, namespace=namespace))
             except (helm_python.HelmRenderError, helm_python.HelmValuesError) as error:
-                answers.append({"refused": str(error)})
-        return answers
+                results.append({"refused": str(error)})
+        return results
 
 
 if __name__ == "__main__":
-    json.dump(_answer_all(json.load(sys.stdin)), sys.stdout)
+    json.dump(_render_all(json.load(sys.stdin)), sys.stdout)

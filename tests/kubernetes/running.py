@@ -21,7 +21,7 @@ from build_zipapp import ROOT
 from tests import nftables
 from tests.kubernetes import images, scenarios, spoilt_volumes
 from tests.kubernetes.cluster import Kubernetes
-from tests.kubernetes.story import Story
+from tests.kubernetes.story import Deployment
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -30,7 +30,7 @@ SCENARIOS = {**scenarios.SCENARIOS, **spoilt_volumes.SCENARIOS}
 NEW_NAMESPACES = ("--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 
-def obstacle() -> str | None:
+def why_unavailable() -> str | None:
     """Return why scenarios cannot run on this machine, or None if they can."""
     if not sys.platform.startswith("linux"):
         return "the chart can be run on Linux only"
@@ -48,16 +48,16 @@ def run(names: Iterable[str] = (), file: Path | None = None) -> int:
     :exc:`tests.debian.NotFoundError` if a required package is unavailable.
     """
     file = file or ROOT / "anchor.pyz"
-    images.all_of(file)  # download now, because the scenarios have no network access
-    nftables.find()
+    images.build_images(file)  # download now, because the scenarios have no network access
+    nftables.find_nft()
     failed = 0
     for name in names or [name for name in SCENARIOS if name != "short"]:
         directory = Path(tempfile.mkdtemp(prefix=f"anchor-{name}-"))
         directory.chmod(0o755)  # for the users of the pods
         print(f"{name:14} ", end="", flush=True)
         command = ["unshare", *NEW_NAMESPACES, sys.executable, "-m", __name__, name]
-        ran = subprocess.run([*command, directory, file], cwd=ROOT, check=False)
-        if ran.returncode:
+        result = subprocess.run([*command, directory, file], cwd=ROOT, check=False)
+        if result.returncode:
             failed += 1
             print(f"{'':14} its logs are in {directory}", flush=True)
         else:
@@ -65,22 +65,22 @@ def run(names: Iterable[str] = (), file: Path | None = None) -> int:
     return failed
 
 
-def tell(name: str, directory: Path, file: Path) -> int:
+def run_scenario(name: str, directory: Path, file: Path) -> int:
     """Run one scenario in the current namespaces and return 0 if it passes."""
 
     def fail(error: BaseException) -> None:
         (directory / "failure").write_text("".join(traceback.format_exception(error)))
-        said = textwrap.indent(str(error) or repr(error), " " * 15).strip()
-        print(f"FAILED: {said}", flush=True)
+        message = textwrap.indent(str(error) or repr(error), " " * 15).strip()
+        print(f"FAILED: {message}", flush=True)
 
-    def fail_at_once(thrown: threading.ExceptHookArgs) -> None:
+    def fail_immediately(thrown: threading.ExceptHookArgs) -> None:
         fail(thrown.exc_value or AssertionError("a thread ended"))
         os._exit(1)  # this also kills everything else in the PID namespace
 
-    threading.excepthook = fail_at_once
-    with Kubernetes(directory, images.all_of(file)) as kubernetes:
+    threading.excepthook = fail_immediately
+    with Kubernetes(directory, images.build_images(file)) as kubernetes:
         try:
-            print(SCENARIOS[name](Story(kubernetes)), flush=True)
+            print(SCENARIOS[name](Deployment(kubernetes)), flush=True)
         except Exception as error:  # noqa: BLE001 - any error fails the scenario
             fail(error)
             return 1
@@ -88,4 +88,4 @@ def tell(name: str, directory: Path, file: Path) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(tell(sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3])))
+    sys.exit(run_scenario(sys.argv[1], Path(sys.argv[2]), Path(sys.argv[3])))

@@ -40,8 +40,8 @@ def environment_of(
         if name == api.SERVICE or pod["spec"].get("enableServiceLinks", True):
             found.update(_links(name, address, ports))
     for source in container.get("envFrom", ()):
-        kind, asked = _named(source)
-        for key, value in content_of(find(kind, asked["name"])).items():
+        kind, requested = _reference(source)
+        for key, value in content_of(find(kind, requested["name"])).items():
             found[source.get("prefix", "") + key] = value.decode()
     for variable in container.get("env", ()):
         found[variable["name"]] = _value(variable, pod, found, find)
@@ -77,11 +77,11 @@ def _value(
         return expand(variable.get("value") or "", known)
     if field := source.get("fieldRef"):
         return field_of(pod, field["fieldPath"])
-    kind, asked = _named(source)
-    return content_of(find(kind, asked["name"]))[asked["key"]].decode()
+    kind, requested = _reference(source)
+    return content_of(find(kind, requested["name"]))[requested["key"]].decode()
 
 
-def _named(source: Manifest) -> tuple[str, Manifest]:
+def _reference(source: Manifest) -> tuple[str, Manifest]:
     """Return the kind (ConfigMap or Secret) and the reference of a variable source."""
     for field, kind in (("configMap", "ConfigMap"), ("secret", "Secret")):
         for ending in ("Ref", "KeyRef"):
@@ -106,15 +106,15 @@ def command_of(container: Manifest, image: Image, environment: Mapping[str, str]
     return [expand(word, environment) for word in words]
 
 
-def rights_of(container: Manifest, pod: Manifest, image: Image) -> dict[str, Any]:
+def security_of(container: Manifest, pod: Manifest, image: Image) -> dict[str, Any]:
     """Return the user, group and privilege fields of a :class:`.container.Container`."""
     of_pod, own = (of.get("securityContext") or {} for of in (pod["spec"], container))
     both = of_pod | own
     user = both.get("runAsUser", image.user)
     assert user or not both.get("runAsNonRoot"), "container has runAsNonRoot and would run as root"
-    asked = own.get("capabilities") or {}
-    kept = {} if "ALL" in asked.get("drop", ()) else CAPABILITIES
-    added = {CAPABILITIES[name] for name in asked.get("add", ())}
+    requested = own.get("capabilities") or {}
+    kept = {} if "ALL" in requested.get("drop", ()) else CAPABILITIES
+    added = {CAPABILITIES[name] for name in requested.get("add", ())}
     groups = [*of_pod.get("supplementalGroups", ())]
     if "fsGroup" in of_pod:
         groups.append(of_pod["fsGroup"])

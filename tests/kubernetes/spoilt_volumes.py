@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.power import fill
 from tests.cluster.processes import children_of, eventually
-from tests.kubernetes.cluster import PATIENCE_SECONDS
+from tests.kubernetes.cluster import TIMEOUT_SECONDS
 from tests.kubernetes.story import SET, VOLUME, Scenarios
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.kubernetes.story import Story
+    from tests.kubernetes.story import Deployment
 
 VOLUME_BYTES = 256 << 20
 
@@ -29,39 +29,43 @@ SCENARIOS = Scenarios()
 
 
 @SCENARIOS.add
-def volume_full(story: Story) -> str:
+def volume_full(deployment: Deployment) -> str:
     """The volume is full."""
-    claim = story.kubernetes.volumes.claim(VOLUME)
+    claim = deployment.kubernetes.volumes.claim(VOLUME)
     claim.limit(VOLUME_BYTES)
     filling = claim.directory / "filling"
-    return spoilt(story, lambda: fill(filling), filling.unlink, "left on the disk")
+    return with_volume_fault(deployment, lambda: fill(filling), filling.unlink, "left on the disk")
 
 
 @SCENARIOS.add
-def volume_read_only(story: Story) -> str:
+def volume_read_only(deployment: Deployment) -> str:
     """The volume is mounted read-only, as after a disk error."""
-    claim = story.kubernetes.volumes.claim(VOLUME)
+    claim = deployment.kubernetes.volumes.claim(VOLUME)
 
-    def let_write(may_write: bool) -> None:  # noqa: FBT001
+    def set_writable(may_write: bool) -> None:  # noqa: FBT001
         claim.is_read_only = not may_write
 
-    return spoilt(story, partial(let_write, False), partial(let_write, True), "read-only")
+    return with_volume_fault(
+        deployment, partial(set_writable, False), partial(set_writable, True), "read-only"
+    )
 
 
 @SCENARIOS.add
-def volume_of_another_user(story: Story) -> str:
+def volume_of_another_user(deployment: Deployment) -> str:
     """The volume belongs to root, and ``fsGroup`` is not applied."""
-    claim = story.kubernetes.volumes.claim(VOLUME)
-    return spoilt(story, partial(claim.belong_to, 0), partial(claim.belong_to, None), "denied")
+    claim = deployment.kubernetes.volumes.claim(VOLUME)
+    return with_volume_fault(
+        deployment, partial(claim.set_owner, 0), partial(claim.set_owner, None), "denied"
+    )
 
 
 @SCENARIOS.add
-def volume_shared(story: Story) -> str:
+def volume_shared(deployment: Deployment) -> str:
     """The volume is mistakenly shared with another running pod."""
-    claims = story.kubernetes.volumes.claims
-    own, other = (story.kubernetes.volumes.claim(name) for name in (VOLUME, f"data-{SET}-0"))
-    return spoilt(
-        story,
+    claims = deployment.kubernetes.volumes.claims
+    own, other = (deployment.kubernetes.volumes.claim(name) for name in (VOLUME, f"data-{SET}-0"))
+    return with_volume_fault(
+        deployment,
         lambda: claims.update({VOLUME: other}),
         lambda: claims.update({VOLUME: own}),
         "is in use",
@@ -69,40 +73,47 @@ def volume_shared(story: Story) -> str:
 
 
 @SCENARIOS.add
-def volume_of_another_pod(story: Story) -> str:
+def volume_of_another_pod(deployment: Deployment) -> str:
     """The volume holds another pod's data, as after restoring the wrong volume snapshot."""
-    volumes, other = story.kubernetes.volumes, story.kubernetes.volumes.claim(f"data-{SET}-0")
+    volumes, other = (
+        deployment.kubernetes.volumes,
+        deployment.kubernetes.volumes.claim(f"data-{SET}-0"),
+    )
     own = volumes.claim(VOLUME)
 
     def take_copy() -> None:
         volumes.lose(VOLUME)
         copied = volumes.claim(VOLUME).directory
-        node, *_ = children_of(story.pod(0).containers[0].first_process())
+        node, *_ = children_of(deployment.pod(0).containers[0].first_process())
         os.kill(node, signal.SIGSTOP)  # otherwise files could disappear during the copy
         shutil.copytree(other.directory, copied, dirs_exist_ok=True)
         os.kill(node, signal.SIGCONT)
 
-    return spoilt(story, take_copy, lambda: volumes.claims.update({VOLUME: own}), "belongs to")
+    return with_volume_fault(
+        deployment, take_copy, lambda: volumes.claims.update({VOLUME: own}), "belongs to"
+    )
 
 
-def spoilt(story: Story, spoil: Callable[[], None], mend: Callable[[], None], cause: str) -> str:
+def with_volume_fault(
+    deployment: Deployment, inject: Callable[[], None], repair: Callable[[], None], cause: str
+) -> str:
     """Break the second pod's volume, repair it, and return what the pod logged in between."""
-    story.install()
-    with story.clients() as clients:
-        log_path = story.pod(1).log_path
-        spoil()
-        at = log_path.stat().st_size
-        story.renew(1)
+    deployment.install()
+    with deployment.clients() as clients:
+        log_path = deployment.pod(1).log_path
+        inject()
+        offset = log_path.stat().st_size
+        deployment.recreate(1)
 
-        def said() -> str | None:
-            lines = log_path.read_bytes()[at:].decode().splitlines()
+        def logged_line() -> str | None:
+            lines = log_path.read_bytes()[offset:].decode().splitlines()
             return next((line for line in lines if cause in line), None)
 
-        line = eventually(f"the pod logs {cause!r}", said, PATIENCE_SECONDS)
-        clients.go_on()
-        assert not story.pod(1).is_ready
-        mend()
-        story.renew(1)
-        eventually("it is back", lambda: story.pod(1).is_ready, PATIENCE_SECONDS)
+        line = eventually(f"the pod logs {cause!r}", logged_line, TIMEOUT_SECONDS)
+        clients.wait_for_progress()
+        assert not deployment.pod(1).is_ready
+        repair()
+        deployment.recreate(1)
+        eventually("it is back", lambda: deployment.pod(1).is_ready, TIMEOUT_SECONDS)
     message = json.loads(line)["message"] if line.startswith("{") else line
-    return f"{message!r}; {story.seen}"
+    return f"{message!r}; {deployment.summary}"

@@ -23,16 +23,16 @@ SERVICE = SET = "anchor"
 VOLUME = f"data-{SET}-1"  # the second pod's claim
 
 
-class Scenarios(dict[str, "Callable[[Story], str]"]):
+class Scenarios(dict[str, "Callable[[Deployment], str]"]):
     """Scenario functions by name. Each returns a one-line summary."""
 
-    def add(self, tell: Callable[[Story], str]) -> Callable[[Story], str]:
+    def add(self, scenario: Callable[[Deployment], str]) -> Callable[[Deployment], str]:
         """Register a scenario under its function name. Use as a decorator."""
-        self[tell.__name__.replace("_", "-")] = tell
-        return tell
+        self[scenario.__name__.replace("_", "-")] = scenario
+        return scenario
 
 
-class Seen(NamedTuple):
+class ClientSummary(NamedTuple):
     """What the clients observed during a scenario."""
 
     seconds: float  # duration
@@ -46,25 +46,25 @@ class Seen(NamedTuple):
         )
 
 
-class Story:
+class Deployment:
     """One release of the chart in a cluster."""
 
     def __init__(self, kubernetes: Kubernetes) -> None:
         self.kubernetes = kubernetes
-        self.seen: Seen | None = None
+        self.summary: ClientSummary | None = None
 
     def install(self, **values: object) -> float:
         """Install the chart and return the seconds until all pods are ready."""
         began = time.monotonic()
         self.kubernetes.install(render(**values))
-        self.kubernetes.wait_until_whole()
+        self.kubernetes.wait_until_ready()
         return time.monotonic() - began
 
     def upgrade(self, **values: object) -> float:
         """Upgrade the chart and return the seconds until all pods are updated and ready."""
         began = time.monotonic()
         self.begin_upgrade(**values)
-        self.kubernetes.wait_until_whole()
+        self.kubernetes.wait_until_ready()
         return time.monotonic() - began
 
     def begin_upgrade(self, **values: object) -> None:
@@ -75,22 +75,22 @@ class Story:
     @contextmanager
     def clients(self) -> Iterator[Clients]:
         """Run clients during the block, then check their progress and their results."""
-        with Clients(self._way_to(SERVICE)) as clients:
-            clients.go_on()
+        with Clients(self._connect(SERVICE)) as clients:
+            clients.wait_for_progress()
             began = time.monotonic()
             yield clients
-            clients.go_on()
+            clients.wait_for_progress()
             seconds = time.monotonic() - began
-        complaints = clients.complaints()
-        assert not complaints, "\n".join(complaints[:3])
-        self.seen = Seen(seconds, clients.longest_gap(began), clients.writes())
+        violations = clients.violations()
+        assert not violations, "\n".join(violations[:3])
+        self.summary = ClientSummary(seconds, clients.longest_gap(began), clients.writes())
 
     def pod(self, ordinal: int) -> Pod:
         """Return the pod with this ordinal, waiting until it exists."""
         pods = self.kubernetes.sets[SET].pods
         return eventually(f"there is {SET}-{ordinal}", lambda: pods.get(ordinal))
 
-    def renew(self, ordinal: int) -> None:
+    def recreate(self, ordinal: int) -> None:
         """Kill a pod and wait until its replacement exists."""
         before = self.pod(ordinal)
         before.delete(0)
@@ -98,23 +98,23 @@ class Story:
 
     def node(self, pod: Pod) -> NodeProcess:
         """Return a handle for sending requests to a pod's node."""
-        return self._way_to(f"{pod.name}.{SET}-peers")
+        return self._connect(f"{pod.name}.{SET}-peers")
 
-    def _way_to(self, name: str) -> NodeProcess:
+    def _connect(self, name: str) -> NodeProcess:
         """Return a handle for a DNS name, with the admin token if the chart created one."""
         directory = self.kubernetes.directory / name
         found = NodeProcess(name, (7001, 8001), directory, [], host=f"{name}.{NAMESPACE}.svc")
         with suppress(KeyError):
             secret = content_of(self.kubernetes.find("Secret", f"{SET}-secure"))
-            found.trust = ssl.create_default_context(cadata=secret["ca.crt"].decode())
+            found.tls_context = ssl.create_default_context(cadata=secret["ca.crt"].decode())
             found.token = secret["admin.token"].decode().strip()
         return found
 
-    def ask(self, *words: str) -> str:
+    def run_cli(self, *words: str) -> str:
         """Run a subcommand in the first pod, like ``kubectl exec``, and return its output."""
-        ran = self.pod(0).containers[0].ask("anchor", *words)
-        assert ran.returncode == 0, f"{' '.join(words)}: {ran.stderr}"
-        return ran.stdout
+        result = self.pod(0).containers[0].run_command("anchor", *words)
+        assert result.returncode == 0, f"{' '.join(words)}: {result.stderr}"
+        return result.stdout
 
     def members(self) -> set[str]:
         """Return the member IDs that the first pod reports."""

@@ -13,12 +13,12 @@ import pytest
 import yaml
 
 from anchor.cli import manual
-from anchor.cli.parse import RunNode, RunSecure, RunSnapshot, RunVerb, plan_for
+from anchor.cli.parse import RunNode, RunSecure, RunSnapshot, RunSubcommand, parse_command_line
 from anchor.settings import VERSION
 from tests.kubernetes import plain
-from tests.kubernetes.checking import NEWEST, OLDEST, loose_ends, pod_of, refusals, title
+from tests.kubernetes.checking import NEWEST, OLDEST, pod_of, reference_errors, schema_errors, title
 from tests.kubernetes.rendering import CHART, ROOT, Release, releases
-from tests.kubernetes.rendering import refusals as refused
+from tests.kubernetes.rendering import render_errors as refused
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -88,37 +88,42 @@ def command(manifests: list[Manifest], container: Manifest, pod: str = "anchor-0
     environ = {"POD_NAME": pod, "POD_NAMESPACE": "default"}
     for variable in container.get("env", ()):
         environ[variable["name"]] = variable.get("value", environ.get(variable["name"], ""))
-        if asked := variable.get("valueFrom", {}).get("configMapKeyRef"):
-            known = one(manifests, "ConfigMap", asked["name"])["data"]
-            environ[variable["name"]] = known[asked["key"]]
+        if requested := variable.get("valueFrom", {}).get("configMapKeyRef"):
+            known = one(manifests, "ConfigMap", requested["name"])["data"]
+            environ[variable["name"]] = known[requested["key"]]
 
     def value(found: re.Match[str]) -> str:
         return "$" if found[0] == "$$" else environ.get(found[1], found[0])
 
     words = [re.sub(r"\$\$|\$\((\w+)\)", value, word) for word in container["args"]]
-    return plan_for(words, environ, "anchor")
+    return parse_command_line(words, environ, "anchor")
 
 
 # --------------------------------------------------------------------- all values
 
 
 @pytest.mark.parametrize("version", [OLDEST, NEWEST])
-def test_kubernetes_takes_all_manifests(rendered: dict[str, Release], version: str) -> None:
+def test_manifests_match_the_kubernetes_schemas(rendered: dict[str, Release], version: str) -> None:
     """Unknown fields count as errors."""
     manifests = [each for release in rendered.values() for each in release.manifests]
-    assert refusals(manifests, version) == []
+    assert schema_errors(manifests, version) == []
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_pods_find_what_they_want_and_jobs_are_no_members(
+def test_references_resolve_and_services_do_not_select_job_pods(
     rendered: dict[str, Release], case: str
 ) -> None:
     """A Service that selected a job's pod would send it requests and list it as a peer."""
-    assert loose_ends(rendered[case].manifests, given={"own", "other", "anchor-secure"}) == []
+    assert (
+        reference_errors(
+            rendered[case].manifests, external_secrets={"own", "other", "anchor-secure"}
+        )
+        == []
+    )
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_anchor_understands_what_its_containers_are_told(
+def test_container_arguments_parse_without_warnings(
     rendered: dict[str, Release], case: str
 ) -> None:
     manifests = rendered[case].manifests
@@ -134,13 +139,13 @@ def test_anchor_understands_what_its_containers_are_told(
                 assert isinstance(plan, RunNode), plan
                 assert not plan.warnings
             else:
-                assert isinstance(plan, RunVerb | RunSnapshot), plan
+                assert isinstance(plan, RunSubcommand | RunSnapshot), plan
 
 
 # --------------------------------------------------------------------- bootstrap
 
 
-def test_all_pods_start_at_once_and_found_one_cluster_together(
+def test_all_pods_start_in_parallel_and_bootstrap_one_cluster(
     rendered: dict[str, Release],
 ) -> None:
     """With ordered start-up, or DNS names only for ready pods, the first pod would wait forever."""
@@ -164,7 +169,7 @@ def test_all_pods_start_at_once_and_found_one_cluster_together(
     assert settings.http_advertise == "anchor-4.anchor-peers.default.svc:8001"
 
 
-def test_a_single_member_founds_a_cluster_by_itself(rendered: dict[str, Release]) -> None:
+def test_a_single_member_bootstraps_alone(rendered: dict[str, Release]) -> None:
     """It has no peers, and ``--bootstrap-expect`` requires at least two members."""
     manifests = rendered["1 members"].manifests
     (container,) = one(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"]
@@ -172,7 +177,7 @@ def test_a_single_member_founds_a_cluster_by_itself(rendered: dict[str, Release]
     assert (settings.peers, settings.bootstrap_expect, settings.replace_lost) == ((), 0, False)
 
 
-def test_settings_arrive_as_they_were_written(rendered: dict[str, Release]) -> None:
+def test_settings_reach_the_node_unchanged(rendered: dict[str, Release]) -> None:
     """Special characters are not interpreted by Helm, YAML or Kubernetes."""
     manifests = rendered["settings"].manifests
     pod = one(manifests, "StatefulSet")["spec"]["template"]["spec"]
@@ -186,7 +191,7 @@ def test_settings_arrive_as_they_were_written(rendered: dict[str, Release]) -> N
 # --------------------------------------------------------------------- pods
 
 
-def test_a_pod_has_no_more_rights_than_it_needs(rendered: dict[str, Release]) -> None:
+def test_pods_have_minimal_privileges(rendered: dict[str, Release]) -> None:
     """All pods, including jobs, meet the restricted Pod Security Standard and mount no token."""
     for release in rendered.values():
         for pod in filter(None, map(pod_of, release.manifests)):
@@ -206,18 +211,20 @@ def test_a_pod_has_no_more_rights_than_it_needs(rendered: dict[str, Release]) ->
 
 
 @pytest.mark.parametrize(("case", "scheme"), [("as it comes", "HTTP"), ("secure new", "HTTPS")])
-def test_a_pod_is_restarted_if_it_is_dead_and_left_out_if_it_is_not_ready(
+def test_liveness_uses_livez_and_readiness_uses_readyz(
     rendered: dict[str, Release], case: str, scheme: str
 ) -> None:
     """Restarting a pod because there is no leader would keep the others from electing one."""
     pod = one(rendered[case].manifests, "StatefulSet")["spec"]["template"]["spec"]
     (container,) = pod["containers"]
     for probe, path in (("startup", "/livez"), ("liveness", "/livez"), ("readiness", "/readyz")):
-        asked = container[f"{probe}Probe"]["httpGet"]
-        assert asked == {"path": path, "port": "http", "scheme": scheme}
+        requested = container[f"{probe}Probe"]["httpGet"]
+        assert requested == {"path": path, "port": "http", "scheme": scheme}
 
 
-def test_one_member_at_a_time_is_taken_away(rendered: dict[str, Release]) -> None:
+def test_the_disruption_budget_allows_one_eviction_and_volumes_are_retained(
+    rendered: dict[str, Release],
+) -> None:
     manifests = rendered["as it comes"].manifests
     budget, members = one(manifests, "PodDisruptionBudget"), one(manifests, "StatefulSet")["spec"]
     assert budget["spec"]["maxUnavailable"] == 1
@@ -226,7 +233,7 @@ def test_one_member_at_a_time_is_taken_away(rendered: dict[str, Release]) -> Non
     assert kept == {"whenScaled": "Retain", "whenDeleted": "Retain"}
 
 
-def test_only_nodes_reach_the_nodes_port(rendered: dict[str, Release]) -> None:
+def test_only_members_reach_the_peer_port(rendered: dict[str, Release]) -> None:
     """If clients are restricted, the chart's own jobs remain allowed."""
     manifests = rendered["settings"].manifests
     peers, clients = one(manifests, "NetworkPolicy")["spec"]["ingress"]
@@ -245,7 +252,7 @@ def test_only_nodes_reach_the_nodes_port(rendered: dict[str, Release]) -> None:
 # --------------------------------------------------------------------- scaling
 
 
-def test_another_number_of_members_makes_no_pod_anew(rendered: dict[str, Release]) -> None:
+def test_scaling_changes_only_the_replica_count(rendered: dict[str, Release]) -> None:
     """Scaling neither recreates pods nor touches immutable fields."""
     three, five = (
         one(rendered[case].manifests, "StatefulSet")["spec"]
@@ -255,7 +262,7 @@ def test_another_number_of_members_makes_no_pod_anew(rendered: dict[str, Release
     assert three == five
 
 
-def steps(release: Release) -> tuple[str, list[RunVerb]]:
+def steps(release: Release) -> tuple[str, list[RunSubcommand]]:
     """Return the membership job's hook phase and its commands in order."""
     job = one(release.manifests, "Job", "anchor-members")
     pod = job["spec"]["template"]["spec"]
@@ -264,11 +271,11 @@ def steps(release: Release) -> tuple[str, list[RunVerb]]:
     return job["metadata"]["annotations"]["helm.sh/hook"], plans
 
 
-def test_members_leave_before_their_pods_go(rendered: dict[str, Release]) -> None:
+def test_members_are_removed_before_their_pods(rendered: dict[str, Release]) -> None:
     """The highest ordinal goes first, and the requests go to the remaining members."""
     when, plans = steps(rendered["down"])
     assert when == "pre-upgrade"
-    assert [(plan.verb, plan.operands) for plan in plans] == [
+    assert [(plan.subcommand, plan.operands) for plan in plans] == [
         ("member remove", ("anchor-4",)),
         ("member remove", ("anchor-3",)),
     ]
@@ -276,7 +283,7 @@ def test_members_leave_before_their_pods_go(rendered: dict[str, Release]) -> Non
     assert {plan.endpoints for plan in plans} == {staying}
 
 
-def test_who_left_before_is_let_in_again(rendered: dict[str, Release]) -> None:
+def test_scaling_up_adds_the_members_explicitly(rendered: dict[str, Release]) -> None:
     """A retained volume records that its member was removed, so the node will not rejoin alone."""
     when, plans = steps(rendered["up"])
     assert when == "post-upgrade"
@@ -285,18 +292,18 @@ def test_who_left_before_is_let_in_again(rendered: dict[str, Release]) -> None:
     addresses = {
         each: command(manifests, node, each).settings.advertise for each in ("anchor-3", "anchor-4")
     }
-    assert [(plan.verb, plan.operands) for plan in plans] == [
+    assert [(plan.subcommand, plan.operands) for plan in plans] == [
         ("member add", member) for member in addresses.items()
     ]
 
 
-def test_an_upgrade_that_changes_no_number_asks_nobody(rendered: dict[str, Release]) -> None:
+def test_an_upgrade_without_scaling_runs_no_job(rendered: dict[str, Release]) -> None:
     """Such an upgrade may be the fix for a cluster that is not responding."""
     assert "Job" not in {each["kind"] for each in rendered["as it comes"].manifests}
 
 
 @pytest.mark.parametrize(
-    ("case", "told"),
+    ("case", "expected_text"),
     [
         ("1 members", "if its volume is lost, so is the data"),
         ("2 members", "both are needed to write"),
@@ -307,16 +314,16 @@ def test_an_upgrade_that_changes_no_number_asks_nobody(rendered: dict[str, Relea
         ("monitored, secure", "create secret generic anchor-monitoring"),
     ],
 )
-def test_helm_says_what_the_number_means(
-    rendered: dict[str, Release], case: str, told: str
+def test_the_notes_state_fault_tolerance_and_next_steps(
+    rendered: dict[str, Release], case: str, expected_text: str
 ) -> None:
-    assert told in rendered[case].notes
+    assert expected_text in rendered[case].notes
 
 
 # --------------------------------------------------------------------- security
 
 
-def test_nodes_get_no_administrators_token(rendered: dict[str, Release]) -> None:
+def test_nodes_get_no_admin_token_and_jobs_get_no_node_key(rendered: dict[str, Release]) -> None:
     for case in ("secure", "secure new", "tls", "cert-manager"):
         pod = one(rendered[case].manifests, "StatefulSet")["spec"]["template"]["spec"]
         files = files_of(pod, "secure")
@@ -333,32 +340,32 @@ def files_of(pod: Manifest, volume: str) -> set[str]:
     return {item["path"] for source in sources for item in source["items"]}
 
 
-def test_certificates_name_all_by_which_anybody_comes(rendered: dict[str, Release]) -> None:
+def test_certificates_cover_every_name_that_clients_use(rendered: dict[str, Release]) -> None:
     """This holds for cert-manager's certificate and for the command in the manual."""
     page = (manual.DIRECTORY / "kubernetes.md").read_text().replace("\\\n", " ")
     (line,) = [each for each in page.splitlines() if "secure new" in each]
-    by_hand = plan_for(line.replace("'", "").split()[1:], {}, "anchor")
-    assert isinstance(by_hand, RunSecure)
+    manual_plan = parse_command_line(line.replace("'", "").split()[1:], {}, "anchor")
+    assert isinstance(manual_plan, RunSecure)
     certificate = one(rendered["cert-manager"].manifests, "Certificate")["spec"]
     assert certificate["uris"] == ["urn:anchor:node:*"]
     monitor = one(rendered["monitored, secure"].manifests, "ServiceMonitor")["spec"]
     _, plans = steps(rendered["down, secure"])
-    (asked,) = plans[0].endpoints
+    (requested,) = plans[0].endpoints
     wanted = {
         "anchor",
         "anchor.default.svc",
         "anchor-8.anchor-peers.default.svc",
         monitor["endpoints"][0]["tlsConfig"]["serverName"],
-        asked.removeprefix("https://").partition(":")[0],
+        requested.removeprefix("https://").partition(":")[0],
     }
-    for names in (certificate["dnsNames"], by_hand.nodes["*"]):
+    for names in (certificate["dnsNames"], manual_plan.nodes["*"]):
         assert all(any(fnmatch(each, name) for name in names) for each in wanted)
 
 
 # --------------------------------------------------------------------- monitoring
 
 
-def test_alerts_and_dashboard_are_those_of_the_examples(rendered: dict[str, Release]) -> None:
+def test_alerts_and_dashboard_match_the_examples(rendered: dict[str, Release]) -> None:
     """The chart includes them through symbolic links."""
     manifests = rendered["monitored"].manifests
     alerts = yaml.safe_load((ROOT / "examples/alerts.yml").read_text())
@@ -370,7 +377,7 @@ def test_alerts_and_dashboard_are_those_of_the_examples(rendered: dict[str, Rele
 # --------------------------------------------------------------------- invalid values
 
 
-REFUSED: dict[str, dict[str, object]] = {
+INVALID_VALUES: dict[str, dict[str, object]] = {
     "at '/replicas': minimum: got 0, want 1": {"replicas": 0},
     "at '/replicas': maximum: got 10, want 9": {"replicas": 10},
     "additional properties 'replica' not allowed": {"replica": 3},
@@ -378,18 +385,22 @@ REFUSED: dict[str, dict[str, object]] = {
 }
 
 
-def test_what_makes_no_sense_is_refused() -> None:
-    for expected, said in zip(REFUSED, refused(list(REFUSED.values())), strict=True):
-        assert expected in said
+def test_invalid_values_are_rejected_with_the_reason() -> None:
+    for expected, message in zip(
+        INVALID_VALUES, refused(list(INVALID_VALUES.values())), strict=True
+    ):
+        assert expected in message
 
 
-def test_the_plain_manifests_are_what_the_chart_makes() -> None:
+def test_the_plain_manifests_are_up_to_date() -> None:
     """After changing the chart, run the command in the header of each file."""
     for name, text in plain.files().items():
         assert (plain.DIRECTORY / name).read_text() == text, plain.COMMAND
 
 
-def test_the_newest_backups_stay(rendered: dict[str, Release], tmp_path: Path) -> None:
+def test_the_backup_job_keeps_the_newest_backups(
+    rendered: dict[str, Release], tmp_path: Path
+) -> None:
     """The job's last container deletes older backups and no other files."""
     job = one(rendered["backups"].manifests, "CronJob", "anchor-backup")["spec"]["jobTemplate"]
     (container,) = job["spec"]["template"]["spec"]["containers"]
@@ -406,12 +417,12 @@ def test_the_newest_backups_stay(rendered: dict[str, Release], tmp_path: Path) -
     assert kept == {"notes", *(f"{number}.backup" for number in range(1, 29))}
 
 
-def test_a_backup_is_restored_to_where_the_first_member_looks(rendered: dict[str, Release]) -> None:
+def test_the_restore_job_writes_the_first_members_volume(rendered: dict[str, Release]) -> None:
     """The job uses the same identity, security context and claim as that member."""
     restoring = list(yaml.safe_load_all((plain.DIRECTORY / "restore.yaml").read_text()))
-    assert refusals(restoring, NEWEST) == []
+    assert schema_errors(restoring, NEWEST) == []
     manifests = [*rendered["backups"].manifests, *restoring]
-    assert loose_ends(manifests) == []
+    assert reference_errors(manifests) == []
     job = one(restoring, "Job", "anchor-restore")["spec"]["template"]["spec"]
     members = one(manifests, "StatefulSet")["spec"]
     (node,), (container,) = members["template"]["spec"]["containers"], job["containers"]
@@ -425,7 +436,7 @@ def test_a_backup_is_restored_to_where_the_first_member_looks(rendered: dict[str
     assert claim == members["volumeClaimTemplates"][0]["spec"]
 
 
-def test_the_chart_is_of_this_version() -> None:
+def test_the_chart_versions_match_anchor_and_the_tested_kubernetes() -> None:
     chart = yaml.safe_load((CHART / "Chart.yaml").read_text())
     assert chart["version"] == chart["appVersion"] == VERSION
     assert chart["kubeVersion"] == f">={OLDEST}.0-0"

@@ -25,7 +25,7 @@ class FakePod:
         self.is_ready, self.is_gone = False, True
 
 
-class Watched:
+class Harness:
     """A StatefulSet of fake pods that records deleted claims."""
 
     def __init__(self, replicas: int, policy: str = "Parallel") -> None:
@@ -33,16 +33,18 @@ class Watched:
         self.set = StatefulSet(manifest(replicas, policy), self._create, self.lost.append)
 
     @staticmethod
-    def _create(made_of: Manifest) -> Pod:
-        return cast("Pod", FakePod(made_of))
+    def _create(pod_manifest: Manifest) -> Pod:
+        return cast("Pod", FakePod(pod_manifest))
 
     def step(self, *ready: int) -> list[str]:
         """Mark pods ready, reconcile once, and return each existing pod's ordinal and note."""
         for ordinal in ready:
             cast("FakePod", self.set.pods[ordinal]).is_ready = True
         self.set.step()
-        there = {ordinal: pod for ordinal, pod in self.set.pods.items() if not pod.is_gone}
-        return [f"{n}{there[n].manifest['metadata']['labels']['note']}" for n in sorted(there)]
+        existing = {ordinal: pod for ordinal, pod in self.set.pods.items() if not pod.is_gone}
+        return [
+            f"{n}{existing[n].manifest['metadata']['labels']['note']}" for n in sorted(existing)
+        ]
 
 
 def manifest(replicas: int, policy: str = "Parallel", note: str = "a", kept: str = "") -> Manifest:
@@ -55,52 +57,52 @@ def manifest(replicas: int, policy: str = "Parallel", note: str = "a", kept: str
     return {"kind": "StatefulSet", "metadata": {"name": "db"}, "spec": spec}
 
 
-def test_pods_start_together_or_one_after_the_other() -> None:
-    assert Watched(3).step() == ["0a", "1a", "2a"]
-    in_order = Watched(3, "OrderedReady")
+def test_pods_start_in_parallel_or_in_order_by_policy() -> None:
+    assert Harness(3).step() == ["0a", "1a", "2a"]
+    in_order = Harness(3, "OrderedReady")
     assert in_order.step() == ["0a"]
     assert in_order.step() == ["0a"]
     assert in_order.step(0) == ["0a", "1a"]
 
 
-def test_an_update_goes_down_from_the_last_and_waits_for_each() -> None:
+def test_an_update_starts_at_the_highest_ordinal_and_waits_for_each_pod() -> None:
     """A pod that the update has not reached is recreated from the old template."""
-    watched = Watched(3)
-    watched.step()
-    watched.step(0, 1, 2)
-    watched.set.apply(manifest(3, note="b"))
-    assert watched.step() == ["0a", "1a"]
-    assert watched.step() == ["0a", "1a", "2b"]
-    watched.set.pods[1].delete()
-    assert watched.step() == ["0a", "1a", "2b"]
-    assert watched.step(1, 2) == ["0a", "2b"]
-    assert watched.step() == ["0a", "1b", "2b"]
+    harness = Harness(3)
+    harness.step()
+    harness.step(0, 1, 2)
+    harness.set.apply(manifest(3, note="b"))
+    assert harness.step() == ["0a", "1a"]
+    assert harness.step() == ["0a", "1a", "2b"]
+    harness.set.pods[1].delete()
+    assert harness.step() == ["0a", "1a", "2b"]
+    assert harness.step(1, 2) == ["0a", "2b"]
+    assert harness.step() == ["0a", "1b", "2b"]
 
 
-def test_an_update_does_not_wait_for_those_below() -> None:
+def test_an_update_does_not_wait_for_lower_ordinals() -> None:
     """With ``Parallel``, the last pod is deleted even while another is down."""
-    watched = Watched(3)
-    watched.step()
-    watched.step(1, 2)
-    watched.set.apply(manifest(3, note="b"))
-    assert watched.step() == ["0a", "1a"]
+    harness = Harness(3)
+    harness.step()
+    harness.step(1, 2)
+    harness.set.apply(manifest(3, note="b"))
+    assert harness.step() == ["0a", "1a"]
 
 
-def test_claims_stay_unless_the_manifest_gives_them_up() -> None:
+def test_claims_are_kept_unless_the_retention_policy_deletes_them() -> None:
     for kept, lost in (("Retain", []), ("Delete", ["data-db-2"])):
-        watched = Watched(3)
-        watched.step()
-        watched.set.apply(manifest(2, kept=kept))
-        assert watched.step() == ["0a", "1a"]
-        watched.step()
-        assert watched.lost == lost
+        harness = Harness(3)
+        harness.step()
+        harness.set.apply(manifest(2, kept=kept))
+        assert harness.step() == ["0a", "1a"]
+        harness.step()
+        assert harness.lost == lost
 
 
-def test_only_what_pods_are_made_of_makes_them_anew() -> None:
+def test_only_a_template_change_recreates_pods() -> None:
     assert revision_of(manifest(3)) == revision_of(manifest(5))
     assert revision_of(manifest(3)) != revision_of(manifest(3, note="b"))
 
 
-def test_variables_are_put_into_commands() -> None:
+def test_variables_are_expanded_in_commands() -> None:
     known = {"POD": "db-0"}
     assert expand("--id=$(POD) $(OTHER) $$(POD) $POD", known) == "--id=db-0 $(OTHER) $(POD) $POD"

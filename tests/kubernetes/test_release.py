@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 from cryptography import x509
 
-from anchor.security.certificates import Authority
+from anchor.security.certificates import CertificateAuthority
 from tests.kubernetes.api_server import ApiServer
 from tests.kubernetes.checking import title
 from tests.kubernetes.releasing import Step, release_all
@@ -40,27 +40,27 @@ def replicas(step: Step) -> int:
     return count
 
 
-def test_the_administrators_token_is_made_once(steps: list[Step]) -> None:
-    assert not steps[0].refusal
+def test_the_admin_token_survives_upgrades(steps: list[Step]) -> None:
+    assert not steps[0].error_message
     assert len({str(step.objects["Secret anchor-admin"]["data"]) for step in steps}) == 1
 
 
-def test_members_are_let_in_when_their_pods_are_there(steps: list[Step]) -> None:
+def test_members_are_added_after_their_pods_are_created(steps: list[Step]) -> None:
     """Helm looks up the previous replica count in the cluster."""
-    assert not steps[1].refusal
+    assert not steps[1].error_message
     assert replicas(steps[1]) == 5
     assert steps[1].applied.index(JOB) > steps[1].applied.index(SET)
 
 
-def test_pods_stay_if_their_members_cannot_leave(steps: list[Step]) -> None:
-    assert "pre-upgrade" in steps[2].refusal
+def test_a_failed_member_removal_leaves_the_pods_unchanged(steps: list[Step]) -> None:
+    assert "pre-upgrade" in steps[2].error_message
     assert steps[2].applied == [JOB]
     assert replicas(steps[2]) == 5
 
 
-def test_members_leave_first_then_their_pods_go(steps: list[Step]) -> None:
+def test_members_are_removed_before_their_pods_are_deleted(steps: list[Step]) -> None:
     """The notes then name the leftover claims."""
-    assert not steps[3].refusal
+    assert not steps[3].error_message
     assert replicas(steps[3]) == 3
     assert steps[3].applied.index(JOB) < steps[3].applied.index(SET)
     assert "delete pvc data-anchor-3 data-anchor-4" in steps[3].notes
@@ -73,7 +73,7 @@ def certify(tmp_path: Path) -> Callable[[ApiServer], CompletedProcess[str]]:
     (container,) = titles["Job anchor-certify"]["spec"]["template"]["spec"]["containers"]
     program, _, _, *rest = container["args"]
     (tmp_path / "token").write_text("of the job")
-    (tmp_path / "ca.crt").write_bytes(Authority.new().pair.certificate)
+    (tmp_path / "ca.crt").write_bytes(CertificateAuthority.new().pair.certificate)
     (tmp_path / "anchor").write_text(f'#!/bin/sh\nexec {sys.executable} -m anchor "$@"\n')
     (tmp_path / "anchor").chmod(0o755)
 
@@ -89,7 +89,7 @@ def certify(tmp_path: Path) -> Callable[[ApiServer], CompletedProcess[str]]:
     return run
 
 
-def test_the_chart_makes_certificates_and_renews_them(
+def test_the_chart_issues_and_renews_certificates(
     certify: Callable[[ApiServer], CompletedProcess[str]],
 ) -> None:
     """The CA and the admin token stay the same."""
@@ -105,14 +105,14 @@ def test_the_chart_makes_certificates_and_renews_them(
     assert "*.anchor-peers.default.svc" in names.get_values_for_type(x509.DNSName)
 
 
-def test_the_chart_leaves_a_secret_alone_that_it_did_not_make(
+def test_the_chart_does_not_overwrite_a_foreign_secret(
     certify: Callable[[ApiServer], CompletedProcess[str]],
 ) -> None:
     """The error names the value that the user probably meant to set."""
     with ApiServer() as server:
         own = {"kind": "Secret", "metadata": {"name": "anchor-secure"}, "data": {"ca.crt": ""}}
         server.apply(own)
-        ran = certify(server)
-        assert ran.returncode == 1
-        assert "set certificates.secret=anchor-secure" in ran.stderr
+        result = certify(server)
+        assert result.returncode == 1
+        assert "set certificates.secret=anchor-secure" in result.stderr
         assert server.objects["Secret anchor-secure"]["data"] == {"ca.crt": ""}

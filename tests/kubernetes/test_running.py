@@ -15,13 +15,13 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.long
-def test_clients_notice_little_while_pods_come_and_go(pyz: Path) -> None:
+def test_clients_stay_consistent_while_pods_are_replaced(pyz: Path) -> None:
     try:
-        obstacle = running.obstacle()
-        failed = 0 if obstacle else running.run(["short"], pyz)
+        reason = running.why_unavailable()
+        failed = 0 if reason else running.run(["short"], pyz)
     except NotFoundError as error:
-        obstacle, failed = str(error), 0
-    if obstacle:
-        assert "CI" not in os.environ or os.geteuid() != 0, obstacle  # CI tries again as root
-        pytest.skip(obstacle)
+        reason, failed = str(error), 0
+    if reason:
+        assert "CI" not in os.environ or os.geteuid() != 0, reason  # CI tries again as root
+        pytest.skip(reason)
     assert not failed, "see the scenario's output"

@@ -33,7 +33,7 @@ class Claim:
         size = f"size={size_bytes},mode=755"
         subprocess.run(["mount", "-t", "tmpfs", "-o", size, "tmpfs", self.directory], check=True)
 
-    def belong_to(self, user: int | None) -> None:
+    def set_owner(self, user: int | None) -> None:
         """Fix the owner regardless of ``fsGroup``. None restores the default behaviour."""
         self.owner = user
         for path in (self.directory, *self.directory.rglob("*")):
@@ -70,35 +70,35 @@ class Volumes:
         """Delete a claim, so that its next use provisions an empty volume."""
         del self.claims[name]
 
-    def lay_out(self, pod: Manifest, directory: Path) -> dict[str, Volume]:
+    def prepare(self, pod: Manifest, directory: Path) -> dict[str, Volume]:
         """Prepare all volumes of a pod. Ephemeral ones are created under ``directory``."""
         group = pod["spec"].get("securityContext", {}).get("fsGroup")
         return {
-            volume["name"]: self._lay_out(volume, pod, directory / volume["name"], group)
+            volume["name"]: self._prepare(volume, pod, directory / volume["name"], group)
             for volume in pod["spec"].get("volumes", ())
         }
 
-    def _lay_out(self, asked: Manifest, pod: Manifest, path: Path, group: int | None) -> Volume:
-        if claimed := asked.get("persistentVolumeClaim"):
+    def _prepare(self, spec: Manifest, pod: Manifest, path: Path, group: int | None) -> Volume:
+        if claimed := spec.get("persistentVolumeClaim"):
             claim = self.claim(claimed["claimName"])
             is_read_only = claim.is_read_only or claimed.get("readOnly", False)
             if claim.owner is None and group is not None and not is_read_only:
-                _give_to_group(claim.directory, group)
+                _apply_fs_group(claim.directory, group)
             return Volume(claim.directory, is_read_only)
         path.mkdir(parents=True)
-        if "emptyDir" in asked:
+        if "emptyDir" in spec:
             path.chmod(0o777)
             return Volume(path, is_read_only=False)
-        projected = asked.get("projected", {})
+        projected = spec.get("projected", {})
         mode = projected.get("defaultMode", 0o644)
-        for source in projected.get("sources", (asked,)):
+        for source in projected.get("sources", (spec,)):
             for name, content, own_mode in self._files(source, pod):
                 file = path / name
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_bytes(content)
                 file.chmod(own_mode or mode)
         if group is not None:
-            _give_to_group(path, group, may_write=False)
+            _apply_fs_group(path, group, may_write=False)
         return Volume(path, is_read_only=True)
 
     def _files(self, source: Manifest, pod: Manifest) -> Iterator[tuple[str, bytes, int | None]]:
@@ -106,16 +106,16 @@ class Volumes:
         for field, kind in (("configMap", "ConfigMap"), ("secret", "Secret")):
             if field not in source:
                 continue
-            asked = source[field]
+            spec = source[field]
             try:
-                content = content_of(self._find(kind, asked.get("name") or asked["secretName"]))
+                content = content_of(self._find(kind, spec.get("name") or spec["secretName"]))
             except KeyError:
-                if asked.get("optional"):
+                if spec.get("optional"):
                     continue
                 raise
-            items = asked.get("items") or [{"key": key, "path": key} for key in content]
+            items = spec.get("items") or [{"key": key, "path": key} for key in content]
             for item in items:
-                mode = item.get("mode", asked.get("defaultMode"))
+                mode = item.get("mode", spec.get("defaultMode"))
                 yield item["path"], content[item["key"]], mode
         for item in source.get("downwardAPI", {}).get("items", ()):
             yield item["path"], field_of(pod, item["fieldRef"]["fieldPath"]).encode(), None
@@ -142,7 +142,7 @@ def field_of(pod: Manifest, path: str) -> str:
     return str(found[key.removesuffix("']")] if key else found)
 
 
-def _give_to_group(path: Path, group: int, *, may_write: bool = True) -> None:
+def _apply_fs_group(path: Path, group: int, *, may_write: bool = True) -> None:
     """Apply ``fsGroup`` as the kubelet does, with setgid on directories."""
     for found in (path, *path.rglob("*")):
         os.chown(found, -1, group)

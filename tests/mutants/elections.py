@@ -10,7 +10,7 @@ ELECTIONS = (
         "vote-before-sync",
         "a vote leaves before it is on disk (Figure 2; trap 3): after a crash it is given again",
         "raft/elections.py",
-        "core.promise(\n            RequestVoteResponse(",
+        "core.send_after_persist(\n            RequestVoteResponse(",
         "core.send(\n            RequestVoteResponse(",
         Simulated(plans.FALLING, "promised before durable"),
     ),
@@ -18,16 +18,16 @@ ELECTIONS = (
         "candidacy-before-sync",
         "a candidate asks for votes before its own is on disk (Figure 2; trap 3)",
         "raft/elections.py",
-        "hand_out = core.send if pre_vote else core.promise",
-        "hand_out = core.send",
+        "send = core.send if pre_vote else core.send_after_persist",
+        "send = core.send",
         Simulated(plans.FALLING, "promised before durable"),
     ),
     Mutant(
         "two-votes",
         "a member votes for whoever asks, also twice in one term (§5.2)",
         "raft/elections.py",
-        "free = core.voted_for in {None, message.sender}",
-        "free = True",
+        "can_vote = core.voted_for in {None, message.sender}",
+        "can_vote = True",
         Simulated(plans.FALLING, "a vote was changed"),
     ),
     Mutant(
@@ -50,11 +50,11 @@ ELECTIONS = (
         "no-pre-vote",
         "who comes back unseats a working leader (thesis §9.6; trap 6)",
         "raft/elections.py",
-        "            self._ask_for_pre_votes()\n",
-        "            self._ask_for_votes()\n",
+        "            self._start_pre_vote()\n",
+        "            self._start_election()\n",
         Tested(
             "tests/simulation/test_scenarios_elections.py"
-            "::test_a_member_that_comes_back_does_not_unseat_the_leader",
+            "::test_returning_member_does_not_depose_the_leader",
             "what the story waits for did not come about",
         ),
     ),
@@ -66,7 +66,7 @@ ELECTIONS = (
         "            return\n",
         Tested(
             "tests/simulation/test_scenarios_elections.py"
-            "::test_a_leader_that_hears_nobody_steps_down",
+            "::test_leader_that_receives_nothing_steps_down",
             "what the story waits for did not come about",
         ),
     ),
@@ -78,7 +78,7 @@ ELECTIONS = (
         "        withholds = self._withholding_ticks > 0 or core.is_learner\n",
         Tested(
             "tests/simulation/test_scenarios_members.py"
-            "::test_a_promoted_learner_votes_before_it_knows_that_it_may",
+            "::test_promoted_learner_votes_before_it_learns_of_its_promotion",
             "what the story waits for did not come about",
         ),
     ),

@@ -17,10 +17,10 @@ ENCRYPTION = (
         "speaks-for-another-node",
         "one node whose key is stolen could speak for the leader",
         "transport/peer_auth.py",
-        "not holds_for(nodes, sender)",
+        "not covers_node(nodes, sender)",
         "not nodes",
         Tested(
-            "tests/transport/test_admission.py::test_nobody_speaks_for_whom_its_certificate_is_not",
+            "tests/transport/test_admission.py::test_certificate_must_cover_the_sender",
             "DID NOT RAISE",
         ),
     ),

@@ -26,8 +26,8 @@ ETCD = (
         "compared-with-the-past",
         "what a transaction expects is looked up on the node that was asked, which may be behind",
         "etcd/services/kv.py",
-        "        transaction = transaction_of(request)\n",
-        """        transaction = transaction_of(request)
+        "        transaction = to_transaction(request)\n",
+        """        transaction = to_transaction(request)
         seen = {
             each.key: self._store.get_as_of(each.key, self._store.revision)
             for each in transaction.comparisons

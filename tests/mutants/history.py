@@ -30,16 +30,16 @@ HISTORY = (
         "begins-with-the-log",
         "the first revision of a new store is not 1",
         "fsm/apply/history.py",
-        "1 if is_new else unseen_revision(context.index, by_clock)",
-        "unseen_revision(context.index, by_clock)",
+        "1 if is_new else unused_revision(context.index, by_clock)",
+        "unused_revision(context.index, by_clock)",
         Simulated(plans.FOLLOWED, "revisions differ"),
     ),
     Mutant(
         "lives-that-begin-alike",
         "a backup that is restored twice has the same revisions for other changes",
         "fsm/mvcc/revision_bump.py",
-        "return by_clock if known < by_clock < _LAST else known + LEAP",
-        "return known + LEAP",
+        "return by_clock if known < by_clock < _MAX_CLOCK_REVISION else known + FALLBACK_BUMP",
+        "return known + FALLBACK_BUMP",
         Tested(
             TESTS + "fsm/test_unseen.py::test_each_life_of_a_backup_begins_beyond_those_before_it"
         ),
@@ -48,8 +48,8 @@ HISTORY = (
         "forgotten-comes-back",
         "what was forgotten may be asked for again, and is not there",
         "fsm/apply/history.py",
-        "self.compacted = max(self.compacted, min(command.revision, values.revision))",
-        "self.compacted = min(command.revision or self.compacted, values.revision)",
+        "self.compacted = max(self.compacted, min(command.revision, kv.revision))",
+        "self.compacted = min(command.revision or self.compacted, kv.revision)",
         Simulated(plans.FORGETFUL, "what is forgotten differs, or comes back"),
     ),
     Mutant(
@@ -80,8 +80,8 @@ HISTORY = (
         "told-twice",
         "who comes back with a revision in the midst of an entry is told of all of that again",
         "fsm/machine.py",
-        "[each for each in changes if each[0] > revision and wants(each[1])]",
-        "[each for each in changes if wants(each[1])]",
+        "[each for each in changes if each[0] > revision and matches(each[1])]",
+        "[each for each in changes if matches(each[1])]",
         Simulated(replace(plans.FOLLOWED, seed=5), "a watch is wrong"),
     ),
     Mutant(
@@ -112,7 +112,7 @@ HISTORY = (
         "forgotten-is-skipped",
         "who is behind what is forgotten is not told so",
         "node/watch/fan_out.py",
-        "if not machine.tells_after(revision):",
+        "if not machine.has_changes_after(revision):",
         "if revision < 0:",
         Simulated(plans.FOLLOWED, "a watch is wrong"),
     ),
@@ -138,7 +138,7 @@ HISTORY = (
         "not-kept-and-not-forgotten",
         "who asks for what a full disk had no room for gets something else",
         "fsm/apply/history.py",
-        "            self.compacted = values.revision\n            return",
+        "            self.compacted = kv.revision\n            return",
         "            return",
         Tested(
             TESTS + "fsm/test_history_model.py"

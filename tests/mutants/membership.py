@@ -54,7 +54,7 @@ MEMBERSHIP = (
         "if self._first_index < 0:\n            # Two leaders",
         Tested(
             "tests/simulation/test_scenarios_members.py"
-            "::test_a_new_leader_changes_no_members_before_it_knows_what_is_committed",
+            "::test_new_leader_changes_no_members_before_committing_in_its_term",
             "DID NOT RAISE",
         ),
     ),
@@ -70,7 +70,7 @@ MEMBERSHIP = (
         "removed-member-counts",
         "who is being removed counts until that is committed (§6: in force once appended)",
         "raft/leader.py",
-        "self._core.put_into_force(proposed.last_index, configuration)",
+        "self._core.activate_configuration(proposed.last_index, configuration)",
         "pass",
         Simulated(plans.CHANGING, "not the newest configuration"),
     ),
@@ -121,18 +121,18 @@ MEMBERSHIP = (
         "if core.term:\n            return True\n",
         Tested(
             "tests/simulation/test_scenarios_members.py"
-            "::test_a_leader_that_removes_itself_leads_until_that_is_committed"
+            "::test_leader_that_removes_itself_leads_until_the_change_commits"
         ),
     ),
     Mutant(
         "newcomer-is-the-disk-before-it",
         "a member on a new disk campaigns with the vote that its lost one had",
         "raft/raft.py",
-        "return self.is_in(configuration) and configuration.has_vote(self.id)",
+        "return self.is_member_of(configuration) and configuration.has_vote(self.id)",
         "return configuration.has_vote(self.id)",
         Tested(
             "tests/simulation/test_found.py"
-            "::test_a_newcomer_does_not_vote_for_itself_as_the_disk_before_it",
+            "::test_replacement_does_not_vote_as_its_previous_incarnation",
             "a leader lacks a committed entry",
         ),
     ),
@@ -140,11 +140,11 @@ MEMBERSHIP = (
         "second-cluster-founded",
         "a first node that has lost its disk founds a second cluster, though it is missed",
         "node/bootstrap/single_node.py",
-        "if claim is None:\n        return Step.FOUND",
-        "if claim is None or has_listened:\n        return Step.FOUND",
+        "if claim is None:\n        return Step.BOOTSTRAP",
+        "if claim is None or has_listened:\n        return Step.BOOTSTRAP",
         Tested(
             "tests/simulation/test_scenarios_members.py"
-            "::test_a_founder_without_its_disk_founds_no_second_cluster",
+            "::test_bootstrap_node_with_an_empty_disk_does_not_bootstrap_again",
             "a stale read",
         ),
     ),
@@ -152,8 +152,8 @@ MEMBERSHIP = (
         "second-cluster-serves",
         "a cluster that was founded by mistake goes on taking writes, which will be lost",
         "node/bootstrap/single_node.py",
-        "return self._clock() - claim.at < self._fresh_seconds",
-        "return self._clock() < claim.at",
+        "return self._clock() - claim.received_at < self._claim_ttl_seconds",
+        "return self._clock() < claim.received_at",
         Tested(
             "tests/node/membership/test_alone.py::test_who_founded_before_it_was_missed_leaves_clients_to_the_others"
         ),
@@ -165,7 +165,8 @@ MEMBERSHIP = (
         "return known is not None and known.incarnation in {0, incarnation}",
         "return known is not None and incarnation >= 0",
         Tested(
-            "tests/transport/test_admission.py::test_everybody_else_is_refused", "DID NOT RAISE"
+            "tests/transport/test_admission.py::test_header_with_one_wrong_field_is_rejected",
+            "DID NOT RAISE",
         ),
     ),
     Mutant(

@@ -53,7 +53,7 @@ MEMORY = (
         "memory-ends-with-the-leadership",
         "who led forgets what the others acknowledged to it",
         "raft/raft.py",
-        "self._leadership.remember()\n            self._aborted_reads",
+        "self._leader.record_acks()\n            self._aborted_reads",
         "self._aborted_reads",
         Tested(TESTS + "who_led_remembers_what_was_acknowledged"),
     ),
@@ -61,7 +61,7 @@ MEMORY = (
         "vote-not-remembered",
         "whoever was given a vote does not remember by whom",
         "raft/elections.py",
-        "core.memory.promised(message.incarnation, term=message.term)\n        granted_pre_vote",
+        "core.peer_acks.record(message.incarnation, term=message.term)\n        granted_pre_vote",
         "pass\n        granted_pre_vote",
         Tested(TESTS + "a_vote_and_a_candidacy_are_remembered"),
     ),
@@ -91,7 +91,7 @@ MEMORY = (
         "leader-keeps-it-to-itself",
         "only the leader knows whose disks have what, and it may be gone",
         "node/membership/corruption_check.py",
-        "self._raft.memory.promised(incarnation, committed_index=question.applied_index)",
+        "self._raft.peer_acks.record(incarnation, committed_index=request.applied_index)",
         "pass",
         Tested(
             "tests/node/monitoring/test_digests.py"

@@ -33,8 +33,8 @@ PARSERS = (
         "passed-on-without-its-beginning",
         "a request is another one once a front process has passed its connection on",
         "api/ipc/fd_passing.py",
-        "return Passed(sock, heard, address",
-        "return Passed(sock, heard[1:], address",
+        "return Handoff(sock, received, address",
+        "return Handoff(sock, received[1:], address",
         _found_by("fronts", "the paths differ"),
     ),
     Mutant(

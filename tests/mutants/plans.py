@@ -11,21 +11,21 @@ from anchor.fsm import Compact
 from tests.simulation.faults import (
     ANY,
     FOLLOWER,
-    IT,
     LEADER,
-    Bridge,
+    TRIGGERING,
+    BridgePartition,
+    ClockSkew,
     Crash,
-    OneWay,
+    OneWayPartition,
     Partition,
     Pause,
     SlowDisk,
-    WrongClock,
 )
-from tests.simulation.moments import Moment
-from tests.simulation.network import Weather
-from tests.simulation.operators import ChangeMembers, Forget, Join, Transfer
-from tests.simulation.plan import TROUBLE_MS, Plan
-from tests.simulation.requests import Once
+from tests.simulation.moments import Trigger
+from tests.simulation.network import NetworkConditions
+from tests.simulation.operators import ChangeMembers, Compaction, Join, LeadershipTransfer
+from tests.simulation.plan import FAULT_PHASE_MS, Plan
+from tests.simulation.requests import Deduplication
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 def again(every_ms: int, fault: Callable[[float], Fault], first_ms: int = 500) -> tuple[Fault, ...]:
     """Let a fault strike again and again."""
-    return tuple(fault(float(at_ms)) for at_ms in range(first_ms, int(TROUBLE_MS), every_ms))
+    return tuple(fault(float(at_ms)) for at_ms in range(first_ms, int(FAULT_PHASE_MS), every_ms))
 
 
 def swap(at_ms: float, *voters: str) -> Fault:
@@ -49,10 +49,11 @@ DEPOSED = Plan(  # leaders are cut off with entries that nobody else has, and co
     voters=5,
     think_ms=20.0,
     election_ticks=10,
-    leases=0.9,
-    weather=Weather(5.0),
+    lease_read_ratio=0.9,
+    network=NetworkConditions(5.0),
     faults=again(
-        1500, lambda at_ms: Partition(at_ms, LEADER, 1400, with_it=1, moment=Moment.UNCOMMITTED)
+        1500,
+        lambda at_ms: Partition(at_ms, LEADER, 1400, companions=1, trigger=Trigger.UNCOMMITTED),
     ),
 )
 
@@ -60,10 +61,10 @@ FALLING = Plan(  # leaders lose power as soon as they have uncommitted entries
     0,
     think_ms=20.0,
     election_ticks=10,
-    weather=Weather(5.0, late=0.1),
+    network=NetworkConditions(5.0, late=0.1),
     sync_ms=15.0,
-    faults=again(1500, lambda at_ms: Crash(at_ms, LEADER, 400, moment=Moment.UNCOMMITTED))
-    + again(2500, lambda at_ms: Crash(at_ms, LEADER, 300, moment=Moment.ELECTED), 650),
+    faults=again(1500, lambda at_ms: Crash(at_ms, LEADER, 400, trigger=Trigger.UNCOMMITTED))
+    + again(2500, lambda at_ms: Crash(at_ms, LEADER, 300, trigger=Trigger.ELECTED), 650),
 )
 
 ASLEEP = Plan(  # leaders are cut off and sleep through an election, and clients ask them then
@@ -71,8 +72,8 @@ ASLEEP = Plan(  # leaders are cut off and sleep through an election, and clients
     clients=6,
     think_ms=30.0,
     election_ticks=10,
-    reads=0.7,
-    leases=0.9,
+    read_ratio=0.7,
+    lease_read_ratio=0.9,
     faults=again(2500, lambda at_ms: Partition(at_ms, LEADER, 2000))
     + again(2500, lambda at_ms: Pause(at_ms, LEADER, 1600)),
 )
@@ -81,13 +82,13 @@ FOREIGN = Plan(  # etcd's clients ask all members, some of which are behind, or 
     0,
     clients=1,
     keys=2,
-    strangers=3,
+    etcd_clients=3,
     think_ms=20.0,
     election_ticks=10,
-    conditions=0.6,
-    transactions=0.3,
-    weather=Weather(5.0),
-    faults=again(1500, lambda at_ms: Crash(at_ms, LEADER, 400, moment=Moment.UNCOMMITTED))
+    conditional_ratio=0.6,
+    transaction_ratio=0.3,
+    network=NetworkConditions(5.0),
+    faults=again(1500, lambda at_ms: Crash(at_ms, LEADER, 400, trigger=Trigger.UNCOMMITTED))
     + again(1700, lambda at_ms: Partition(at_ms, FOLLOWER, 800)),
 )
 
@@ -95,21 +96,21 @@ UNANSWERED = Plan(  # etcd's clients wait at members that are cut off with what 
     0,
     clients=1,
     keys=2,
-    strangers=6,
-    reads=0.1,
+    etcd_clients=6,
+    read_ratio=0.1,
     think_ms=20.0,
     election_ticks=10,
-    weather=Weather(5.0),
-    faults=again(1000, lambda at_ms: Partition(at_ms, FOLLOWER, 2900, moment=Moment.UNCOMMITTED)),
+    network=NetworkConditions(5.0),
+    faults=again(1000, lambda at_ms: Partition(at_ms, FOLLOWER, 2900, trigger=Trigger.UNCOMMITTED)),
 )
 
 SLOW_CLOCK = Plan(  # the leader's clock hardly moves when it is cut off
     0,
     think_ms=40.0,
     election_ticks=10,
-    reads=0.7,
-    leases=0.0,
-    faults=again(2500, lambda at_ms: WrongClock(at_ms, LEADER, 2000, 0.1))
+    read_ratio=0.7,
+    lease_read_ratio=0.0,
+    faults=again(2500, lambda at_ms: ClockSkew(at_ms, LEADER, 2000, 0.1))
     + again(2500, lambda at_ms: Partition(at_ms, LEADER, 2000)),
 )
 
@@ -117,10 +118,10 @@ BRIDGED = Plan(  # one follower hears the leader, and another that wants to lead
     0,
     think_ms=100.0,
     election_ticks=10,
-    reads=0.95,
-    leases=1.0,
-    weather=Weather(10.0),
-    faults=again(1600, lambda at_ms: Bridge(at_ms, FOLLOWER, 1300)),
+    read_ratio=0.95,
+    lease_read_ratio=1.0,
+    network=NetworkConditions(10.0),
+    faults=again(1600, lambda at_ms: BridgePartition(at_ms, FOLLOWER, 1300)),
 )
 
 DEAF = Plan(  # leaders hear nothing any more from the moment at which they hand over
@@ -128,28 +129,34 @@ DEAF = Plan(  # leaders hear nothing any more from the moment at which they hand
     clients=6,
     think_ms=20.0,
     election_ticks=10,
-    leases=0.8,
-    faults=again(1000, lambda at_ms: Transfer(at_ms, FOLLOWER))
-    + again(1000, lambda at_ms: OneWay(at_ms, IT, 600, deaf=True, moment=Moment.TRANSFERRING), 400),
+    lease_read_ratio=0.8,
+    faults=again(1000, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER))
+    + again(
+        1000,
+        lambda at_ms: OneWayPartition(
+            at_ms, TRIGGERING, 600, inbound=True, trigger=Trigger.TRANSFERRING
+        ),
+        400,
+    ),
 )
 
 ECHOES = Plan(  # what was said in one term arrives in another, under the same leader
     0,
     think_ms=30.0,
     election_ticks=10,
-    weather=Weather(5.0, duplication=0.5, late=0.4, late_ms=2500.0),
-    faults=again(400, lambda at_ms: Transfer(at_ms, FOLLOWER)),
+    network=NetworkConditions(5.0, duplication=0.5, late=0.4, late_ms=2500.0),
+    faults=again(400, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER)),
 )
 
 HANDED_OVER = Plan(  # another leader every moment
     0,
-    once=(Once.NOT,),
+    deduplication=(Deduplication.NONE,),
     think_ms=10.0,
     election_ticks=10,
-    reads=0.2,
-    weather=Weather(15.0),
-    faults=again(300, lambda at_ms: Transfer(at_ms, FOLLOWER))
-    + again(300, lambda at_ms: Transfer(at_ms, FOLLOWER), 540)
+    read_ratio=0.2,
+    network=NetworkConditions(15.0),
+    faults=again(300, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER))
+    + again(300, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER), 540)
     + again(900, lambda at_ms: Crash(at_ms, FOLLOWER, 100), 1000),
 )
 
@@ -160,7 +167,11 @@ CHANGING = Plan(  # members change, and whoever leads is cut off in the midst of
     election_ticks=10,
     faults=again(1500, lambda at_ms: swap(at_ms, "n4", "n5"))
     + again(1500, lambda at_ms: swap(at_ms, "n2", "n3"), 1250)
-    + again(750, lambda at_ms: Partition(at_ms, IT, 600, with_it=2, moment=Moment.CHANGING), 1240),
+    + again(
+        750,
+        lambda at_ms: Partition(at_ms, TRIGGERING, 600, companions=2, trigger=Trigger.CHANGING),
+        1240,
+    ),
 )
 
 UNEVEN_DISKS = Plan(  # two members sync so slowly that leaders change meanwhile
@@ -172,7 +183,8 @@ UNEVEN_DISKS = Plan(  # two members sync so slowly that leaders change meanwhile
         SlowDisk(0, "n1", 8000, 900.0),
         SlowDisk(0, "n2", 8000, 900.0),
         *again(
-            1500, lambda at_ms: Partition(at_ms, LEADER, 700, with_it=1, moment=Moment.UNCOMMITTED)
+            1500,
+            lambda at_ms: Partition(at_ms, LEADER, 700, companions=1, trigger=Trigger.UNCOMMITTED),
         ),
         *again(2500, lambda at_ms: Crash(at_ms, "n1", 50), 2400),
         *again(2500, lambda at_ms: Crash(at_ms, "n2", 50), 2700),
@@ -183,28 +195,28 @@ SLOW_LEADER = Plan(  # the others have committed before the leader's own disk ha
     0,
     think_ms=20.0,
     election_ticks=10,
-    leases=0.9,
+    lease_read_ratio=0.9,
     faults=again(1500, lambda at_ms: SlowDisk(at_ms, LEADER, 1000, 300.0)),
 )
 
 HALVED = Plan(  # nothing is committed for longer than clients are kept waiting
     0,
     voters=2,
-    once=(Once.NOT,),
+    deduplication=(Deduplication.NONE,),
     think_ms=20.0,
     election_ticks=10,
-    faults=again(3500, lambda at_ms: Crash(at_ms, FOLLOWER, 2700, moment=Moment.UNCOMMITTED)),
+    faults=again(3500, lambda at_ms: Crash(at_ms, FOLLOWER, 2700, trigger=Trigger.UNCOMMITTED)),
 )
 
 LEFT_BEHIND = Plan(  # members miss so much that they get a snapshot, while clients wait for them
     0,
     clients=6,
-    once=(Once.NOT,),
+    deduplication=(Deduplication.NONE,),
     think_ms=10.0,
     election_ticks=10,
-    reads=0.1,
+    read_ratio=0.1,
     snapshot_entries=10,
-    faults=again(900, lambda at_ms: Partition(at_ms, FOLLOWER, 600, moment=Moment.UNCOMMITTED)),
+    faults=again(900, lambda at_ms: Partition(at_ms, FOLLOWER, 600, trigger=Trigger.UNCOMMITTED)),
 )
 
 JOINING = Plan(  # nodes join when there is much that they have to get first
@@ -212,15 +224,15 @@ JOINING = Plan(  # nodes join when there is much that they have to get first
     spares=2,
     clients=8,
     think_ms=5.0,
-    reads=0.0,
+    read_ratio=0.0,
     faults=(Join(2500, "n4", 2000), Join(3500, "n5", 2000)),
 )
 
 IMPATIENT = Plan(  # writes take so long that clients send them again
     0,
     keys=1,
-    once=(Once.SESSION, Once.KEY),
-    reads=0.1,
+    deduplication=(Deduplication.SESSION, Deduplication.KEY),
+    read_ratio=0.1,
     sync_ms=350.0,
 )
 
@@ -228,8 +240,8 @@ OUT_OF_ORDER = Plan(  # messages overtake each other
     0,
     clients=8,
     think_ms=5.0,
-    reads=0.0,
-    weather=Weather(10.0, duplication=0.2, late=0.3, late_ms=100.0),
+    read_ratio=0.0,
+    network=NetworkConditions(10.0, duplication=0.2, late=0.3, late_ms=100.0),
 )
 
 REJOINING = Plan(  # members change, take snapshots and are restarted
@@ -247,7 +259,7 @@ FOLLOWED = Plan(  # who follows changes moves about, and nodes fall behind and g
     0,
     clients=6,
     think_ms=20.0,
-    transactions=0.4,
+    transaction_ratio=0.4,
     watchers=4,
     election_ticks=10,
     snapshot_entries=20,
@@ -259,13 +271,13 @@ FOLLOWED = Plan(  # who follows changes moves about, and nodes fall behind and g
 LOCKED = Plan(  # several want one lock, and are stopped and killed
     0,
     clients=1,
-    lockers=3,
-    trouble_ms=20_000.0,
+    lock_clients=3,
+    fault_phase_ms=20_000.0,
 )
 
 FORGETFUL = Plan(  # operators have the past forgotten again and again
     0,
     think_ms=20.0,
     watchers=2,
-    faults=again(200, lambda at_ms: Forget(at_ms, ANY)),
+    faults=again(200, lambda at_ms: Compaction(at_ms, ANY)),
 )

@@ -18,8 +18,8 @@ READS = (
         "forwarded-read-without-quorum",
         "a leader answers a follower's question without asking whether it still leads",
         "replica/replica.py",
-        "if lease and self._lease_valid():\n            answer_and_tell",
-        "if self.raft.leader_id == self.raft.id:\n            answer_and_tell",
+        "if lease and self._lease_valid():\n            respond",
+        "if self.raft.leader_id == self.raft.id:\n            respond",
         Simulated(plans.SLOW_CLOCK, "a stale read"),
     ),
     Mutant(
@@ -30,7 +30,7 @@ READS = (
         "if self._first_index < 0:\n            self._rounds.hold(context)",
         Tested(
             "tests/simulation/test_scenarios_reads.py"
-            "::test_a_new_leader_reads_nothing_before_it_knows_what_is_committed",
+            "::test_new_leader_serves_no_read_before_committing_in_its_term",
             "a stale read",
         ),
     ),
@@ -46,8 +46,8 @@ READS = (
         "read-before-applied",
         "a read is served before the state machine has got to its index (thesis §6.4)",
         "replica/reads.py",
-        "if index <= applied_index:\n            for waiter in question.waiters:",
-        "if index >= 0:\n            for waiter in question.waiters:",
+        "if index <= applied_index:\n            for waiter in request.waiters:",
+        "if index >= 0:\n            for waiter in request.waiters:",
         Simulated(plans.SLOW_LEADER, "a stale read"),
     ),
     Mutant(
@@ -62,8 +62,8 @@ READS = (
         "lease-renews-itself",
         "a lease counts from whenever somebody answered anything (thesis §6.4.1)",
         "raft/reads.py",
-        "return began is not None and now_ticks < began + lease_ticks",
-        "return began is not None",
+        "return start is not None and now_ticks < start + lease_ticks",
+        "return start is not None",
         Simulated(plans.DEPOSED, "a stale lease"),
     ),
     Mutant(
@@ -79,7 +79,7 @@ READS = (
         "a leader answers by its lease though it has asked another to take over (trap 12)",
         "raft/leader.py",
         "            and self.transferring_to is None\n"
-        "            and not self._asked_to_take_over\n",
+        "            and not self._timeout_now_sent\n",
         "",
         Simulated(plans.DEAF, "a stale lease"),
     ),

@@ -18,8 +18,8 @@ REPLICATION = (
         "acknowledgement-before-sync",
         "a follower acknowledges entries that are not on its disk (Figure 2; trap 4)",
         "raft/follower.py",
-        "hand_out = core.promise\n",
-        "hand_out = core.send\n",
+        "send = core.send_after_persist\n",
+        "send = core.send\n",
         Simulated(plans.FALLING, "promised before durable"),
     ),
     Mutant(
@@ -42,8 +42,8 @@ REPLICATION = (
         "spared-for-good",
         "where members share a machine, nobody makes up for one that does not answer",
         "raft/leader.py",
-        "self._spares_nobody or not progress.spared or bool(progress.awaited)",
-        "not progress.spared or bool(progress.awaited)",
+        "self._spares_nobody or not progress.spared or bool(progress.awaited_commits)",
+        "not progress.spared or bool(progress.awaited_commits)",
         Tested(
             "tests/raft/test_sparing.py"
             "::test_who_does_not_answer_delays_one_tick_and_is_not_asked_first_again",
@@ -65,16 +65,16 @@ REPLICATION = (
         "old-term-acknowledgement",
         "a leader counts what was acknowledged to it in an earlier term (trap 15)",
         "raft/raft.py",
-        "return self._leadership if message.term == self.term else None",
-        "return self._leadership",
+        "return self._leader if message.term == self.term else None",
+        "return self._leader",
         Simulated(plans.ECHOES, "InvalidMessage in on_append_response"),
     ),
     Mutant(
         "old-term-refusal",
         "a refusal of what an earlier leader sent passes for an answer to the present one",
         "raft/follower.py",
-        "is_present = message.term == core.term",
-        "is_present = True",
+        "is_current_term = message.term == core.term",
+        "is_current_term = True",
         Simulated(plans.ECHOES, "InvalidMessage in on_append_response"),
     ),
     Mutant(
@@ -82,9 +82,9 @@ REPLICATION = (
         "a leader counts what was acknowledged before the connection broke (trap 15)",
         "raft/leader.py",
         "if progress is None or message.epoch != progress.epoch:\n            return\n"
-        "        self.may_owe = True\n        if message.match_index > self._log.last_index or",
+        "        self.needs_replication = True\n        if message.match_index > self._log.last_index or",
         "if progress is None:\n            return\n"
-        "        self.may_owe = True\n        if message.match_index > self._log.last_index or",
+        "        self.needs_replication = True\n        if message.match_index > self._log.last_index or",
         Tested(
             "tests/raft/test_traps.py"
             "::test_trap_15_acknowledgements_of_an_earlier_epoch_are_not_counted",
@@ -119,8 +119,8 @@ REPLICATION = (
         "deposed-leader-is-followed",
         "a follower takes entries from the leader of an earlier term (§5.1)",
         "raft/follower.py",
-        "if message.term < core.term:\n            self._refuse_append(message, 0, 0)",
-        "if message.term < core.term - 1:\n            self._refuse_append(message, 0, 0)",
+        "if message.term < core.term:\n            self._reject_append(message, 0, 0)",
+        "if message.term < core.term - 1:\n            self._reject_append(message, 0, 0)",
         Simulated(plans.ASLEEP, "InvalidMessage in _check_against_committed"),
     ),
     Mutant(

@@ -19,8 +19,8 @@ RIGHTS = (
         "token-known-by-its-beginning",
         "a token could be found out piece by piece",
         "security/access_policy.py",
-        "token = accounts.tokens.get(caller.hashed)",
-        "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.hashed[:1]), None)",
+        "token = accounts.tokens.get(caller.token_hash)",
+        "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.token_hash[:1]), None)",
         Tested("tests/security/test_gate.py::test_a_token_is_known_by_all_of_it"),
     ),
     Mutant(
@@ -35,7 +35,7 @@ RIGHTS = (
         "browser-on-the-short-path",
         "any web page could write to a node that the browser reaches",
         "api/http/fast_parser.py",
-        'b"origin": _ODD,',
+        'b"origin": _UNSUPPORTED,',
         "",
         Tested("tests/api/test_browsers.py::test_no_door_is_left_open"),
     ),
@@ -43,16 +43,16 @@ RIGHTS = (
         "route-past-the-gate",
         "a route that nobody thought of would be open to everybody",
         "api/auth/authorizer.py",
-        "        if need is None:\n            raise Forbidden",
-        "        if need is None:\n            return\n            raise Forbidden",
+        "        if requirement is None:\n            raise Forbidden",
+        "        if requirement is None:\n            return\n            raise Forbidden",
         Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
     ),
     Mutant(
         "route-without-a-rule",
         "nobody would have said who may use a new route",
         "api/app.py",
-        'app.add_route("/livez", Health(process_works))',
-        'app.add_route("/livez", Health(process_works)); app.add_route("/new", Version())',
+        'app.add_route("/livez", HealthResource(liveness_checks))',
+        'app.add_route("/livez", HealthResource(liveness_checks)); app.add_route("/new", VersionResource())',
         Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
     ),
     Mutant(
@@ -68,7 +68,7 @@ RIGHTS = (
         "nobody would have said who may do a new call of etcd's",
         "etcd/methods.py",
         '    "/etcdserverpb.KV/Put"',
-        '    "/etcdserverpb.KV/New": Call(pb.WatchRequest, "new", streams=True),\n'
+        '    "/etcdserverpb.KV/New": Method(pb.WatchRequest, "new", is_streaming=True),\n'
         '    "/etcdserverpb.KV/Put"',
         Tested("tests/etcd/test_users.py::test_each_call_says_what_it_needs"),
     ),
@@ -76,16 +76,16 @@ RIGHTS = (
         "call-past-the-gate",
         "etcd's clients could do what nobody thought of",
         "api/auth/authorizer.py",
-        "need = CALL_NEEDS.get(call)",
-        "need = CALL_NEEDS.get(call, Need.NAME)",
+        "requirement = CALL_REQUIREMENTS.get(call)",
+        "requirement = CALL_REQUIREMENTS.get(call, Requirement.AUTHENTICATED)",
         Tested("tests/etcd/test_users.py::test_each_call_says_what_it_needs", "DID NOT RAISE"),
     ),
     Mutant(
         "operation-without-a-rule",
         "a transaction could do something new to keys that one may not touch",
         "fsm/transaction.py",
-        "Union[Store, DeleteRange, Range, Transaction]",
-        "Union[Store, DeleteRange, Range, Transaction, Comparison]",
+        "Union[Put, DeleteRange, Range, Transaction]",
+        "Union[Put, DeleteRange, Range, Transaction, Comparison]",
         Tested(
             "tests/fsm/test_transaction.py"
             "::test_it_is_known_of_each_kind_of_operation_what_it_touches",
@@ -118,8 +118,8 @@ RIGHTS = (
         "way-past-the-judge",
         "a route could tell whoever is known of keys of others",
         "api/auth/authorized_store.py",
-        "check_reads(span_of_key(key))\n        return self._store.deleted_before",
-        "rights()\n        return self._store.deleted_before",
+        "check_reads(single_key_range(key))\n        return self._store.deleted_before",
+        "permissions()\n        return self._store.deleted_before",
         Tested(
             "tests/api/test_judged.py"
             "::test_nobody_has_anything_done_with_keys_of_others[deleted_before]",
@@ -140,15 +140,15 @@ RIGHTS = (
         "keeping-without-the-right-to-read",
         "who may only write a key could find out whether it is there, by keeping its value",
         "fsm/transaction.py",
-        "if operation.value is None or operation.keeps_ends:",
-        "if operation.value is None and operation.keeps_ends:",
+        "if operation.value is None or operation.keeps_lifetime:",
+        "if operation.value is None and operation.keeps_lifetime:",
         Tested("tests/fsm/test_transaction.py::test_what_an_operation_looks_at_and_what_it_writes"),
     ),
     Mutant(
         "version-without-the-right-to-read",
         "who may only write a key would be told how often it was written",
         "api/kv/transactions.py",
-        "if isinstance(store, JudgedStore) and not store.judge.may_read(operation.key):",
+        "if isinstance(store, AuthorizedStore) and not store.authorizer.may_read(operation.key):",
         "if False:",
         Tested(
             "tests/api/test_admission.py"
@@ -159,7 +159,7 @@ RIGHTS = (
         "state-told-to-strangers",
         "whoever asks for nonsense would be told who leads, and how much is written",
         "api/kv/single_key.py",
-        "if self.judge is not None and self.judge.rights() is None:",
+        "if self.judge is not None and self.judge.permissions() is None:",
         "if problem.status == 401:",
         Tested(
             "tests/api/test_admission.py"
@@ -170,7 +170,7 @@ RIGHTS = (
         "reasons-told-to-strangers",
         "whoever asks whether a node is ready would be told who its peers are",
         "api/auth/authorized_store.py",
-        "if self._judge.rights() is not None:\n            return checks",
+        "if self._authorizer.permissions() is not None:\n            return checks",
         "if True:\n            return checks",
         Tested(
             "tests/api/test_admission.py"
@@ -181,18 +181,18 @@ RIGHTS = (
         "taken-for-who-asked-before",
         "behind a proxy a stranger would be told what others may know",
         "api/server/dispatch.py",
-        "self._judge.forget()",
+        "self._authorizer.clear_caller()",
         "pass",
         Tested(
             "tests/cluster/test_strangers.py"
-            "::test_who_is_not_known_is_told_nothing_of_the_cluster[no request-False]",
+            "::test_unauthenticated_client_learns_nothing_about_the_cluster[no request-False]",
         ),
     ),
     Mutant(
         "call-refused-in-other-words",
         "etcd's clients would not know why they are refused",
         "api/server/dispatch.py",
-        "return self._calls.refuse(error, token) if is_call else self._key_values.refuse(error)",
+        "return self._gateway.refuse(error, token) if is_gateway else self._key_values.refuse(error)",
         "return self._key_values.refuse(error)",
         Tested(
             "tests/api/test_callers.py"

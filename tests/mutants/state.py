@@ -70,7 +70,7 @@ STATE = (
         "clock-goes-back",
         "the time of a new leader may be before that of the last one",
         "fsm/apply/batch.py",
-        "self._clock_ms = max(before_ms, clock_ms)",
+        "self._clock_ms = max(previous_ms, clock_ms)",
         "self._clock_ms = clock_ms",
         Tested("tests/fsm/test_sessions.py::test_the_clock_never_goes_back"),
     ),
@@ -78,8 +78,8 @@ STATE = (
         "keys-end-while-nobody-leads",
         "a new leader gives keys no more than what is left of their time",
         "fsm/apply/expiry.py",
-        "end_ms = context.grace.expiry_ms(ending.since_ms, ending.ttl_ms)",
-        "end_ms = ending.since_ms + ending.ttl_ms",
+        "expires_at_ms = context.grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)",
+        "expires_at_ms = expiry.since_ms + expiry.ttl_ms",
         Tested(
             "tests/fsm/test_ending.py::test_a_new_leader_gives_each_key_its_whole_time_again",
         ),
@@ -114,8 +114,8 @@ STATE = (
         "undone-leases-keep-their-numbers",
         "a member that worked out what was never committed finds other leases than the others",
         "fsm/apply/sessions.py",
-        "for called in changed - self._known.keys():",
-        "for called in ():",
+        "for full_id in changed - self._by_id.keys():",
+        "for full_id in ():",
         Tested(
             "tests/fsm/test_lease_numbers.py"
             "::test_what_was_prepared_and_undone_leaves_the_numbers_as_they_were"

@@ -21,8 +21,8 @@ HARMLESS = Mutant(
     "harmless",
     "nothing at all",
     "raft/elections.py",
-    "core.promise(\n            RequestVoteResponse(",
-    "core.promise(\n            RequestVoteResponse(",
+    "core.send_after_persist(\n            RequestVoteResponse(",
+    "core.send_after_persist(\n            RequestVoteResponse(",
     mutant.Tested("tests/raft/test_purity.py"),
 )
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tests.mutants.mutant import Simulated
 from tests.mutants.table import MUTANTS
-from tests.simulation.plan import draw
+from tests.simulation.plan import generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def main(name: str, runs: str, *how: str) -> None:
     """Try one mutant."""
     check, seeds = MUTANTS[name].check, range(int(runs))
     if how:
-        tries = try_plans(map(draw, seeds), "")
+        tries = try_plans(map(generate_plan, seeds), "")
     else:
         assert isinstance(check, Simulated)
         plan = check.plan

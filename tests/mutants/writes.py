@@ -21,7 +21,7 @@ WRITES = (
         "what has to wait for the disk is sent with everything else (anchor.raft, duty 3)",
         "replica/replica.py",
         "self._held.append((ready.number, ready.messages_after_persist))",
-        "self._outside.send(ready.messages_after_persist)",
+        "self._host.send(ready.messages_after_persist)",
         Simulated(plans.FALLING, "promised before durable"),
     ),
     Mutant(
@@ -36,7 +36,7 @@ WRITES = (
         "doubtful-batch-gathered-again",
         "a batch that an earlier leader may have proposed gets a new number, and is done twice",
         "replica/writes.py",
-        "if not batch.doubtful and self._in_flight",
+        "if not batch.in_doubt and self._in_flight",
         "if self._in_flight",
         Simulated(plans.HANDED_OVER, "not linearizable"),
     ),
@@ -57,14 +57,14 @@ WRITES = (
                     CommitUnknown("this node got a snapshot; whether it has the write is not known")
                 )
 """,
-        "            self._gather_again(batch)\n",
+        "            self._requeue(batch)\n",
         Simulated(replace(plans.LEFT_BEHIND, seed=3), "not linearizable"),
     ),
     Mutant(
         "doubt-is-kept-back",
         "a write that may have been done is answered as one that was not",
         "replica/writes.py",
-        "if batch.doubtful:\n            return CommitUnknown",
+        "if batch.in_doubt:\n            return CommitUnknown",
         "if not batch.waiters:\n            return CommitUnknown",
         Simulated(plans.HALVED, "not linearizable"),
     ),
@@ -89,19 +89,18 @@ WRITES = (
         "a write with an idempotency key that is sent again is done again",
         "fsm/apply/idempotency.py",
         "if expires_ms > clock_ms:\n                return replay",
-        "if expires_ms > clock_ms + 2 * KEPT_MS:\n                return replay",
+        "if expires_ms > clock_ms + 2 * IDEMPOTENCY_TTL_MS:\n                return replay",
         Simulated(plans.IMPATIENT, "not linearizable"),
     ),
     Mutant(
         "ended-session-writes",
         "a write of a session that has ended is done, perhaps for the second time",
         "fsm/apply/sessions.py",
-        "if session is None:\n            return refusal",
-        "if session is None:\n            return do(write, context)\n"
-        "        if not session:\n            return refusal",
+        "if session is None:\n            return rejection",
+        "if session is None:\n            return execute(write, context)\n"
+        "        if not session:\n            return rejection",
         Tested(
-            "tests/simulation/test_scenarios_once.py"
-            "::test_a_write_of_a_session_that_has_ended_is_not_done"
+            "tests/simulation/test_scenarios_once.py::test_write_in_an_expired_session_is_rejected"
         ),
     ),
 )

@@ -6,12 +6,12 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
-from anchor.node.backups.failures import Troubles
+from anchor.node.backups.failures import BackupFailures
 from anchor.node.backups.options import BackupOptions
 from anchor.node.events import Events
-from anchor.node.monitoring.health import checks_of
+from anchor.node.monitoring.health import run_checks
 from anchor.node.monitoring.metrics import figures_of
-from anchor.node.monitoring.stats import Vitals
+from anchor.node.monitoring.stats import NodeStats
 from anchor.node.monitoring.timing import TimedMachine
 from anchor.storage import MemoryLog
 from tests.fsm.stores import DictStore
@@ -20,7 +20,7 @@ from tests.replica.replicas import World
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
     from anchor.node.monitoring.metrics import Family
     from anchor.node.node import Node
     from anchor.raft import Configuration
@@ -38,16 +38,16 @@ class FakeNode:
         self.machine = TimedMachine(DictStore())
         self.transport = SimpleNamespace(
             connected=lambda member_id: member_id not in self.world.cut,
-            quiet_seconds=lambda _: 0.1,
+            silent_seconds=lambda _: 0.1,
             round_trip_seconds=lambda _: None,
         )
         transport = cast("Transport", self.transport)
-        self.vitals = Vitals(self.replica, transport, self.events, 1.0)
+        self.vitals = NodeStats(self.replica, transport, self.events, 1.0)
         self.apply_stall = SimpleNamespace(reason="")
         self.timeouts = SimpleNamespace(advice="")
         self.space = SimpleNamespace(
             is_full=False,
-            takes_deletions=True,
+            accepts_deletions=True,
             is_over_quota=False,
             free_bytes=100,
             reserve_bytes=10,
@@ -57,7 +57,7 @@ class FakeNode:
             key_count=1,
         )
         self.snapshots = SimpleNamespace(
-            newest=None, taken_at=None, taking=self.machine.durations, sent={}, failed={}
+            newest=None, taken_at=None, save_durations=self.machine.durations, sent={}, failed={}
         )
         self.first_log_index, self.session_count = 1, 0
         self.revision, self.compacted, self.history_bytes = 3, 1, lambda: 7
@@ -65,7 +65,7 @@ class FakeNode:
         self.archivist = SimpleNamespace(
             options=BackupOptions(Path("backups")),
             newest=None,
-            troubles=Troubles(self.events, "backups"),
+            failures=BackupFailures(self.events, "backups"),
         )
         self.membership = SimpleNamespace(
             alone=SimpleNamespace(reason=""),
@@ -74,9 +74,9 @@ class FakeNode:
             bootstrap=SimpleNamespace(reason=""),
             dead=SimpleNamespace(removed=0),
         )
-        self.keep_up()
+        self.run()
 
-    def keep_up(self) -> None:
+    def run(self) -> None:
         """Let it see, twice, that it has applied all there is."""
         for _ in range(2):
             self.vitals.sweep()
@@ -88,7 +88,7 @@ class FakeNode:
 
     def health(self) -> Any:  # noqa: ANN401 - see checks_of
         """What /readyz says."""
-        return checks_of(cast("Node", self))
+        return run_checks(cast("Node", self))
 
     def failed(self) -> list[tuple[str, str]]:
         """What is wrong, and its code."""
@@ -101,7 +101,7 @@ class FakeNode:
             transport=self.transport,
             directory=SimpleNamespace(log=SimpleNamespace(sizes=SizelessLog())),
         )
-        return figures_of(cast("Node", self), cast("Parts", parts))
+        return figures_of(cast("Node", self), cast("NodeDependencies", parts))
 
     def figure(self, name: str) -> Mapping[str, object]:
         """One family's samples."""

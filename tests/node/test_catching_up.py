@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from anchor.api.kv.watch_format import ChangeFormat
 from anchor.fsm import KEY_PREFIX, encode_put
-from anchor.node.watch.fan_out import Scope
-from anchor.node.watch.unsynced import Parts
+from anchor.node.watch.fan_out import WatchScope
+from anchor.node.watch.unsynced import ChunkCache
 from tests.api.fakes import FakeStore
 
 
 def test_what_many_lack_is_made_once_and_kept_while_any_of_them_is_there() -> None:
     """Up to a certain revision, if one is asked for."""
     store = FakeStore()
-    parts = Parts(store.watches)
-    place = Scope(KEY_PREFIX, is_prefix=True), ChangeFormat(chunked=False), 1
+    parts = ChunkCache(store.watches)
+    place = WatchScope(KEY_PREFIX, is_prefix=True), ChangeFormat(chunked=False), 1
     store.write(encode_put(b"a", b"1"), b"a", 1)
     with parts:
         with parts:

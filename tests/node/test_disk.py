@@ -9,7 +9,7 @@ import time
 import gevent
 import pytest
 
-from anchor.node.log_sync import Disk
+from anchor.node.log_sync import LogSyncer
 
 
 def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
@@ -21,7 +21,7 @@ def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
         threads.append(threading.get_ident())
         release.wait(5)
 
-    disk = Disk(call)
+    disk = LogSyncer(call)
     disk.begin()
     gevent.spawn_later(0.01, release.set)  # runs only if the hub does
     assert 0 < disk.wait() < 5  # seconds
@@ -33,7 +33,7 @@ def test_the_call_runs_in_a_native_thread_while_the_hub_goes_on() -> None:
 def test_each_begin_is_one_call() -> None:
     """However often."""
     calls: list[int] = []
-    disk = Disk(lambda: calls.append(len(calls)))
+    disk = LogSyncer(lambda: calls.append(len(calls)))
     for _ in range(100):
         disk.begin()
         disk.wait()
@@ -47,7 +47,7 @@ def test_what_the_call_raises_is_raised_where_it_is_waited_for() -> None:
     def call() -> None:
         raise OSError("no")
 
-    disk = Disk(call)
+    disk = LogSyncer(call)
     disk.begin()
     with pytest.raises(OSError, match="no"):
         disk.wait()
@@ -62,7 +62,7 @@ def test_stop_waits_for_the_call_under_way() -> None:
         time.sleep(0.05)  # a slow disk
         finished.append(True)
 
-    disk = Disk(call)
+    disk = LogSyncer(call)
     disk.begin()
     assert disk.stop(5)
     assert finished == [True]
@@ -93,7 +93,7 @@ class Kernel:
 def test_who_can_do_it_in_the_background_is_asked_first() -> None:
     """The thread does what is left; whoever waits cannot tell, and hears of failures either way."""
     kernel, calls = Kernel(), []
-    disk = Disk(lambda: calls.append(kernel.begun), kernel)
+    disk = LogSyncer(lambda: calls.append(kernel.begun), kernel)
     for _ in range(4):
         disk.begin()
         assert 0 <= disk.wait() < 5
@@ -108,7 +108,7 @@ def test_who_can_do_it_in_the_background_is_asked_first() -> None:
 def test_stop_does_not_wait_for_ever() -> None:
     """A disk that does not answer must not keep a node from ending."""
     release = threading.Event()
-    disk = Disk(release.wait)  # type: ignore[arg-type]  # what it returns is dropped
+    disk = LogSyncer(release.wait)  # type: ignore[arg-type]  # what it returns is dropped
     disk.begin()
     assert not disk.stop(0.02)
     release.set()

@@ -9,14 +9,14 @@ import pytest
 
 from anchor.node.batching.wan_pipelining import (
     MAX_ROUNDS,
-    SPACING_SECONDS,
-    Distance,
-    Spaced,
+    MIN_INTERVAL_SECONDS,
+    IntervalPolicy,
+    WanPipelining,
     share_a_machine,
 )
-from anchor.node.requests.forwarding import MAX_REMEMBERED, MAX_REQUEST_BYTES
+from anchor.node.requests.forwarding import MAX_REQUEST_BYTES, MAX_TRACKED_PROPOSALS
 from anchor.raft import Configuration, Member
-from anchor.replica.batch_policy import AtOnce
+from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.writes import MAX_ROUND_BYTES
 
 if TYPE_CHECKING:
@@ -34,11 +34,11 @@ class Site:
         self.raft = SimpleNamespace(id="n1", leader_id=leader_id, configuration=configuration)
         self.let_overlap = self._take
         self.max_rounds = 0
-        self.pace = Spaced(AtOnce(), lambda: None)
-        transport = SimpleNamespace(distance_seconds=lambda i: distances_ms[i] / 1000)
+        self.pace = IntervalPolicy(ImmediatePolicy(), lambda: None)
+        transport = SimpleNamespace(min_rtt_seconds=lambda i: distances_ms[i] / 1000)
         replica = cast("Replica", self)
-        self.distance = Distance(replica, cast("Transport", transport), [self.pace])
-        self.distance.look()
+        self.distance = WanPipelining(replica, cast("Transport", transport), [self.pace])
+        self.distance.update()
 
     def _take(self, max_rounds: int) -> None:
         self.max_rounds = max_rounds
@@ -46,7 +46,7 @@ class Site:
     @property
     def overlaps(self) -> bool:
         """Whether a round begins while others are under way."""
-        assert (self.max_rounds > 1) is (self.pace.spacing_seconds > 0)
+        assert (self.max_rounds > 1) is (self.pace.interval_seconds > 0)
         return self.max_rounds > 1
 
 
@@ -86,39 +86,39 @@ def test_a_node_that_is_late_itself_has_not_measured_the_way() -> None:
     site = Site("n1", n2=80, n3=80)
     for late_seconds, overlaps in ((0.001, True), (0.02, False), (0.001, True)):
         for _ in range(100):
-            site.distance.was_late(late_seconds)
-        site.distance.look()
+            site.distance.record_timer_lag(late_seconds)
+        site.distance.update()
         assert site.overlaps is overlaps
 
 
 def test_rounds_are_so_far_apart_that_the_last_ones_can_still_be_refused() -> None:
     """Forwarding remembers some of them; those of a round may go in several parts."""
-    assert MAX_ROUNDS + MAX_ROUND_BYTES // MAX_REQUEST_BYTES < MAX_REMEMBERED
+    assert MAX_ROUNDS + MAX_ROUND_BYTES // MAX_REQUEST_BYTES < MAX_TRACKED_PROPOSALS
     seconds = 2.0
-    assert seconds / Site("n1", n2=1000 * seconds).pace.spacing_seconds < MAX_ROUNDS
+    assert seconds / Site("n1", n2=1000 * seconds).pace.interval_seconds < MAX_ROUNDS
 
 
 def test_another_pace_decides_where_members_are_near() -> None:
     """Its reasons do not count where they are far apart: then the clock does."""
     told: list[tuple[int, int]] = []
 
-    class Never(AtOnce):
+    class Never(ImmediatePolicy):
         def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - as a Pace has it
             return False
 
-        def round_ended(self, answered: int, waiting: int) -> None:
-            told.append((answered, waiting))
+        def round_ended(self, completed: int, waiting: int) -> None:
+            told.append((completed, waiting))
 
     now = 10.0
     asked: list[float] = []
-    pace = Spaced(Never(), lambda: asked.append(now), lambda: now)
+    pace = IntervalPolicy(Never(), lambda: asked.append(now), lambda: now)
     assert not pace.may_begin(5)
     assert not asked
-    pace.spacing_seconds = SPACING_SECONDS
+    pace.interval_seconds = MIN_INTERVAL_SECONDS
     assert pace.may_begin(1)
     assert not pace.may_begin(1)
     assert asked == [now]
-    now += SPACING_SECONDS
+    now += MIN_INTERVAL_SECONDS
     assert pace.may_begin(1)
     pace.round_ended(2, 3)
     assert told == [(2, 3)]

@@ -50,7 +50,7 @@ class Leader:
     def close(self) -> None:
         """End the stream."""
 
-    def writes_refused(self, batches: Sequence[Batch]) -> None:
+    def writes_rejected(self, batches: Sequence[Batch]) -> None:
         """They are to be handed out again."""
         self.refused += batches
 
@@ -61,7 +61,7 @@ def forward(leader: Leader) -> list[Batch]:
     for batch in batches:
         batch.payload = bytes(MAX_REQUEST_BYTES // 2 + 1)
     forwarding = Forwarding(cast("Replica", leader), cast("Transport", leader))
-    forwarding.writes("leader", batches)
+    forwarding.forward_writes("leader", batches)
     return batches
 
 
@@ -94,10 +94,10 @@ def test_a_leader_that_tidies_its_disk_has_the_values_of_others_wait_too() -> No
     put = (encode_batch(1, 1, [encode_delete(b"k"), encode_put(b"k", b"v")]),)
     delete = (encode_batch(1, 2, [encode_delete(b"k")]),)
     for number, batches in enumerate((put, delete)):
-        forwarding.asked(ForwardRequest("other", number, batches), answers.append)
-    assert [(each.number, each.error_code) for each in answers] == [(0, "overloaded")]
+        forwarding.on_request(ForwardRequest("other", number, batches), answers.append)
+    assert [(each.request_id, each.error_code) for each in answers] == [(0, "overloaded")]
     is_behind = False
-    forwarding.asked(ForwardRequest("other", 2, put), answers.append)
+    forwarding.on_request(ForwardRequest("other", 2, put), answers.append)
     assert proposed == [delete, put]
 
 
@@ -112,7 +112,7 @@ def test_no_session_ends_because_its_keepalive_came_with_values_that_wait() -> N
         together = (encode_batch(1, 1, [put, encode_command(command)]),)
         apart = encode_batch(1, 1, [put]), encode_batch(1, 2, [encode_command(command)])
         for batches in (together, apart):
-            forwarding.asked(ForwardRequest("other", number, batches), _never)
+            forwarding.on_request(ForwardRequest("other", number, batches), _never)
             assert proposed.pop() == batches
 
 

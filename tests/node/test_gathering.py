@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.batching.policy import QUIET_SECONDS, Gathering
+from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -20,7 +20,7 @@ ROUND_SECONDS = 0.002
 
 
 class Clients:
-    """Writes as they come, and the rounds that a ``Gathering`` makes of them."""
+    """Writes as they come, and the rounds that a ``GroupCommitPolicy`` makes of them."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -30,7 +30,7 @@ class Clients:
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._under_way = False
         self.asked_again_after = QUIET_SECONDS
-        self._gathering = Gathering(self._ask_again, lambda: self.now)
+        self._gathering = GroupCommitPolicy(self._ask_again, lambda: self.now)
         self.comes_back: Callable[[], None] = lambda: None
 
     def after(self, seconds: float, act: Callable[[], None]) -> None:

@@ -11,7 +11,7 @@ import pytest
 from anchor.fsm import encode_put
 from anchor.node.node import Node
 from anchor.node.requests.blocking import Serving
-from anchor.replica.errors import RightsChanged, Stopping
+from anchor.replica.errors import PermissionsChanged, Stopping
 from tests.node.test_space import MIB, Disk
 
 if TYPE_CHECKING:
@@ -26,10 +26,12 @@ def test_who_was_held_back_is_judged_again_if_rights_have_changed() -> None:
     def hold_back(_commands: Sequence[bytes], _timeout_seconds: float) -> None:
         machine.access_version += changes.pop(0)
 
-    node = SimpleNamespace(space=SimpleNamespace(hold_back=hold_back), check_serving=lambda: None)
+    node = SimpleNamespace(
+        space=SimpleNamespace(wait_for_cleanup=hold_back), check_serving=lambda: None
+    )
     serving = cast("Serving", SimpleNamespace(_machine=machine, _node=node))
     Serving._hold_back(serving, [encode_put(b"k", b"v")], 5)
-    with pytest.raises(RightsChanged):
+    with pytest.raises(PermissionsChanged):
         Serving._hold_back(serving, [encode_put(b"k", b"v")], 5)
 
 

@@ -7,8 +7,8 @@ import pytest
 from gevent import socket
 
 from anchor.node.batching import idle_flush
-from anchor.node.batching.idle_flush import PATIENCE_SECONDS, OnceIdle
-from anchor.replica.batch_policy import AtOnce
+from anchor.node.batching.idle_flush import MAX_WAIT_SECONDS, IdleFlushPolicy
+from anchor.replica.batch_policy import ImmediatePolicy
 
 
 class Owner:
@@ -17,9 +17,9 @@ class Owner:
     def __init__(self) -> None:
         self.waiting = 0
         self.rounds: list[int] = []
-        self.pace = OnceIdle(AtOnce(), self.ask)
+        self.pace = IdleFlushPolicy(ImmediatePolicy(), self.request_vote)
 
-    def ask(self) -> None:
+    def request_vote(self) -> None:
         """Begin if that is due."""
         if self.waiting and self.pace.may_begin(self.waiting):
             self.rounds.append(self.waiting)
@@ -28,7 +28,7 @@ class Owner:
     def add(self, count: int = 1) -> None:
         """So many more wait."""
         self.waiting += count
-        self.ask()
+        self.request_vote()
 
 
 @pytest.fixture
@@ -39,7 +39,7 @@ def owner() -> Owner:
 
 def test_what_has_arrived_already_belongs_to_the_round(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever is looked at in the same turn of the hub, or in the next."""
-    monkeypatch.setattr(idle_flush, "PATIENCE_SECONDS", 60.0)  # however slow this machine is now
+    monkeypatch.setattr(idle_flush, "MAX_WAIT_SECONDS", 60.0)  # however slow this machine is now
     owner = Owner()
     near, far = socket.socketpair()
 
@@ -80,7 +80,7 @@ def test_a_hub_that_is_never_idle_holds_nothing_up_for_ever(owner: Owner) -> Non
             owner.add(count)
             turns.clear()
             while owner.waiting:
-                gevent.sleep(PATIENCE_SECONDS / 10)
+                gevent.sleep(MAX_WAIT_SECONDS / 10)
             assert len(turns) > 10
     assert owner.rounds == [2, 3]
     watcher.stop()
@@ -92,18 +92,18 @@ def test_a_hub_that_is_never_idle_holds_nothing_up_for_ever(owner: Owner) -> Non
 def test_another_pace_is_asked_first() -> None:
     """Idle or not, that has its reasons."""
 
-    class Never(AtOnce):
+    class Never(ImmediatePolicy):
         ended: tuple[int, int] = (0, 0)
 
         def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - as above
             return False
 
-        def round_ended(self, answered: int, waiting: int) -> None:
-            self.ended = (answered, waiting)
+        def round_ended(self, completed: int, waiting: int) -> None:
+            self.ended = (completed, waiting)
 
     never = Never()
     asked: list[None] = []
-    pace = OnceIdle(never, lambda: asked.append(None))
+    pace = IdleFlushPolicy(never, lambda: asked.append(None))
     assert not pace.may_begin(5)
     gevent.idle()
     gevent.idle()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 
-from anchor.fsm import Ends, Write
+from anchor.fsm import Lifetime, Write
 from anchor.node.requests.read_cache import MOST_BYTES, MOST_RECORDS, PAUSE_KEYS, LatelyRead
 from tests.fsm.history import TTL_MS, History
 
@@ -30,9 +30,9 @@ def test_it_finds_what_the_state_has_whatever_happens() -> None:
     read = LatelyRead(history.machine)
     for number in range(600):
         for _ in range(300 if number % 50 == 0 else draw.randrange(3)):
-            key, ends = draw.choice(KEYS), draw.choice((None, None, Ends(TTL_MS)))
+            key, ends = draw.choice(KEYS), draw.choice((None, None, Lifetime(TTL_MS)))
             value = draw.choice((None, b"v%d" % draw.randrange(99)))
-            history.do(Write(key, value, ends=ends if value else None))
+            history.do(Write(key, value, lifetime=ends if value else None))
         if number % 20 == 0:
             history.pass_time(TTL_MS // 2)
         if number % 90 == 0:

@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.fsm import KeyRange, ListedKey
-from anchor.node.reads.listing import PAGE_BYTES, Moment, page_of, read_page
-from anchor.node.snapshots.backups import MAX_BACKUPS, Backups
+from anchor.fsm import ListedKey, ListQuery
+from anchor.node.reads.listing import PAGE_BYTES, ReadPosition, page_of, read_page
+from anchor.node.snapshots.backups import MAX_BACKUPS, Downloads
 from anchor.replica.errors import Overloaded, Stopping
 from anchor.storage import StorageError
 from anchor.system import yielding
@@ -27,14 +27,14 @@ def test_a_page_is_as_of_one_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPa
     with opened(tmp_path / "d") as directory:
         state = directory.state
         state.write({b"k%d" % i: VALUE for i in range(1, 9)})
-        reading = gevent.spawn(read_page, directory, KeyRange(), 5, Moment(7), lambda: None)
+        reading = gevent.spawn(read_page, directory, ListQuery(), 5, ReadPosition(7), lambda: None)
         gevent.sleep(0)
         state.write({b"k2": None, b"k21": VALUE})
         page = reading.get()
         assert [key.name for key in page.keys] == [b"1", b"2", b"3", b"4", b"5"]
-        assert (page.next_after, page.moment) == (b"5", Moment(7))
+        assert (page.next_after, page.position) == (b"5", ReadPosition(7))
         assert (
-            read_page(directory, KeyRange(after=b"5"), 5, Moment(7), lambda: None).next_after
+            read_page(directory, ListQuery(after=b"5"), 5, ReadPosition(7), lambda: None).next_after
             is None
         )
 
@@ -51,24 +51,24 @@ def test_a_node_that_stops_ends_its_listings(
     with opened(tmp_path / "d") as directory:
         directory.state.write({b"k1": VALUE, b"k2": VALUE})
         with pytest.raises(Stopping):
-            read_page(directory, KeyRange(), 5, Moment(7), stopping)
+            read_page(directory, ListQuery(), 5, ReadPosition(7), stopping)
 
 
 def test_entries_are_as_of_one_moment_until_they_are_closed(tmp_path: Path) -> None:
     """Or until the node ends them, which their reader is told."""
     with opened(tmp_path / "d") as directory:
-        backups = Backups(directory, "0")
+        backups = Downloads(directory, "0")
         directory.state.write({b"k%d" % i: VALUE for i in range(1, 4)})
-        streams = [backups.begin_entries(b"", Moment(7)) for _ in range(MAX_BACKUPS)]
+        streams = [backups.begin_entries(b"", ReadPosition(7)) for _ in range(MAX_BACKUPS)]
         with pytest.raises(Overloaded):
-            backups.begin_entries(b"", Moment(7))
+            backups.begin_entries(b"", ReadPosition(7))
         directory.state.write({b"k2": None, b"k21": VALUE})
         assert [each for piece in streams[0] for each in piece] == [
             (b"1", b"value"), (b"2", b"value"), (b"3", b"value"),
         ]  # fmt: skip
         streams[0].close()
-        backups.begin_entries(b"", Moment(8))
-        backups.end_all(timeout_seconds=1.0)
+        backups.begin_entries(b"", ReadPosition(8))
+        backups.abort_all(timeout_seconds=1.0)
         with pytest.raises(StorageError, match="the node stops"):
             next(streams[1])
         streams[1].close()
@@ -77,5 +77,5 @@ def test_entries_are_as_of_one_moment_until_they_are_closed(tmp_path: Path) -> N
 def test_large_values_make_a_page_short() -> None:
     """It goes on behind its last key, as any other."""
     keys = [ListedKey(b"%d" % i, 1, 1, PAGE_BYTES // 2, 1, 1) for i in range(9)]
-    page = page_of(iter(keys), 9, Moment(1))
+    page = page_of(iter(keys), 9, ReadPosition(1))
     assert (len(page.keys), page.next_after) == (3, b"2")

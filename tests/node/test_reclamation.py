@@ -16,8 +16,8 @@ from anchor.fsm import (
     revisions_suffix,
 )
 from anchor.node.diskspace import reclaim as reclamation_module
-from anchor.node.diskspace.compactor import Tidying
-from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, Reclamation
+from anchor.node.diskspace.compactor import StateCompactor
+from anchor.node.diskspace.reclaim import CHECK_SECONDS, MAX_WAIT_SECONDS, SpaceReclaimer
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.raft import Entry, EntryKind
 from tests.node.snapshots.test_snapshots import Member
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from anchor.node.diskspace.monitor import Space
+    from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.storage import DataDirectory
 
 VALUE_BYTES = 128 << 10
@@ -43,12 +43,14 @@ class Node(Member):
         self.machine: StateMachine = self.grow(1)
         self.now = 0.0
         self.passes = 0
-        self._tidying = Tidying(directory, cast("Space", None), self.snapshots, self.machine)
+        self._tidying = StateCompactor(
+            directory, cast("DiskSpaceMonitor", None), self.snapshots, self.machine
+        )
         self.restart()
 
     def restart(self) -> None:
-        tidying = cast("Tidying", self)
-        self._reclamation = Reclamation(
+        tidying = cast("StateCompactor", self)
+        self._reclamation = SpaceReclaimer(
             self.directory, self.snapshots, tidying, self.machine, lambda: self.now
         )
 
@@ -142,9 +144,9 @@ def test_a_snapshot_of_replaced_tables_goes_once_no_member_needs_it(node: Node) 
     node.write(VALUE_BYTES)
     node.directory.state.compact()
     taken = node.taken
-    node.snapshots.keep_log("node2", 1)
+    node.snapshots.retain_log("node2", 1)
     node.idle(60)
     assert node.taken == taken != []
-    node.snapshots.keep_log_no_more("node2")
+    node.snapshots.release_log("node2")
     node.idle(CHECK_SECONDS)
     assert (node.passes, node.taken) == (0, [])

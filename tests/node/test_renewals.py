@@ -47,8 +47,8 @@ class Pair:
             raise TransportError("closed")
         self.requests += 1
         request = ForwardRequest("n2", number, (batch,), judged_by, renewals=True)
-        reply = partial(self.follower.answered, "n1")
-        gevent.get_hub().loop.run_callback(self.leader.asked, request, reply)
+        reply = partial(self.follower.on_response, "n1")
+        gevent.get_hub().loop.run_callback(self.leader.on_request, request, reply)
 
     def begin(
         self, *commands: Command, deadline: float = math.inf
@@ -70,7 +70,7 @@ def test_concurrent_renewals_share_a_request_and_only_known_sessions_succeed() -
     """The response waits for the commit. A wrong token renews nothing, and gets no TTL."""
     pair = Pair()
     pair.world.tick(50)
-    before = pair.world.leader().machine.sessions()[0].end_ms
+    before = pair.world.leader().machine.sessions()[0].expires_at_ms
     clients = pair.begin(
         KeepAlive(SESSION, TOKEN), KeepAlive(SESSION, 0), KeepAlive(SESSION, 2), KeepAlive(8, 0)
     )
@@ -78,7 +78,7 @@ def test_concurrent_renewals_share_a_request_and_only_known_sessions_succeed() -
     pair.world.run()
     assert [client.get(timeout=10) for client in clients] == [RENEWED, RENEWED, None, None]
     assert pair.requests == 1
-    assert pair.world.leader().machine.sessions()[0].end_ms > before
+    assert pair.world.leader().machine.sessions()[0].expires_at_ms > before
 
 
 @pytest.mark.parametrize(
@@ -103,7 +103,7 @@ def test_a_renewal_falls_back_when_the_leader_cannot_respond(fault: str) -> None
         pair.closed = True
     (client,) = pair.begin(KeepAlive(SESSION, TOKEN))
     if fault == "broken":
-        pair.follower.broken("n1")
+        pair.follower.on_stream_broken("n1")
     elif fault == "new leader":
         raft = pair.world.replicas["n2"].raft
         raft.become_follower(raft.term + 1, "n3")

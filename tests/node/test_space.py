@@ -11,13 +11,13 @@ import pytest
 
 from anchor.fsm import encode_delete, encode_put
 from anchor.node.diskspace.monitor import (
-    HOLD_PAUSE_SECONDS,
+    BALLAST_RETRY_SECONDS,
+    CLEANUP_TIMEOUT_SECONDS,
     MEASURE_SECONDS,
-    TIDYING_SECONDS,
-    Space,
+    DiskSpaceMonitor,
 )
 from anchor.node.events import Events
-from anchor.raft import Room
+from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, QuotaExceeded
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ class Disk:
         """What was deleted is gone; it takes a second."""
         self.used, self.now = self.after_compaction, self.now + 1
 
-    def space(self, quota_bytes: int = 0) -> Space:
+    def space(self, quota_bytes: int = 0) -> DiskSpaceMonitor:
         """Watch it."""
         state = SimpleNamespace(
             live_bytes=lambda: self.used,
@@ -73,22 +73,24 @@ class Disk:
             compact=self.compact,
         )
         directory = SimpleNamespace(
-            room=self,
+            level=self,
             state=state,
             reserve_bytes=lambda: 32 * MIB,
             unfinished_bytes=lambda: self.unfinished,
             untidied_bytes=lambda: self.untidied,
             warnings=self.warnings,
         )
-        return Space(cast("DataDirectory", directory), quota_bytes, self.events, lambda: self.now)
+        return DiskSpaceMonitor(
+            cast("DataDirectory", directory), quota_bytes, self.events, lambda: self.now
+        )
 
-    def look(self, space: Space) -> None:
+    def look(self, space: DiskSpaceMonitor) -> None:
         """Let time pass, and look."""
         self.now += MEASURE_SECONDS
-        space.look()
-        if space._holding is not None:
+        space.poll()
+        if space._refill_greenlet is not None:
             with gevent.Timeout(10):
-                space._holding.get()
+                space._refill_greenlet.get()
 
 
 def test_a_disk_is_full_before_it_is_and_has_room_only_with_some_to_spare() -> None:
@@ -96,21 +98,21 @@ def test_a_disk_is_full_before_it_is_and_has_room_only_with_some_to_spare() -> N
     disk = Disk()
     space = disk.space()
     disk.look(space)
-    assert not space.refuses
+    assert not space.rejects_writes
     disk.free = 32 * MIB - 1
     disk.look(space)
-    refusal = space.refusal(PUT)
+    refusal = space.rejection_for(PUT)
     assert isinstance(refusal, DiskFull)
     assert (refusal.status, refusal.code, refusal.retryable) == (507, "disk_full", True)
     assert "delete something" in str(refusal)
-    assert space.refusal(DELETE) is None
+    assert space.rejection_for(DELETE) is None
     disk.free = 33 * MIB  # it would be full again at once
     disk.look(space)
     assert space.is_full
     disk.free = 37 * MIB
     disk.look(space)
-    assert not space.refuses
-    assert space.refusal(PUT) is None
+    assert not space.rejects_writes
+    assert space.rejection_for(PUT) is None
     full, room = disk.events.after(0)
     assert (full.kind, full.message.partition(":")[0]) == ("disk", "the disk is full")
     assert room.message.startswith("there is room on the disk again")
@@ -122,10 +124,10 @@ def test_a_compaction_may_take_the_reserve_which_is_for_it() -> None:
     space = disk.space()
     disk.free, disk.unfinished = 20 * MIB, 12 * MIB
     disk.look(space)
-    assert not space.refuses
+    assert not space.rejects_writes
     disk.free -= 1
     disk.look(space)
-    assert space.refuses
+    assert space.rejects_writes
 
 
 def test_who_writes_waits_while_the_node_tidies_up() -> None:
@@ -134,16 +136,16 @@ def test_who_writes_waits_while_the_node_tidies_up() -> None:
     space = disk.space()
     disk.free, disk.untidied = 25 * MIB, 7 * MIB
     disk.look(space)
-    assert (space.is_behind, space.refuses) == (True, False)
-    space.hold_back([DELETE], 60)
-    writer = gevent.spawn(space.hold_back, [DELETE, PUT], 60)
+    assert (space.needs_cleanup, space.rejects_writes) == (True, False)
+    space.wait_for_cleanup([DELETE], 60)
+    writer = gevent.spawn(space.wait_for_cleanup, [DELETE, PUT], 60)
     gevent.idle()
     assert not writer.ready()
     disk.free = 32 * MIB
     disk.look(space)
     with gevent.Timeout(10):
         writer.get()
-    assert (space.is_behind, space.refuses) == (False, False)
+    assert (space.needs_cleanup, space.rejects_writes) == (False, False)
     assert not disk.events.after(0)
 
 
@@ -154,11 +156,11 @@ def test_a_disk_that_tidying_up_does_not_help_is_full() -> None:
     disk.free, disk.untidied = 25 * MIB, 7 * MIB
     disk.look(space)
     with pytest.raises(DiskFull):
-        space.hold_back([PUT], 0.001)
-    disk.now += TIDYING_SECONDS
+        space.wait_for_cleanup([PUT], 0.001)
+    disk.now += CLEANUP_TIMEOUT_SECONDS
     disk.look(space)
-    assert (space.is_behind, space.is_full) == (False, True)
-    space.hold_back([PUT], 60)  # whoever still waits is told by ``check``
+    assert (space.needs_cleanup, space.is_full) == (False, True)
+    space.wait_for_cleanup([PUT], 60)  # whoever still waits is told by ``check``
     for free, untidied in ((25 * MIB, 7 * MIB - 1), (24 * MIB - 1, 50 * MIB)):
         disk = Disk()
         space = disk.space()
@@ -175,9 +177,15 @@ def test_deletions_go_through_as_long_as_there_is_real_room() -> None:
     for free in (16 * MIB, 16 * MIB - 1, 17 * MIB, 18 * MIB, 0):
         disk.free = free
         disk.look(space)
-        seen.append(space.room)
-        assert (space.refusal(DELETE) is None) == space.takes_deletions
-    assert seen == [Room.LITTLE, Room.VOTES, Room.VOTES, Room.LITTLE, Room.VOTES]
+        seen.append(space.level)
+        assert (space.rejection_for(DELETE) is None) == space.accepts_deletions
+    assert seen == [
+        FreeSpace.LOW,
+        FreeSpace.VOTES_ONLY,
+        FreeSpace.VOTES_ONLY,
+        FreeSpace.LOW,
+        FreeSpace.VOTES_ONLY,
+    ]
     said = [event.message.partition(":")[0] for event in disk.events.after(0)]
     nothing = "next to nothing is left on the disk"
     assert said == ["the disk is full", nothing, "the disk is full", nothing]
@@ -232,11 +240,11 @@ def test_the_hub_does_not_wait_for_the_ballast() -> None:
     disk.ballast_left = 0
     space = disk.space()
     for _ in range(3):
-        space.look()
+        space.poll()
     assert not disk.ballast_left
-    assert space._holding is not None
+    assert space._refill_greenlet is not None
     with gevent.Timeout(10):
-        space._holding.get()
+        space._refill_greenlet.get()
     assert disk.holds == 1
     assert disk.ballast_left == disk.ballast_bytes
 
@@ -250,7 +258,7 @@ def test_a_ballast_that_is_not_to_be_had_is_tried_for_again_after_a_pause() -> N
     for _ in range(5):
         disk.look(space)
     assert disk.holds == 1
-    disk.now += HOLD_PAUSE_SECONDS
+    disk.now += BALLAST_RETRY_SECONDS
     disk.look(space)
     assert disk.holds == 2
 
@@ -261,10 +269,10 @@ def test_over_quota_deletions_go_through_and_writes_do_not() -> None:
     space = disk.space(10 * MIB)
     disk.used = 10 * MIB
     disk.look(space)
-    refusal = space.refusal(PUT)
+    refusal = space.rejection_for(PUT)
     assert isinstance(refusal, QuotaExceeded)
     assert (refusal.status, refusal.code, refusal.retryable) == (507, "quota_exceeded", False)
-    assert space.refusal(DELETE) is None
+    assert space.rejection_for(DELETE) is None
     assert "delete something" in str(refusal)
 
 
@@ -274,7 +282,7 @@ def test_a_quota_of_zero_is_none() -> None:
     space = disk.space()
     disk.used = 1 << 50
     disk.look(space)
-    assert not space.refuses
+    assert not space.rejects_writes
 
 
 def test_just_below_the_quota_it_stays_imposed() -> None:

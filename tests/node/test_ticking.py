@@ -39,7 +39,7 @@ def test_a_tick_is_acted_on_at_once(*, more: bool) -> None:
         _wake=SimpleNamespace(set=note("wake")),
         catch_up_with_time=note("time"),
         vitals=SimpleNamespace(timer_fired=note("lag")),
-        _distance=SimpleNamespace(was_late=lambda _seconds: None),
+        _distance=SimpleNamespace(record_timer_lag=lambda _seconds: None),
     )
     Node._tick(cast("Node", node))
     assert done == ["lag", "time", "work", *(["wake"] if more else [])]

@@ -5,14 +5,14 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, cast
 
-from anchor.node.diskspace.compactor import FORGOTTEN_BYTES, PAUSE_SECONDS, Tidying
-from anchor.node.snapshots.snapshots import REST_SECONDS_MAX
+from anchor.node.diskspace.compactor import HISTORY_THRESHOLD_BYTES, PAUSE_SECONDS, StateCompactor
+from anchor.node.snapshots.snapshots import MAX_REST_SECONDS
 from anchor.storage.rocks import ORDINARY
 
 if TYPE_CHECKING:
     from anchor.fsm import StateMachine
-    from anchor.node.diskspace.monitor import Space
-    from anchor.node.snapshots.snapshots import Snapshots
+    from anchor.node.diskspace.monitor import DiskSpaceMonitor
+    from anchor.node.snapshots.snapshots import SnapshotManager
     from anchor.storage import DataDirectory
 
 
@@ -40,13 +40,13 @@ class Disk:
         )
         snapshots = SimpleNamespace(alone=lambda call: call(), reopen_state=self.reopen)
         machine = SimpleNamespace(
-            write_out=lambda: self.log.append("writes out"),
+            flush=lambda: self.log.append("writes out"),
             forgotten=lambda: (self.forgotten_bytes, (b"h", b"h5")),
         )
-        self.tidying = Tidying(
+        self.tidying = StateCompactor(
             cast("DataDirectory", self.directory),
-            cast("Space", self.space),
-            cast("Snapshots", snapshots),
+            cast("DiskSpaceMonitor", self.space),
+            cast("SnapshotManager", snapshots),
             cast("StateMachine", machine),
             lambda: self.now,
         )
@@ -74,7 +74,7 @@ def test_it_is_due_when_something_was_applied_and_not_all_the_time() -> None:
     """Half of the time at most, for somebody waits for room; but after hours not only in hours."""
     disk = Disk()
     assert disk.tidying.is_due(5)
-    disk.tidying.tidy(5)
+    disk.tidying.free_space(5)
     # The last deletions may be all there will ever be: they have to be in the state by then.
     assert disk.log == ["writes out", "compacts", "compacts"]
     assert not disk.tidying.is_due(6)
@@ -89,9 +89,9 @@ def test_without_room_for_more_it_goes_on_once_there_is() -> None:
     """A compaction that ran out of room would end the node, and be due again after its start."""
     disk = Disk()
     disk.slices_with_room = 1
-    disk.tidying.tidy(5)
+    disk.tidying.free_space(5)
     assert disk.log.count("compacts") == 1
-    disk.now += REST_SECONDS_MAX
+    disk.now += MAX_REST_SECONDS
     assert not disk.tidying.is_due(5)
     disk.slices_with_room = 9
     assert disk.tidying.is_due(5)
@@ -102,7 +102,7 @@ def test_without_room_for_a_slice_all_is_compacted_once_next_to_nothing_is_left(
     disk = Disk()
     disk.slices_with_room, disk.spare_bytes = 0, 50
     assert disk.tidying.is_due(5)
-    disk.tidying.tidy(5)
+    disk.tidying.free_space(5)
     assert disk.log == ["writes out", "looks"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(5)
@@ -110,7 +110,7 @@ def test_without_room_for_a_slice_all_is_compacted_once_next_to_nothing_is_left(
     assert disk.tidying.is_due(5)
     disk.spare_bytes, disk.left_bytes = 50, 10
     assert disk.tidying.is_due(6)
-    disk.tidying.tidy(6)
+    disk.tidying.free_space(6)
     assert disk.log == ["writes out", "looks"] * 2 + ["compacts"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(6)
@@ -120,13 +120,13 @@ def test_a_state_in_which_a_compaction_has_run_out_of_room_is_opened_anew() -> N
     """RocksDB makes no other until then. It would run out of room again while more is left."""
     disk = Disk()
     disk.has_given_up, disk.spare_bytes = True, 50
-    disk.tidying.tidy(5)
+    disk.tidying.free_space(5)
     assert disk.log == ["writes out", "compacts", "compacts", "looks"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(5)
     disk.left_bytes = 10
     assert disk.tidying.is_due(6)
-    disk.tidying.tidy(6)
+    disk.tidying.free_space(6)
     assert disk.log[-3:] == ["looks", "reopens", "compacts"]
     disk.now += PAUSE_SECONDS
     assert not disk.tidying.is_due(6)
@@ -137,19 +137,19 @@ def test_a_state_that_is_replaced_meanwhile_is_left_alone() -> None:
     disk = Disk()
     another = SimpleNamespace(has_given_up=lambda: False)
     disk.directory.state.flush = lambda: setattr(disk.directory, "state", another)
-    disk.tidying.tidy(5)
+    disk.tidying.free_space(5)
     assert disk.log == ["writes out"]
 
 
 def test_the_space_of_the_past_is_given_back_now_and_then() -> None:
     """Also where nobody writes any more, or values are all that is refused."""
     disk = Disk()
-    assert not disk.tidying.is_past_due()
-    disk.forgotten_bytes += FORGOTTEN_BYTES
-    assert not disk.tidying.is_past_due()
+    assert not disk.tidying.is_history_due()
+    disk.forgotten_bytes += HISTORY_THRESHOLD_BYTES
+    assert not disk.tidying.is_history_due()
     disk.now += PAUSE_SECONDS
-    assert disk.tidying.is_past_due()
-    disk.tidying.tidy_past()
+    assert disk.tidying.is_history_due()
+    disk.tidying.compact_history_range()
     assert disk.log == ["writes out", "compacts"]
     disk.now += PAUSE_SECONDS
-    assert not disk.tidying.is_past_due()
+    assert not disk.tidying.is_history_due()

@@ -9,7 +9,7 @@ import weakref
 import gevent
 import pytest
 
-from anchor.node.sync import Alarm, Signal, Waiter, hurry_if_alone
+from anchor.node.sync import Signal, Timer, Waiter, hurry_if_alone
 from anchor.replica.errors import NoLeader, Stopping
 from anchor.system import direct_switch
 
@@ -47,7 +47,7 @@ def test_a_signal_wakes_once_for_many_sets() -> None:
 def test_an_alarm_rings_once_and_not_before_its_time() -> None:
     """The first time, and whenever it is set again."""
     rings: list[float] = []
-    alarm = Alarm(0.005, lambda: rings.append(time.monotonic()))
+    alarm = Timer(0.005, lambda: rings.append(time.monotonic()))
     for count in range(1, 4):
         began = time.monotonic()
         alarm.set()

@@ -7,13 +7,13 @@ from functools import partial
 
 import pytest
 
-from anchor.fsm import StateMachine, Write, forgetful_suffix
-from anchor.node.watch.fan_out import Scope, Watches
+from anchor.fsm import StateMachine, Write, no_history_suffix
+from anchor.node.watch.fan_out import WatchHub, WatchScope
 from anchor.replica.errors import Compacted, Stopping
 from tests.fsm.entries import entry_of
 from tests.fsm.stores import DictStore
 
-ALL = Scope(b"k", is_prefix=True)
+ALL = WatchScope(b"k", is_prefix=True)
 
 
 def test_who_is_a_little_behind_goes_on_though_no_past_is_kept() -> None:
@@ -22,38 +22,38 @@ def test_who_is_a_little_behind_goes_on_though_no_past_is_kept() -> None:
     machine = StateMachine(store)
     for index in range(1, 5):
         entry = entry_of(index, Write(b"a", b"%d" % index), has_revisions=True)
-        machine.apply([replace(entry, payload=entry.payload + forgetful_suffix())])
+        machine.apply([replace(entry, payload=entry.payload + no_history_suffix())])
     assert machine.compacted == machine.revision == 5
-    changes, revision = Watches(machine).changes_after(3, ALL)
+    changes, revision = WatchHub(machine).changes_after(3, ALL)
     assert [change[0] for change in changes] == [4, 5]
     assert revision == 5
-    restarted = Watches(StateMachine(store))
+    restarted = WatchHub(StateMachine(store))
     with pytest.raises(Compacted) as caught:
         restarted.changes_after(3, ALL)
-    assert caught.value.more == {"oldest_revision": 5}
+    assert caught.value.details == {"oldest_revision": 5}
 
 
 def test_who_waits_for_a_revision_is_called_once_it_is_there() -> None:
     """Who cares no more is not called, however many have hung up; nor is anybody kept in mind."""
     machine = StateMachine(DictStore())
-    watches, called = Watches(machine), list[int]()
+    watches, called = WatchHub(machine), list[int]()
     waiting = [partial(called.append, number) for number in range(9)]
     for number, call in enumerate(waiting):
         watches.call_at(2 + number % 2, call)
     for call in waiting[3:]:
-        watches.forget(call)
+        watches.cancel_call(call)
     watches.call_at(3, waiting[3])  # comes back
-    assert watches.is_any_here
+    assert watches.has_subscribers
     for index in range(1, 4):
         machine.apply([entry_of(index, Write(b"a", b"v"), has_revisions=True)])
-        watches.tell()
+        watches.dispatch()
         assert called == [[0, 2], [0, 2, 1, 3], [0, 2, 1, 3]][index - 1]
-    assert not watches.is_any_here
+    assert not watches.has_subscribers
 
 
 def test_who_waits_for_a_revision_is_called_when_the_node_ends_it() -> None:
     """To find out, and to go on elsewhere."""
-    watches, called = Watches(StateMachine(DictStore())), list[int]()
+    watches, called = WatchHub(StateMachine(DictStore())), list[int]()
     watches.call_at(100, partial(called.append, 1))
-    watches.end(Stopping("the node stops"))
+    watches.cancel_all(Stopping("the node stops"))
     assert called == [1]

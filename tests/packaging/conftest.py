@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.packaging.smoke import SmokeError, logs, try_cluster
+from tests.packaging.smoke import SmokeError, check_cluster, logs
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -42,11 +42,11 @@ def copy_checkout(destination: Path) -> None:
     shutil.copytree(ROOT, destination, ignore=unwanted)
 
 
-def serve(*program: str | Path, directory: Path, inside: Path | None = None) -> None:
+def serve(*program: str | Path, directory: Path, cwd: Path | None = None) -> None:
     """Start a three-node cluster with ``program``, write through one node and read through all."""
     with ExitStack() as cleanup:
         try:
-            try_cluster([*map(str, program)], directory, cleanup, ("only",), inside)
+            check_cluster([*map(str, program)], directory, cleanup, ("only",), cwd)
         except SmokeError as error:
             error.add_note(logs(directory))
             raise
@@ -55,8 +55,8 @@ def serve(*program: str | Path, directory: Path, inside: Path | None = None) -> 
 @pytest.fixture(scope="session")
 def pyz(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """The file named by ``$PYZ_UNDER_TEST``, or one built once for all workers of this run."""
-    if given := os.environ.get("PYZ_UNDER_TEST"):
-        yield Path(given)
+    if path := os.environ.get("PYZ_UNDER_TEST"):
+        yield Path(path)
         return
     shared = tmp_path_factory.getbasetemp()
     if "PYTEST_XDIST_WORKER" in os.environ:

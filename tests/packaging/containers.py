@@ -24,21 +24,21 @@ if TYPE_CHECKING:
 OFFLINE = ("unshare", "--net", "sh", "-c", 'ip link set lo up; exec "$@"', "sh")
 
 
-class Started:
+class RunningContainer:
     """A running container, removed when the context exits.
 
     It shares this process's network, unless the command ``prefix`` creates another one.
     """
 
     def __init__(
-        self, image: Image, *before: str, environment: Mapping[str, str] | None = None
+        self, image: Image, *prefix: str, environment: Mapping[str, str] | None = None
     ) -> None:
         self._image = image
         self._directory = tempfile.TemporaryDirectory(prefix="anchor-container-")
-        self._process = self._start(Path(self._directory.name), before, environment or {})
+        self._process = self._start(Path(self._directory.name), prefix, environment or {})
 
     def _start(
-        self, directory: Path, before: tuple[str, ...], environment: Mapping[str, str]
+        self, directory: Path, prefix: tuple[str, ...], environment: Mapping[str, str]
     ) -> subprocess.Popen[bytes]:
         image = self._image
         volume, scratch, hosts = (directory / name for name in ("volume", "scratch", "hosts"))
@@ -46,7 +46,7 @@ class Started:
         os.chown(volume, image.user, image.user)
         scratch.mkdir()
         hosts.write_text("127.0.0.1 localhost\n")
-        described = container.Container(
+        specification = container.Container(
             network="/proc/self/ns/net",
             root=str(image.root),
             scratch=str(scratch),
@@ -63,8 +63,8 @@ class Started:
             environment={**image.environment, **environment},
         )
         file = directory / "container.json"
-        file.write_text(json.dumps(described._asdict()))
-        return subprocess.Popen([*before, sys.executable, str(container.__file__), str(file)])
+        file.write_text(json.dumps(specification._asdict()))
+        return subprocess.Popen([*prefix, sys.executable, str(container.__file__), str(file)])
 
     def __enter__(self) -> Self:
         return self
@@ -78,12 +78,12 @@ class Started:
         """Return the host PID of the container's PID 1, waiting until it exists."""
         return eventually("the container has started", lambda: children_of(self._process.pid))[0]
 
-    def enter(self, *command: str) -> subprocess.CompletedProcess[str]:
+    def execute(self, *command: str) -> subprocess.CompletedProcess[str]:
         """Run a command in the container."""
-        spaces = [shutil.which("nsenter") or "nsenter", f"--target={self._first_process()}"]
-        spaces += ["--all", f"--setuid={self._image.user}", f"--setgid={self._image.user}"]
+        nsenter = [shutil.which("nsenter") or "nsenter", f"--target={self._first_process()}"]
+        nsenter += ["--all", f"--setuid={self._image.user}", f"--setgid={self._image.user}"]
         return subprocess.run(
-            [*spaces, *command],
+            [*nsenter, *command],
             env=self._image.environment,
             capture_output=True,
             text=True,

@@ -29,18 +29,18 @@ class Image:
     health: Sequence[str] = ()  # the HEALTHCHECK command
 
 
-def follow(
-    context: Path, bases: Mapping[str, Path], arguments: Mapping[str, str], room: Path
+def build_image(
+    context: Path, bases: Mapping[str, Path], arguments: Mapping[str, str], work_directory: Path
 ) -> Image:
     """Execute the Dockerfile in ``context`` and return the last stage.
 
     ``bases`` maps base image names to their roots. ``work_directory`` must be empty.
     """
-    seen = room / "context"
-    copy_seen(context, context / "Dockerfile.dockerignore", seen)
+    visible_context = work_directory / "context"
+    copy_context(context, context / "Dockerfile.dockerignore", visible_context)
     arguments = dict(arguments)
     stages: dict[str, Image] = {}
-    image = Image(room)
+    image = Image(work_directory)
     for instruction, rest in steps(context / "Dockerfile"):
         if instruction == "ARG":
             name, _, default = rest.partition("=")
@@ -48,7 +48,7 @@ def follow(
         elif instruction == "FROM":
             base, _, name = rest.partition(" AS ")
             base = re.sub(r"\$\{(\w+)\}", lambda found: arguments[found[1]], base)
-            image = Image(room / f"stage{len(stages)}")
+            image = Image(work_directory / f"stage{len(stages)}")
             if base == "scratch":
                 image.root.mkdir()
             else:
@@ -57,16 +57,16 @@ def follow(
         elif instruction == "COPY":
             stage = re.match(r"--from=(\w+) ", rest)
             source, target = rest.split()[-2:]
-            origin = stages[stage[1]].root if stage else seen
+            origin = stages[stage[1]].root if stage else visible_context
             directory = image.root / image.directory.strip("/") / target.strip("/")
             directory.mkdir(parents=True, exist_ok=True)
             run("cp", "--archive", f"{origin / source.strip('/')}/.", directory)
         elif instruction == "RUN":
             processes = image.root / "proc"
             processes.mkdir(exist_ok=True)
-            spaces = ("unshare", "--net", "--pid", "--fork", f"--mount-proc={processes}")
+            unshare = ("unshare", "--net", "--pid", "--fork", f"--mount-proc={processes}")
             inside = f"cd {image.directory} && {rest}"
-            run(*spaces, "chroot", image.root, "/bin/sh", "-c", inside)
+            run(*unshare, "chroot", image.root, "/bin/sh", "-c", inside)
         else:
             image = configured(image, instruction, rest)
     return image
@@ -81,7 +81,7 @@ def steps(dockerfile: Path) -> Iterator[tuple[str, str]]:
         yield instruction, rest.strip()
 
 
-def copy_seen(context: Path, ignored: Path, target: Path) -> None:
+def copy_context(context: Path, ignored: Path, target: Path) -> None:
     """Copy the part of a build context that an allow-list ``.dockerignore`` includes."""
     everything, *patterns = [
         line for line in ignored.read_text().splitlines() if not line.startswith("#")

@@ -24,14 +24,14 @@ from urllib.request import urlopen
 from tests import debian
 from tests.cluster.processes import eventually
 from tests.packaging import dockerfile
-from tests.packaging.containers import Started
+from tests.packaging.containers import RunningContainer
 from tests.packaging.dockerfile import Image, run
 from tests.ports import free_ports
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 CONTEXT = ROOT / "examples/docker"
 CACHE = ROOT / ".cache/images"
-KEPT_SECONDS = 24 * 3600
+CACHE_SECONDS = 24 * 3600
 STARTS = 5
 
 PYTHON = f"3.{sys.version_info.minor}"
@@ -47,11 +47,11 @@ def image_of(file: Path) -> Image:
     Raises :exc:`tests.debian.NotFoundError` if it cannot be built on this machine.
     """
     sources = [path for path in CONTEXT.iterdir() if path.suffix != ".pyz"]
-    made_of = [file, *sorted(sources), Path(__file__), Path(dockerfile.__file__)]
-    digests = [hashlib.sha256(path.read_bytes()).digest() for path in made_of]
+    inputs = [file, *sorted(sources), Path(__file__), Path(dockerfile.__file__)]
+    digests = [hashlib.sha256(path.read_bytes()).digest() for path in inputs]
     directory = CACHE / hashlib.sha256(b"".join(digests)).hexdigest()[:12]
-    with debian.alone(CACHE):
-        drop_old_ones()
+    with debian.locked(CACHE):
+        evict_old_images()
         if not (directory / "image.json").exists():
             shutil.rmtree(directory, ignore_errors=True)
             directory.mkdir()
@@ -69,15 +69,15 @@ def make(context: Path, root: Path) -> Image:
     """Build a context like ``docker build``, for the running Python version."""
     bases = {f"python:{PYTHON}-slim": python_slim()}
     CACHE.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory(dir=CACHE) as room:
-        image = dockerfile.follow(context, bases, {"PYTHON": PYTHON}, Path(room))
+    with tempfile.TemporaryDirectory(dir=CACHE) as work_directory:
+        image = dockerfile.build_image(context, bases, {"PYTHON": PYTHON}, Path(work_directory))
         return replace(image, root=image.root.rename(root))
 
 
-def drop_old_ones() -> None:
+def evict_old_images() -> None:
     """Delete cached images that were unused for a day. Each takes 100 MB."""
     for image in CACHE.glob("*/image.json"):
-        if time.time() - image.parent.stat().st_mtime > KEPT_SECONDS:
+        if time.time() - image.parent.stat().st_mtime > CACHE_SECONDS:
             shutil.rmtree(image.parent)
 
 
@@ -88,26 +88,26 @@ def python_slim() -> Path:
     if os.geteuid() != 0:
         raise debian.NotFoundError("only root can make the root of an image")
     suite = SUITES[PYTHON]
-    tool = debian.unpacked("bookworm", "mmdebstrap") / "usr"
+    tool = debian.unpack_packages("bookworm", "mmdebstrap") / "usr"
     root = debian.CACHE / suite / "python-slim"
-    with debian.alone(debian.CACHE / suite):
+    with debian.locked(debian.CACHE / suite):
         if not root.exists():
-            half = root.with_suffix(".half")
-            shutil.rmtree(half, ignore_errors=True)
+            partial_root = root.with_suffix(".half")
+            shutil.rmtree(partial_root, ignore_errors=True)
             make: list[str | Path] = ["perl", tool / "bin/mmdebstrap", "--mode=root"]
             make += ["--variant=extract", f"--include=python{PYTHON},{','.join(PACKAGES)}"]
             make += [f"--hook-dir={tool}/share/mmdebstrap/hooks/merged-usr"]
-            run(*make, suite, half, f"deb {debian.archive()} {suite} main")
-            as_built_from_source(half)
-            half.rename(root)
+            run(*make, suite, partial_root, f"deb {debian.mirror_url()} {suite} main")
+            move_python_to_usr_local(partial_root)
+            partial_root.rename(root)
     return root
 
 
-def as_built_from_source(root: Path) -> None:
+def move_python_to_usr_local(root: Path) -> None:
     """Move Python below /usr/local and delete its bytecode, as in the official images."""
-    for place in (f"bin/python{PYTHON}", f"lib/python{PYTHON}"):
-        (root / "usr/local" / place).parent.mkdir(parents=True)
-        (root / "usr" / place).rename(root / "usr/local" / place)
+    for path in (f"bin/python{PYTHON}", f"lib/python{PYTHON}"):
+        (root / "usr/local" / path).parent.mkdir(parents=True)
+        (root / "usr" / path).rename(root / "usr/local" / path)
     for name in ("python3", "python"):
         (root / "usr/local/bin" / name).symlink_to(f"python{PYTHON}")
     for compiled in (root / "usr/local").rglob("__pycache__"):
@@ -122,7 +122,7 @@ def size_bytes(image: Image) -> int:
     return sum(path.lstat().st_size for path in image.root.rglob("*") if path.is_file())
 
 
-def seconds_until_it_answers(image: Image) -> float:
+def startup_seconds(image: Image) -> float:
     """Start a container on loopback and return the time until its first response."""
     port, http_port = free_ports(2)
     environment = {
@@ -132,16 +132,16 @@ def seconds_until_it_answers(image: Image) -> float:
         "ANCHOR_LOG_LEVEL": "error",
     }
     started = time.monotonic()
-    with Started(image, environment=environment):
-        eventually("the node responds", lambda: answers(http_port), poll_seconds=0.002)
+    with RunningContainer(image, environment=environment):
+        eventually("the node responds", lambda: responds(http_port), poll_seconds=0.002)
         return time.monotonic() - started
 
 
-def answers(port: int) -> bool:
+def responds(port: int) -> bool:
     """Return whether a node responds on this port."""
     try:
-        with urlopen(f"http://127.0.0.1:{port}/livez", timeout=60) as answer:
-            return bool(answer.status == 200)
+        with urlopen(f"http://127.0.0.1:{port}/livez", timeout=60) as response:
+            return bool(response.status == 200)
     except OSError:
         return False
 
@@ -155,8 +155,8 @@ def main(arguments: list[str]) -> None:
         check=True,
     ).stdout
     print(f"size: {size_bytes(image) / 1e6:.0f} MB, compressed {len(packed) / 1e6:.0f} MB")
-    answered = sorted(seconds_until_it_answers(image) for _ in range(STARTS))
-    print(f"first response: {answered[STARTS // 2]:.2f} s after the start (median of {STARTS})")
+    durations = sorted(startup_seconds(image) for _ in range(STARTS))
+    print(f"first response: {durations[STARTS // 2]:.2f} s after the start (median of {STARTS})")
 
 
 if __name__ == "__main__":

@@ -63,7 +63,7 @@ exec chroot . sh -c 'umount -l /old && exec env -i container=test PATH=/usr/sbin
 """
 
 
-def obstacle() -> str | None:
+def why_unavailable() -> str | None:
     """Return why systemd cannot be booted here, or None if it can."""
     if os.geteuid() != 0:
         return "needs root, for namespaces and mounts"

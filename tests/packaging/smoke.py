@@ -22,7 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from tests.ports import HTTP_ABOVE, ports_in_a_row
+from tests.ports import HTTP_PORT_OFFSET, consecutive_ports
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -44,7 +44,7 @@ class Program:
 
     command: list[str]
     log: Path
-    inside: Path | None = None  # working directory; None for the current one
+    cwd: Path | None = None  # working directory; None for the current one
     process: subprocess.Popen[bytes] = field(init=False)
 
     def start(self) -> None:
@@ -52,7 +52,7 @@ class Program:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 self.command,
-                cwd=self.inside,
+                cwd=self.cwd,
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
@@ -69,7 +69,7 @@ class Program:
             raise SmokeError(f"{self.command[1:]} did not stop on {signal_number}") from error
         if status != 0:
             raise SmokeError(f"{self.command[1:]} stopped with exit status {status}")
-        say(f"stopped in {time.monotonic() - started:.1f} s")
+        log_progress(f"stopped in {time.monotonic() - started:.1f} s")
 
     def kill(self) -> None:
         """Kill the program and its children."""
@@ -87,14 +87,14 @@ def main(arguments: list[str]) -> int:
     with tempfile.TemporaryDirectory(prefix="anchor-smoke-") as directory, ExitStack() as cleanup:
         try:
             use_bare_interpreter(Path(directory, "bare"))
-            try_version(pyz)
-            try_three_nodes(pyz, Path(directory, "nodes"), cleanup)
-            try_cluster([str(pyz)], Path(directory, "cluster"), cleanup)
+            check_version(pyz)
+            check_three_nodes(pyz, Path(directory, "nodes"), cleanup)
+            check_cluster([str(pyz)], Path(directory, "cluster"), cleanup)
         except (SmokeError, OSError) as error:
             print(logs(Path(directory)), file=sys.stderr)
             print(f"smoke: FAILED: {error}", file=sys.stderr)
             return 1
-    say("passed")
+    log_progress("passed")
     return 0
 
 
@@ -104,7 +104,7 @@ def logs(directory: Path) -> str:
     return "\n".join(f"--- {log.name}\n{log.read_text(errors='replace')}" for log in found)
 
 
-def say(what: str) -> None:
+def log_progress(what: str) -> None:
     """Print a progress message."""
     print(f"smoke: {what}", flush=True)
 
@@ -115,57 +115,61 @@ def use_bare_interpreter(directory: Path) -> None:
     os.environ["PATH"] = f"{directory / 'bin'}{os.pathsep}{os.environ['PATH']}"
 
 
-def try_version(pyz: Path) -> None:
+def check_version(pyz: Path) -> None:
     """Run ``--version`` twice. The first run also unpacks the file."""
     for which in ("first", "warm"):
         started = time.monotonic()
         result = subprocess.run([pyz, "--version"], capture_output=True, text=True, check=False)
         if result.returncode != 0 or not result.stdout.startswith("anchor "):
             raise SmokeError(f"--version: {result}")
-        say(f"{result.stdout.strip()}, {which} start in {time.monotonic() - started:.2f} s")
+        log_progress(
+            f"{result.stdout.strip()}, {which} start in {time.monotonic() - started:.2f} s"
+        )
 
 
-def try_three_nodes(pyz: Path, directory: Path, cleanup: ExitStack) -> None:
+def check_three_nodes(pyz: Path, directory: Path, cleanup: ExitStack) -> None:
     """Start three nodes one by one, write, read, kill the leader, write, stop."""
-    base = ports_in_a_row(3)
+    base = consecutive_ports(3)
     names = ["node1", "node2", "node3"]
-    http_ports = {name: base + HTTP_ABOVE + number for number, name in enumerate(names)}
+    http_ports = {name: base + HTTP_PORT_OFFSET + number for number, name in enumerate(names)}
     nodes: dict[str, Program] = {}
     for number, name in enumerate(names):
         peers = ",".join(f"localhost:{base + earlier}" for earlier in range(number))
         ports = ["--port", str(base + number), "--http-port", str(http_ports[name])]
-        where = ["--dir", str(directory / name), *(["--peers", peers] if peers else [])]
-        nodes[name] = start([str(pyz), "--id", name, *ports, *where], directory, name, cleanup)
+        flags = ["--dir", str(directory / name), *(["--peers", peers] if peers else [])]
+        nodes[name] = start([str(pyz), "--id", name, *ports, *flags], directory, name, cleanup)
         wait_for(f"{name} to be a voter", partial(is_voter, http_ports[name]))
     for name, port in http_ports.items():
         put(port, f"from-{name}", name.encode())
     expect_everywhere({f"from-{name}": name.encode() for name in names}, list(http_ports.values()))
-    say("wrote through each node, read all through each")
+    log_progress("wrote through each node, read all through each")
 
     leader = wait_for("a leader", lambda: leader_id(http_ports.values()))
     nodes[leader].kill()
     started = time.monotonic()
     others = [port for name, port in http_ports.items() if name != leader]
     wait_for("a write after the leader's death", lambda: try_put(others[0], "after", b"kill"))
-    say(f"killed the leader, wrote through another after {time.monotonic() - started:.1f} s")
+    log_progress(
+        f"killed the leader, wrote through another after {time.monotonic() - started:.1f} s"
+    )
     nodes[leader].start()
     wait_for(f"{leader} to be back", lambda: get(http_ports[leader], "after") == b"kill")
     expect_everywhere({"from-node1": b"node1", "after": b"kill"}, list(http_ports.values()))
-    say("the killed node is back and has everything")
+    log_progress("the killed node is back and has everything")
 
-    status, metrics = ask(http_ports["node2"], "GET", "/metrics")
+    status, metrics = request(http_ports["node2"], "GET", "/metrics")
     if status != 200 or b"\nanchor_server_has_leader 1.0\n" not in metrics:
         raise SmokeError(f"GET /metrics: {status} {metrics[:500]!r}")
-    try_verbs(pyz, http_ports["node2"])
+    check_subcommands(pyz, http_ports["node2"])
     for node in nodes.values():
         node.stop(signal.SIGTERM)
 
 
-def try_verbs(pyz: Path, port: int) -> None:
+def check_subcommands(pyz: Path, port: int) -> None:
     """Run some subcommands against one node."""
     endpoint = ["--endpoints", f"localhost:{port}"]
 
-    def verb(*words: str) -> subprocess.CompletedProcess[str]:
+    def subcommand(*words: str) -> subprocess.CompletedProcess[str]:
         command = [str(pyz), *words, *endpoint]
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
@@ -177,39 +181,39 @@ def try_verbs(pyz: Path, port: int) -> None:
         (("status",), 0),
         (("members",), 0),
     ]:
-        result = verb(*words)
+        result = subcommand(*words)
         if result.returncode != status:
             raise SmokeError(f"{words}: exit status {status} expected, got {result}")
-    say("subcommands work")
+    log_progress("subcommands work")
 
 
-def try_cluster(
+def check_cluster(
     program: list[str],
     directory: Path,
     cleanup: ExitStack,
-    turns: tuple[str, ...] = ("first", "second"),
-    inside: Path | None = None,
+    runs: tuple[str, ...] = ("first", "second"),
+    cwd: Path | None = None,
 ) -> None:
     """Run ``--cluster 3`` once per name in ``runs``, and check that the data persists."""
-    base = ports_in_a_row(3)
-    ports = [base + HTTP_ABOVE + number for number in range(3)]
-    where = ["--cluster", "3", "--port", str(base), "--dir", str(directory / "data")]
-    for turn in turns:
+    base = consecutive_ports(3)
+    ports = [base + HTTP_PORT_OFFSET + number for number in range(3)]
+    flags = ["--cluster", "3", "--port", str(base), "--dir", str(directory / "data")]
+    for run in runs:
         started = time.monotonic()
-        cluster = start([*program, *where], directory, f"cluster-{turn}", cleanup, inside)
+        cluster = start([*program, *flags], directory, f"cluster-{run}", cleanup, cwd)
         wait_for("three voters", lambda: all(is_voter(port) for port in ports))
-        wait_for("a write", partial(try_put, ports[2], f"{turn}-turn", b"kept"))
-        say(f"--cluster 3 ready in {time.monotonic() - started:.1f} s ({turn} time)")
-        expect_everywhere({f"{turns[0]}-turn": b"kept", f"{turn}-turn": b"kept"}, ports)
+        wait_for("a write", partial(try_put, ports[2], f"{run}-turn", b"kept"))
+        log_progress(f"--cluster 3 ready in {time.monotonic() - started:.1f} s ({run} time)")
+        expect_everywhere({f"{runs[0]}-turn": b"kept", f"{run}-turn": b"kept"}, ports)
         cluster.stop(signal.SIGINT)
 
 
 def start(
-    command: list[str], directory: Path, name: str, cleanup: ExitStack, inside: Path | None = None
+    command: list[str], directory: Path, name: str, cleanup: ExitStack, cwd: Path | None = None
 ) -> Program:
     """Start a program with a log file, and register it to be killed on cleanup."""
     directory.mkdir(parents=True, exist_ok=True)
-    program = Program(command, directory / f"{name}.log", inside)
+    program = Program(command, directory / f"{name}.log", cwd)
     program.start()
     cleanup.callback(program.kill)
     return program
@@ -218,7 +222,7 @@ def start(
 # HTTP helpers that use only the standard library.
 
 
-def ask(port: int, method: str, path: str, body: bytes | None = None) -> tuple[int, bytes]:
+def request(port: int, method: str, path: str, body: bytes | None = None) -> tuple[int, bytes]:
     """Send one request on a new connection."""
     connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
     try:
@@ -231,19 +235,19 @@ def ask(port: int, method: str, path: str, body: bytes | None = None) -> tuple[i
 
 def put(port: int, key: str, value: bytes) -> None:
     """Write a key, or raise SmokeError."""
-    status, body = ask(port, "POST", f"/kv/{key}", value)
+    status, body = request(port, "POST", f"/kv/{key}", value)
     if status != 200:
         raise SmokeError(f"POST /kv/{key} on port {port}: {status} {body!r}")
 
 
 def try_put(port: int, key: str, value: bytes) -> bool:
     """Write a key and return whether that succeeded."""
-    return ask(port, "PUT", f"/kv/{key}", value)[0] == 200
+    return request(port, "PUT", f"/kv/{key}", value)[0] == 200
 
 
 def get(port: int, key: str) -> bytes | None:
     """Return a key's value, or None if the read fails."""
-    status, body = ask(port, "GET", f"/kv/{key}")
+    status, body = request(port, "GET", f"/kv/{key}")
     return body if status == 200 else None
 
 
@@ -258,11 +262,11 @@ def expect_everywhere(values: dict[str, bytes], ports: list[int]) -> None:
 
 def status_of(port: int) -> dict[str, Any]:
     """Return a node's status."""
-    status, body = ask(port, "GET", "/status")
+    status, body = request(port, "GET", "/status")
     if status != 200:
         raise SmokeError(f"/status on port {port}: {status} {body!r}")
-    answer: dict[str, Any] = json.loads(body)
-    return answer
+    result: dict[str, Any] = json.loads(body)
+    return result
 
 
 def is_voter(port: int) -> bool:
@@ -283,8 +287,8 @@ def wait_for(what: str, condition: Callable[[], T | None]) -> T:
     problem: object = "never true"
     while time.monotonic() < deadline:
         try:
-            if answer := condition():
-                return answer
+            if result := condition():
+                return result
         except (OSError, http.client.HTTPException) as error:
             problem = repr(error)
         time.sleep(0.05)

@@ -12,12 +12,12 @@ import pytest
 import build_zipapp
 from anchor.cli import manual
 from tests.packaging.conftest import ROOT, build
-from tests.packaging.dockerfile import copy_seen
+from tests.packaging.dockerfile import copy_context
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-SIZE_BYTES_MAX = 20_000_000
+MAX_SIZE_BYTES = 20_000_000
 
 
 @pytest.fixture(name="names")
@@ -27,34 +27,34 @@ def names_in_file(pyz: Path) -> list[str]:
         return archive.namelist()
 
 
-def test_file_is_small_and_can_be_run(pyz: Path) -> None:
+def test_the_file_is_small_and_executable(pyz: Path) -> None:
     """It is at most 20 MB and runs the PATH's python3 in isolated mode."""
-    assert pyz.stat().st_size <= SIZE_BYTES_MAX
+    assert pyz.stat().st_size <= MAX_SIZE_BYTES
     assert pyz.stat().st_mode & 0o111 == 0o111
     with pyz.open("rb") as file:
         assert file.readline() == b"#!/usr/bin/env -S python3 -I -S\n"
 
 
-def test_a_place_that_cannot_be_written_is_refused_before_anything_is_made(
+def test_an_unwritable_output_is_rejected_before_building(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "file").touch()
     for output in (tmp_path, tmp_path / "file" / "a.pyz", tmp_path / "nowhere" / "a.pyz"):
         assert build_zipapp.main(["--output", str(output)]) == 1
-        said = f"build_zipapp.py: cannot write {output}: give another --output\n"
-        assert capsys.readouterr() == ("", said)
+        message = f"build_zipapp.py: cannot write {output}: give another --output\n"
+        assert capsys.readouterr() == ("", message)
 
 
-def test_a_full_disk_is_told_in_one_line() -> None:
+def test_a_full_disk_is_reported_without_a_traceback() -> None:
     full = "import errno, os; raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))"
     with pytest.raises(build_zipapp.BuildError, match=r"^the disk is full: make room, or .*$"):
         build_zipapp.run([sys.executable, "-c", full])
 
 
-def test_built_twice_from_two_directories_it_is_the_same(pyz: Path, tmp_path: Path) -> None:
+def test_the_build_is_reproducible(pyz: Path, tmp_path: Path) -> None:
     """The second build runs in another directory, on the files that Docker's context has."""
     elsewhere = tmp_path / "a checkout elsewhere"
-    copy_seen(ROOT, ROOT / "examples/docker/Dockerfile.dockerignore", elsewhere)
+    copy_context(ROOT, ROOT / "examples/docker/Dockerfile.dockerignore", elsewhere)
     build(elsewhere, tmp_path / "again.pyz")
     assert differences(pyz, tmp_path / "again.pyz") == []
     assert pyz.read_bytes() == (tmp_path / "again.pyz").read_bytes()
@@ -70,7 +70,7 @@ def differences(one: Path, other: Path) -> list[str]:
     return sorted({name for name, _ in set(contents(one)) ^ set(contents(other))})
 
 
-def test_nothing_but_what_runs_is_inside(names: list[str]) -> None:
+def test_the_file_contains_only_runtime_files(names: list[str]) -> None:
     """It has no tests, C sources, type stubs or installer records."""
     for name in names:
         path = Path(name)
@@ -79,7 +79,7 @@ def test_nothing_but_what_runs_is_inside(names: list[str]) -> None:
         assert not {"tests", "testdata", "PIL", "pyfiglet", "setuptools", "pip"} & set(path.parts)
 
 
-def test_the_manual_is_inside(names: list[str]) -> None:
+def test_the_file_contains_the_manual(names: list[str]) -> None:
     pages = {f"site-packages/anchor/manual/{name}.md" for name in manual.pages()}
     assert pages
     assert pages <= set(names)
@@ -95,7 +95,7 @@ def test_every_module_is_compiled(names: list[str]) -> None:
     assert {Path(name) for name in modules} == sources
 
 
-def test_every_licence_comes_along(names: list[str]) -> None:
+def test_the_file_contains_every_licence(names: list[str]) -> None:
     parts = {Path(name).parts[1] for name in names if ".dist-info/" in name}
     assert len(parts) >= 12
     licensed = {Path(name).parts[1] for name in names if "LICEN" in name or "METADATA" in name}

@@ -15,7 +15,9 @@ from tests.packaging.conftest import PYTHON
 
 
 @needs_namespaces
-def test_it_can_be_stopped_while_it_unpacks(pyz: Path, bare_environment: dict[str, str]) -> None:
+def test_sigterm_stops_the_launcher_while_it_unpacks(
+    pyz: Path, bare_environment: dict[str, str]
+) -> None:
     """Here the launcher is waiting for the lock that another unpacking process would hold."""
     command = [str(PYTHON), str(pyz), "--version"]
     assert subprocess.run(command, env=bare_environment, check=True).returncode == 0

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli import manual
-from anchor.cli.config.options import NODE_OPTIONS, VERB_OPTIONS
-from anchor.cli.help import OFFLINE_VERBS, VERBS
-from anchor.cli.parse import RunNode, plan_for
+from anchor.cli.config.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS
+from anchor.cli.help import OFFLINE_SUBCOMMANDS, SUBCOMMANDS
+from anchor.cli.parse import RunNode, parse_command_line
 from tests.packaging.conftest import ROOT
-from tests.ports import ports_in_a_row
+from tests.ports import consecutive_ports
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -33,7 +33,7 @@ def test_manual_lists_every_flag_and_no_other() -> None:
     page = (manual.DIRECTORY / "flags.md").read_text()
     listed = set(re.findall(r"^\| `(--[a-z-]+)[ `]", page, re.MULTILINE)) - {"--version"}
     assert listed == {option.flag for option in NODE_OPTIONS}
-    assert {option.flag for option in VERB_OPTIONS} <= set(re.findall(r"`(--[a-z-]+) ", page))
+    assert {option.flag for option in SUBCOMMAND_OPTIONS} <= set(re.findall(r"`(--[a-z-]+) ", page))
 
 
 def test_manual_lists_every_verb() -> None:
@@ -41,7 +41,7 @@ def test_manual_lists_every_verb() -> None:
     rows = re.findall(
         r"^\| (`.*) \|.*\|$", (manual.DIRECTORY / "flags.md").read_text(), re.MULTILINE
     )
-    for verb in (*VERBS, "dashboard", *OFFLINE_VERBS):
+    for verb in (*SUBCOMMANDS, "dashboard", *OFFLINE_SUBCOMMANDS):
         assert any(f"`{verb}" in row for row in rows), verb
 
 
@@ -92,7 +92,7 @@ def test_example_configuration_and_unit_make_one_cluster_of_three_hosts() -> Non
     for host in hosts:
         command = unit["Service"]["ExecStart"].replace("\\\n", " ").replace("%H", host)
         installed = command.replace("/etc/anchor/anchor.toml", str(EXAMPLES / "anchor.toml"))
-        plan = plan_for(shlex.split(installed)[1:], {}, "anchor")
+        plan = parse_command_line(shlex.split(installed)[1:], {}, "anchor")
         assert isinstance(plan, RunNode), plan
         assert plan.warnings == ()
         settings = plan.settings
@@ -123,7 +123,7 @@ def test_example_unit_is_understood_by_systemd(tmp_path: Path) -> None:
 
 def test_example_that_kills_the_leader_works(pyz: Path) -> None:
     """examples/kill_the_leader.sh does what it says, from nothing to nothing."""
-    command: list[str | Path] = [EXAMPLES / "kill_the_leader.sh", pyz, str(ports_in_a_row(3))]
+    command: list[str | Path] = [EXAMPLES / "kill_the_leader.sh", pyz, str(consecutive_ports(3))]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ) as script:

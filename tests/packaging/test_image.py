@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from anchor.cli.parse import RunNode, plan_for
+from anchor.cli.parse import RunNode, parse_command_line
 from tests import debian
 from tests.cluster.processes import eventually
-from tests.packaging.containers import OFFLINE, Started
+from tests.packaging.containers import OFFLINE, RunningContainer
 from tests.packaging.dockerfile import StepError, steps, variables
 from tests.packaging.image import CONTEXT, PYTHON, SUITES, image_of, make, size_bytes
 
@@ -33,33 +33,33 @@ def root_without_docker() -> None:
     """Skip the test if an image cannot be built here."""
     if PYTHON not in SUITES or os.geteuid() != 0:
         pytest.skip("needs root and a Debian release with this Python")
-    debian.wanted("bookworm", "mmdebstrap")
+    debian.require_packages("bookworm", "mmdebstrap")
 
 
 @pytest.mark.long
 @pytest.mark.usefixtures("_root")
-def test_docker_run_without_a_word_starts_a_node_that_serves(pyz: Path) -> None:
+def test_the_default_command_starts_a_working_node(pyz: Path) -> None:
     """The container is offline and unprivileged, and can write only to its volume."""
     image = image_of(pyz)
     assert size_bytes(image) < 120_000_000
-    with Started(image, *OFFLINE) as container:
+    with RunningContainer(image, *OFFLINE) as container:
 
-        def says(*command: str) -> str:
-            done = container.enter(*command)
+        def output_of(*command: str) -> str:
+            done = container.execute(*command)
             assert done.returncode == 0, done
             return done.stdout
 
-        eventually("it is healthy", lambda: container.enter(*image.health).returncode == 0)
-        says("anchor", "ready", "--wait", "60s")
-        says("anchor", "put", "greeting", "hello")
-        assert says("anchor", "get", "greeting") == "hello"
-        says("python3", "-c", IMPORT_ALL)
-        assert "Read-only" in container.enter("python3", "-c", "open('/etc/new', 'w')").stderr
+        eventually("it is healthy", lambda: container.execute(*image.health).returncode == 0)
+        output_of("anchor", "ready", "--wait", "60s")
+        output_of("anchor", "put", "greeting", "hello")
+        assert output_of("anchor", "get", "greeting") == "hello"
+        output_of("python3", "-c", IMPORT_ALL)
+        assert "Read-only" in container.execute("python3", "-c", "open('/etc/new', 'w')").stderr
         assert container.stop() == 0
 
 
 @pytest.mark.usefixtures("_root")
-def test_without_the_file_it_is_told_how_to_get_one(tmp_path: Path) -> None:
+def test_a_missing_pyz_fails_the_build_with_a_hint(tmp_path: Path) -> None:
     """This happens in a fresh checkout when ``examples/docker`` is the build context."""
     for name in ("Dockerfile", "Dockerfile.dockerignore", "make_root.py"):
         shutil.copy(CONTEXT / name, tmp_path)
@@ -67,11 +67,11 @@ def test_without_the_file_it_is_told_how_to_get_one(tmp_path: Path) -> None:
         make(tmp_path, tmp_path / "root")
 
 
-def test_the_dockerfile_does_nothing_that_is_known_to_go_wrong() -> None:
+def test_the_dockerfile_passes_hadolint() -> None:
     hadolint = Path(sys.executable).with_name("hadolint")
     command = [hadolint, CONTEXT / "Dockerfile"]
-    said = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert (said.returncode, said.stdout) == (0, ""), said
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stdout) == (0, ""), result
 
 
 def test_compose_starts_one_cluster_of_three() -> None:
@@ -80,14 +80,18 @@ def test_compose_starts_one_cluster_of_three() -> None:
 
     compose = PyOptions(apply_merge=True).from_yaml((CONTEXT / "compose.yaml").read_text())
     compose.validate()
-    (of_image,) = (rest for step, rest in steps(CONTEXT / "Dockerfile") if step == "ENV")
+    (image_variables,) = (rest for step, rest in steps(CONTEXT / "Dockerfile") if step == "ENV")
     names = compose.service_names()
     assert len(names) == 3
     for name in names:
         service = compose.get_service(name)
         assert service is not None
-        told = service.model_dump()
-        plan = plan_for(told["command"], variables(of_image) | told["environment"], "anchor")
+        configuration = service.model_dump()
+        plan = parse_command_line(
+            configuration["command"],
+            variables(image_variables) | configuration["environment"],
+            "anchor",
+        )
         assert isinstance(plan, RunNode), plan
         assert plan.warnings == ()
         assert (plan.settings.node_id, plan.settings.address) == (name, f"{name}:7001")

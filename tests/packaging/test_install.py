@@ -33,7 +33,7 @@ def test_nodes_installed_from_a_git_url_serve(tmp_path: Path) -> None:
     run(tmp_path / "new/bin/anchor", "help", "backups")  # the manual is installed, too
 
 
-def test_every_package_that_is_imported_is_a_declared_dependency() -> None:
+def test_every_imported_package_is_a_declared_dependency() -> None:
     """A transitive dependency could disappear with the next version of its parent."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     declared = {re.split(r"[\[=]", each)[0] for each in project["dependencies"]}
@@ -49,13 +49,13 @@ def test_every_package_that_is_imported_is_a_declared_dependency() -> None:
 
 def imports(path: Path) -> Iterator[str]:
     """Yield the top-level packages that a module imports outside ``TYPE_CHECKING``."""
-    waiting: list[ast.AST] = [ast.parse(path.read_bytes())]
-    while waiting:
-        node = waiting.pop()
+    pending: list[ast.AST] = [ast.parse(path.read_bytes())]
+    while pending:
+        node = pending.pop()
         if isinstance(node, ast.If) and ast.unparse(node.test) == "TYPE_CHECKING":
-            waiting += node.orelse
+            pending += node.orelse
             continue
-        waiting += ast.iter_child_nodes(node)
+        pending += ast.iter_child_nodes(node)
         if isinstance(node, ast.Import):
             yield from (alias.name.partition(".")[0] for alias in node.names)
         if isinstance(node, ast.ImportFrom) and node.module and not node.level:

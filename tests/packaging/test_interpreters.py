@@ -43,7 +43,7 @@ def test_a_file_built_with_any_supported_python_serves(version: str, tmp_path: P
 
 @pytest.mark.parametrize("version", OLD)
 @pytest.mark.parametrize("program", [["build_zipapp.py"], ["-m", "tests"]])
-def test_an_old_python_is_told_what_to_use_instead(version: str, program: list[str]) -> None:
+def test_an_old_python_gets_a_one_line_error(version: str, program: list[str]) -> None:
     """The version check must run even though the interpreter cannot parse newer syntax."""
     command = [str(find_python(version)), *program]
     result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
@@ -65,7 +65,7 @@ def test_an_old_python_is_told_what_to_use_instead(version: str, program: list[s
         (platform, "libc_ver", lambda: ("glibc", "2.17")),
     ],
 )
-def test_what_there_are_no_packages_for_is_refused(
+def test_unsupported_platforms_are_rejected_before_pip_runs(
     monkeypatch: pytest.MonkeyPatch, module: object, name: str, value: object
 ) -> None:
     build_zipapp.check_interpreter()
@@ -74,7 +74,7 @@ def test_what_there_are_no_packages_for_is_refused(
         build_zipapp.check_interpreter()
 
 
-def test_a_python_without_ensurepip_is_told_what_to_install(
+def test_a_python_without_ensurepip_gets_an_installation_hint(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Debian's Python lacks it until python3-venv is installed."""
@@ -83,6 +83,6 @@ def test_a_python_without_ensurepip_is_told_what_to_install(
         build_zipapp.check_interpreter()
 
 
-def test_the_project_names_the_same_range() -> None:
+def test_pyproject_requires_the_same_python_versions() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     assert project["requires-python"] == ">=3.11,<3.15"

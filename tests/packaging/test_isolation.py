@@ -10,24 +10,24 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.packaging.conftest import PYTHON, run, serve
-from tests.ports import ports_in_a_row
+from tests.ports import consecutive_ports
 from tests.tui.terminal import Terminal
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-OF_PYTHON = ("json", "logging", "statistics", "zipfile")
+STANDARD_MODULES = ("json", "logging", "statistics", "zipfile")
 
 
 @pytest.fixture(scope="module", name="traps")
-def modules_in_the_way(pyz: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def shadowing_modules(pyz: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory of failing modules that shadow bundled and standard library modules."""
     directory = tmp_path_factory.mktemp("traps")
     with zipfile.ZipFile(pyz) as archive:
         inside = [Path(name).parts for name in archive.namelist()]
-    brought = {parts[1].partition(".")[0] for parts in inside if parts[0] == "site-packages"}
-    assert {"anchor", "gevent", "google", "packaging"} <= brought
-    for name in (*brought, *OF_PYTHON):
+    bundled = {parts[1].partition(".")[0] for parts in inside if parts[0] == "site-packages"}
+    assert {"anchor", "gevent", "google", "packaging"} <= bundled
+    for name in (*bundled, *STANDARD_MODULES):
         (directory / f"{name}.py").write_text(f"raise SystemExit('{name} of this machine')\n")
     # Python imports this module automatically at start-up.
     (directory / "sitecustomize.py").write_text("import sys\nsys.modules['falcon'] = None\n")
@@ -35,7 +35,7 @@ def modules_in_the_way(pyz: Path, tmp_path_factory: pytest.TempPathFactory) -> P
 
 
 @pytest.fixture(scope="module", name="python")
-def crowded_interpreter(traps: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
+def polluted_interpreter(traps: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """An interpreter with the failing modules in site-packages and on PYTHONPATH."""
     environment = tmp_path_factory.mktemp("crowded")
     run(PYTHON, "-m", "venv", "--without-pip", environment)
@@ -55,14 +55,14 @@ def test_nodes_and_their_children_see_only_the_file(
 ) -> None:
     """Modules in the working directory, installed packages and .pth files are all ignored."""
     program = (python, pyz) if started == "by its interpreter" else (pyz,)
-    serve(*program, directory=tmp_path, inside=traps)
+    serve(*program, directory=tmp_path, cwd=traps)
 
 
 def test_the_dashboard_and_its_children_see_only_the_file(
     pyz: Path, python: Path, traps: Path, tmp_path: Path
 ) -> None:
     """The dashboard and the nodes that it starts are isolated too."""
-    nodes = ("--cluster", "3", "--port", str(ports_in_a_row(3)), "--dir", str(tmp_path))
+    nodes = ("--cluster", "3", "--port", str(consecutive_ports(3)), "--dir", str(tmp_path))
     command = (str(python), str(pyz))
     with Terminal("--tui", *nodes, command=command, PYTHONPATH=str(traps)) as terminal:
         terminal.shows("3 of 3 voters up")

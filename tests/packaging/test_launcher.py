@@ -78,7 +78,7 @@ def test_empty_and_relative_paths_are_ignored() -> None:
     assert roots(environment) == roots({})
 
 
-def test_unpacks_only_what_is_to_be_imported(archive: Path, tmp_path: Path) -> None:
+def test_only_site_packages_is_unpacked(archive: Path, tmp_path: Path) -> None:
     """The launcher's own modules stay in the archive, and the directory is private."""
     module = provide(archive, tmp_path / "root")
     assert module.read_text() == "whole = True\n"
@@ -86,7 +86,9 @@ def test_unpacks_only_what_is_to_be_imported(archive: Path, tmp_path: Path) -> N
     assert (tmp_path / "root").stat().st_mode & 0o777 == 0o700
 
 
-def test_whatever_the_umask_nobody_else_can_write(archive: Path, tmp_path: Path) -> None:
+def test_unpacked_files_are_not_writable_by_others_under_any_umask(
+    archive: Path, tmp_path: Path
+) -> None:
     root = tmp_path / "root"
     root.mkdir(mode=0o755)
     before = os.umask(0)
@@ -98,7 +100,7 @@ def test_whatever_the_umask_nobody_else_can_write(archive: Path, tmp_path: Path)
     assert not any(path.stat().st_mode & 0o022 for path in (root / NAME).rglob("*"))
 
 
-def test_a_finished_copy_is_not_looked_at_again(archive: Path, tmp_path: Path) -> None:
+def test_a_complete_copy_is_not_verified_again(archive: Path, tmp_path: Path) -> None:
     """A warm start reads one small file, whatever the size of the archive."""
     module = provide(archive, tmp_path / "root")
     module.write_text("changed")
@@ -116,7 +118,7 @@ def test_an_interrupted_copy_is_completed(archive: Path, tmp_path: Path) -> None
     assert native.stat().st_ino == unchanged
 
 
-def test_after_a_restart_of_the_machine_the_copy_is_checked(
+def test_the_copy_is_verified_after_a_reboot(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A power failure can leave a file empty although the marker was written after it."""
@@ -126,14 +128,14 @@ def test_after_a_restart_of_the_machine_the_copy_is_checked(
     assert provide(archive, tmp_path / "root").read_text() == "whole = True\n"
 
 
-def test_a_temporary_copy_is_checked_at_each_start(archive: Path, tmp_path: Path) -> None:
+def test_a_temporary_copy_is_verified_at_each_start(archive: Path, tmp_path: Path) -> None:
     """Cleaners of /tmp delete individual files."""
     module = provide(archive, tmp_path / "root", temporary=True)
     module.unlink()
     assert provide(archive, tmp_path / "root", temporary=True).exists()
 
 
-def test_a_running_program_keeps_the_file_it_has_open(archive: Path, tmp_path: Path) -> None:
+def test_a_repair_replaces_files_instead_of_overwriting_them(archive: Path, tmp_path: Path) -> None:
     """A running process may have the file mapped."""
     native = provide(archive, tmp_path / "root", temporary=True).parent.parent / "native.so"
     native.write_bytes(b"old!")
@@ -144,7 +146,7 @@ def test_a_running_program_keeps_the_file_it_has_open(archive: Path, tmp_path: P
 
 
 @pytest.mark.parametrize("mode", [0o770, 0o707, 0o777, 0o1777])
-def test_a_directory_others_can_write_to_is_refused(
+def test_a_directory_writable_by_others_is_rejected(
     archive: Path, tmp_path: Path, mode: int
 ) -> None:
     """Another user could plant code there."""
@@ -155,7 +157,7 @@ def test_a_directory_others_can_write_to_is_refused(
         provide(archive, root)
 
 
-def test_a_directory_of_another_user_is_refused(
+def test_a_directory_of_another_user_is_rejected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Another user could create the expected directory in /tmp first."""
@@ -166,7 +168,7 @@ def test_a_directory_of_another_user_is_refused(
         launcher.check_safe(str(tmp_path / "root"))
 
 
-def test_a_noexec_file_system_is_refused(
+def test_a_noexec_file_system_is_rejected(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Native modules could be written there but not loaded."""
@@ -176,7 +178,7 @@ def test_a_noexec_file_system_is_refused(
         provide(archive, tmp_path / "root")
 
 
-def test_a_finished_copy_that_cannot_be_written_is_used(
+def test_a_complete_read_only_copy_is_used(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A container image may include the unpacked copy."""
@@ -187,7 +189,7 @@ def test_a_finished_copy_that_cannot_be_written_is_used(
     assert provide(archive, tmp_path / "root").stat() == before
 
 
-def test_an_unwritable_directory_without_a_copy_is_refused(
+def test_an_unwritable_directory_without_a_copy_is_rejected(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     (tmp_path / "root").mkdir(mode=0o700)
@@ -196,7 +198,7 @@ def test_an_unwritable_directory_without_a_copy_is_refused(
         provide(archive, tmp_path / "root")
 
 
-def test_the_second_of_two_first_starts_waits_for_the_first(archive: Path, tmp_path: Path) -> None:
+def test_a_concurrent_first_start_waits_for_the_lock(archive: Path, tmp_path: Path) -> None:
     root = tmp_path / "root"
     root.mkdir(mode=0o700)
     done = threading.Event()
@@ -216,14 +218,14 @@ def test_the_second_of_two_first_starts_waits_for_the_first(archive: Path, tmp_p
     assert (root / NAME / ".unpacked").exists()
 
 
-def test_with_nowhere_to_go_it_says_so_in_one_line(
+def test_no_usable_directory_gives_a_one_line_error(
     archive: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The message names each directory, why it is unusable, and what to do."""
-    places = [(str(archive), False), (str(tmp_path / "shared"), True)]
+    candidates = [(str(archive), False), (str(tmp_path / "shared"), True)]
     (tmp_path / "shared").mkdir()
     (tmp_path / "shared").chmod(0o777)
-    monkeypatch.setattr(launcher, "candidates", lambda _: iter(places))
+    monkeypatch.setattr(launcher, "candidates", lambda _: iter(candidates))
     monkeypatch.setattr(launcher, "settings", lambda _: (NAME, "anchor:main"))
     with pytest.raises(SystemExit) as stopped:
         launcher.launch(str(archive))
@@ -233,7 +235,7 @@ def test_with_nowhere_to_go_it_says_so_in_one_line(
     assert message.endswith("set SHIV_ROOT to one")
 
 
-def test_what_is_set_for_other_archives_of_shiv_does_not_reach_this_one(
+def test_shiv_variables_meant_for_other_archives_are_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SHIV_INTERPRETER would otherwise open a Python prompt in a child shiv archive."""
@@ -245,6 +247,6 @@ def test_what_is_set_for_other_archives_of_shiv_does_not_reach_this_one(
         monkeypatch.setenv(name, "another")
     with pytest.raises(SystemExit) as ended:
         launcher.run(str(tmp_path), NAME, "program_of_a_test:main")
-    left = cast("dict[str, str]", ended.value.code)
-    assert {name for name in left if name.startswith("SHIV_")} == {"SHIV_ROOT"}
-    assert left["SHIV_ROOT"] == str(tmp_path)
+    remaining = cast("dict[str, str]", ended.value.code)
+    assert {name for name in remaining if name.startswith("SHIV_")} == {"SHIV_ROOT"}
+    assert remaining["SHIV_ROOT"] == str(tmp_path)

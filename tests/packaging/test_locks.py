@@ -20,7 +20,7 @@ def pins(lock: str) -> set[str]:
     return set(re.findall(r"^(\S+==\S+)", LOCKS[lock], re.MULTILINE))
 
 
-def test_every_dependency_of_the_project_is_locked_at_its_version() -> None:
+def test_every_dependency_is_locked_at_its_declared_version() -> None:
     """After changing pyproject.toml, run .build/lock."""
     declared = {re.sub(r"\[.*\]", "", each) for each in PROJECT["project"]["dependencies"]}
     assert declared <= pins("runtime")
@@ -31,7 +31,7 @@ def test_every_dependency_of_the_project_is_locked_at_its_version() -> None:
     assert set(PROJECT["dependency-groups"]["tla"]) <= pins("tla")
 
 
-def test_tests_run_with_what_the_file_carries() -> None:
+def test_the_tests_use_the_bundled_dependency_versions() -> None:
     assert pins("runtime") <= pins("development")
 
 
@@ -49,5 +49,5 @@ def test_locks_name_no_registry_and_no_path(lock: str) -> None:
     assert not re.search(r"://|--index|--find-links|--trusted|\s/", LOCKS[lock])
 
 
-def test_the_program_tells_the_version_of_the_project() -> None:
+def test_the_program_version_matches_pyproject() -> None:
     assert PROJECT["project"]["version"] == VERSION

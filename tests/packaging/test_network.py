@@ -16,11 +16,11 @@ import build_zipapp
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ADVICE = "check the network, or set PIP_INDEX_URL to one that answers"
+HINT = "check the network, or set PIP_INDEX_URL to one that answers"
 
 
 @pytest.fixture(name="index")
-def index_that_never_answers(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
+def unresponsive_index(monkeypatch: pytest.MonkeyPatch) -> Iterator[socket.socket]:
     """A listener that never responds, configured as pip's only index."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"http://me:secret@127.0.0.1:{listener.getsockname()[1]}/simple"
@@ -38,7 +38,7 @@ def install(directory: Path) -> str:
     return str(failure.value)
 
 
-def test_an_index_that_cannot_be_reached_ends_the_build(
+def test_an_unreachable_index_fails_the_build(
     index: socket.socket,
     capfd: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
@@ -46,23 +46,23 @@ def test_an_index_that_cannot_be_reached_ends_the_build(
 ) -> None:
     """A warning follows the first attempt and an error the last, each with the URL and a hint."""
     monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 600)  # pip may be slow to start
-    where = f"http://me:****@127.0.0.1:{index.getsockname()[1]}/simple"
+    url = f"http://me:****@127.0.0.1:{index.getsockname()[1]}/simple"
     index.close()
-    assert install(tmp_path) == f"the package index {where} does not answer: {ADVICE}"
-    said = capfd.readouterr().err
-    assert said == f"still waiting for the package index {where}; if in vain, {ADVICE} …\n"
+    assert install(tmp_path) == f"the package index {url} does not answer: {HINT}"
+    messages = capfd.readouterr().err
+    assert messages == f"still waiting for the package index {url}; if in vain, {HINT} …\n"
 
 
-def test_an_index_that_hangs_is_told_of_before_pip_gives_up(
+def test_a_hanging_index_is_reported_before_pip_times_out(
     index: socket.socket, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setenv("PIP_DEFAULT_TIMEOUT", "250")
     monkeypatch.setattr(build_zipapp, "SILENT_SECONDS", 0.5)
-    said: SimpleQueue[str] = SimpleQueue()
-    monkeypatch.setattr(build_zipapp, "say", said.put)
+    messages: SimpleQueue[str] = SimpleQueue()
+    monkeypatch.setattr(build_zipapp, "say", messages.put)
     with ThreadPoolExecutor(1) as pool:
         failure = pool.submit(install, tmp_path)
         with index, index.accept()[0]:
-            assert said.get(timeout=60).startswith("still waiting for the package index")
+            assert messages.get(timeout=60).startswith("still waiting for the package index")
         assert failure.result().startswith("the package index http://me:****@127.0.0.1:")
-    assert said.empty()
+    assert messages.empty()

@@ -9,18 +9,18 @@ import pytest
 
 from tests.cluster.processes import eventually
 from tests.packaging.conftest import PYTHON
-from tests.packaging.machine import Machine, obstacle
+from tests.packaging.machine import Machine, why_unavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-OBSTACLE = obstacle()
+SKIP_REASON = why_unavailable()
 if not shutil.which(PYTHON.name, path="/usr/local/bin:/usr/bin"):
-    OBSTACLE = f"needs {PYTHON.name} where services see it"
+    SKIP_REASON = f"needs {PYTHON.name} where services see it"
 pytestmark = [
     pytest.mark.long,
-    pytest.mark.skipif(OBSTACLE is not None, reason=str(OBSTACLE)),
+    pytest.mark.skipif(SKIP_REASON is not None, reason=str(SKIP_REASON)),
 ]
 
 DATA = "/var/lib/anchor/data"
@@ -50,122 +50,143 @@ def machine(booted: Machine) -> Iterator[Machine]:
     yield booted
     print(booted.run("journalctl", "--unit=anchor", "--output=cat").stdout)
     if booted.run("test", "-e", "/usr/local/bin/anchor.pyz").returncode == 0:
-        do(booted, "anchor.pyz", "uninstall")
-    do(booted, "rm", "-rf", "/var/lib/anchor")
+        run_checked(booted, "anchor.pyz", "uninstall")
+    run_checked(booted, "rm", "-rf", "/var/lib/anchor")
 
 
-def do(machine: Machine, *command: str | Path) -> str:
+def run_checked(machine: Machine, *command: str | Path) -> str:
     """Run a command in the machine, which must succeed, and return its output."""
     done = machine.run(*command)
     assert done.returncode == 0, (command, done.stdout, done.stderr)
     return done.stdout
 
 
-def shown(machine: Machine, name: str) -> str:
+def service_property(machine: Machine, name: str) -> str:
     """Return a property of the service."""
-    return do(machine, "systemctl", "show", "--value", f"--property={name}", "anchor").strip()
+    return run_checked(
+        machine, "systemctl", "show", "--value", f"--property={name}", "anchor"
+    ).strip()
 
 
-def test_a_node_is_installed_changed_and_taken_back(machine: Machine, pyz: Path) -> None:
+def test_install_reconfigure_and_uninstall(machine: Machine, pyz: Path) -> None:
     """The data survives an uninstall, and the next installation uses it."""
-    said = do(machine, PYTHON, pyz, "install", "--id", "node1")
-    assert "started anchor.service" in said
-    assert shown(machine, "ActiveState") == "active"
-    do(machine, "anchor.pyz", "ready", "--wait=60")
-    do(machine, "anchor.pyz", "put", "k", "kept")
+    output = run_checked(machine, PYTHON, pyz, "install", "--id", "node1")
+    assert "started anchor.service" in output
+    assert service_property(machine, "ActiveState") == "active"
+    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
+    run_checked(machine, "anchor.pyz", "put", "k", "kept")
 
-    main = shown(machine, "MainPID")
-    assert "nothing to do" in do(machine, "anchor.pyz", "install")
-    assert shown(machine, "MainPID") == main
-    said = do(machine, "anchor.pyz", "install", "--http-port=443")
-    assert "http-port = 443\nrestarted anchor.service" in said
-    at = "--endpoints=localhost:443"
-    do(machine, "anchor.pyz", "ready", "--wait=60", at)
-    assert do(machine, "anchor.pyz", "get", "k", at) == "kept"
-    refused = machine.run("anchor.pyz", "install", "--dir=/srv/anchor")
-    assert f"the service has its data in {DATA}" in refused.stderr
-    refused = machine.run("setpriv", "--reuid=65534", "anchor.pyz", "uninstall")
+    main = service_property(machine, "MainPID")
+    assert "nothing to do" in run_checked(machine, "anchor.pyz", "install")
+    assert service_property(machine, "MainPID") == main
+    output = run_checked(machine, "anchor.pyz", "install", "--http-port=443")
+    assert "http-port = 443\nrestarted anchor.service" in output
+    endpoint = "--endpoints=localhost:443"
+    run_checked(machine, "anchor.pyz", "ready", "--wait=60", endpoint)
+    assert run_checked(machine, "anchor.pyz", "get", "k", endpoint) == "kept"
+    rejected = machine.run("anchor.pyz", "install", "--dir=/srv/anchor")
+    assert f"the service has its data in {DATA}" in rejected.stderr
+    rejected = machine.run("setpriv", "--reuid=65534", "anchor.pyz", "uninstall")
     assert (
-        refused.stderr
+        rejected.stderr
         == "anchor: uninstall: needs root: sudo /usr/local/bin/anchor.pyz uninstall\n"
     )
     failed = machine.run("anchor.pyz", "install", "--id=node2")
     assert "does not start, and goes on trying: " in failed.stderr
     assert "node1" in failed.stderr  # the owner of the data
-    do(machine, "anchor.pyz", "install", "--id=node1")
+    run_checked(machine, "anchor.pyz", "install", "--id=node1")
 
-    warned = do(machine, "journalctl", "--unit=anchor", "--priority=warning", "--output=cat")
-    everything = do(machine, "journalctl", "--unit=anchor", "--output=cat")
+    warned = run_checked(
+        machine, "journalctl", "--unit=anchor", "--priority=warning", "--output=cat"
+    )
+    everything = run_checked(machine, "journalctl", "--unit=anchor", "--output=cat")
     assert "became leader" in everything
     assert "became leader" not in warned
 
-    assert DATA in do(machine, "anchor.pyz", "uninstall")
+    assert DATA in run_checked(machine, "anchor.pyz", "uninstall")
     assert machine.run("systemctl", "cat", "anchor").returncode != 0
     assert machine.run("id", "anchor").returncode != 0
-    assert do(machine, "stat", "--format=%U", DATA).strip() == "root"
-    do(machine, PYTHON, pyz, "install", "--id", "node1")
-    do(machine, "anchor.pyz", "ready", "--wait=60")
-    assert do(machine, "anchor.pyz", "get", "k") == "kept"
+    assert run_checked(machine, "stat", "--format=%U", DATA).strip() == "root"
+    run_checked(machine, PYTHON, pyz, "install", "--id", "node1")
+    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
+    assert run_checked(machine, "anchor.pyz", "get", "k") == "kept"
 
 
-def test_a_service_that_is_starting_is_not_in_its_own_way(machine: Machine, pyz: Path) -> None:
+def test_install_ignores_ports_held_by_its_own_starting_service(
+    machine: Machine, pyz: Path
+) -> None:
     """A starting service holds its ports, and so does one in a restart loop."""
-    more = "/run/systemd/system/anchor.service.d"
-    do(machine, PYTHON, pyz, "install", "--id=node1")
-    do(machine, "systemctl", "stop", "anchor")
-    do(machine, "mkdir", more)
-    do(machine, "sh", "-c", f"printf '[Service]\\nExecStartPost=sleep 900\\n' >{more}/a.conf")
-    do(machine, "systemctl", "daemon-reload")
-    do(machine, "systemctl", "start", "--no-block", "anchor")
-    eventually("it has its ports", lambda: shown(machine, "SubState") == "start-post")
-    do(machine, "rm", "-r", more)
-    assert "started anchor.service" in do(machine, "anchor.pyz", "install")
-    assert shown(machine, "ActiveState") == "active"
+    drop_in = "/run/systemd/system/anchor.service.d"
+    run_checked(machine, PYTHON, pyz, "install", "--id=node1")
+    run_checked(machine, "systemctl", "stop", "anchor")
+    run_checked(machine, "mkdir", drop_in)
+    run_checked(
+        machine, "sh", "-c", f"printf '[Service]\\nExecStartPost=sleep 900\\n' >{drop_in}/a.conf"
+    )
+    run_checked(machine, "systemctl", "daemon-reload")
+    run_checked(machine, "systemctl", "start", "--no-block", "anchor")
+    eventually("it has its ports", lambda: service_property(machine, "SubState") == "start-post")
+    run_checked(machine, "rm", "-r", drop_in)
+    assert "started anchor.service" in run_checked(machine, "anchor.pyz", "install")
+    assert service_property(machine, "ActiveState") == "active"
 
 
-def test_a_node_that_hangs_is_started_anew(machine: Machine, pyz: Path) -> None:
+def test_the_watchdog_restarts_a_hung_node(machine: Machine, pyz: Path) -> None:
     """The parent process stays healthy meanwhile. Also checks that the keys are private."""
-    do(machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost")
-    do(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/certificates/node1")
-    keys = do(machine, "find", "/etc/anchor/secure", "-perm", "600", "-user", "anchor")
+    run_checked(
+        machine, PYTHON, pyz, "secure", "new", "/srv/certificates", "--node=node1=localhost"
+    )
+    run_checked(machine, PYTHON, pyz, "install", "--id=node1", "--secure=/srv/certificates/node1")
+    keys = run_checked(machine, "find", "/etc/anchor/secure", "-perm", "600", "-user", "anchor")
     assert sorted(keys.split()) == [
         f"/etc/anchor/secure/{name}" for name in ("admin.hash", "node.crt", "node.key")
     ]
-    main = shown(machine, "MainPID")
-    do(machine, "anchor.pyz", "secure", "renew", "/srv/certificates")
-    said = do(machine, "anchor.pyz", "install", "--secure=/srv/certificates/node1")
-    assert said.startswith("copied the certificates to /etc/anchor/secure\n\n")
-    assert shown(machine, "MainPID") == main  # certificates are reloaded without a restart
+    main = service_property(machine, "MainPID")
+    run_checked(machine, "anchor.pyz", "secure", "renew", "/srv/certificates")
+    output = run_checked(machine, "anchor.pyz", "install", "--secure=/srv/certificates/node1")
+    assert output.startswith("copied the certificates to /etc/anchor/secure\n\n")
+    assert (
+        service_property(machine, "MainPID") == main
+    )  # certificates are reloaded without a restart
 
-    do(machine, "mkdir", "/run/systemd/system/anchor.service.d")
-    sooner = "printf '[Service]\\nWatchdogSec=3\\n' >/run/systemd/system/anchor.service.d/a.conf"
-    do(machine, "sh", "-c", sooner)
-    do(machine, "systemctl", "daemon-reload")
-    do(machine, "systemctl", "restart", "anchor")
-    main = shown(machine, "MainPID")
-    (child,) = do(machine, "cat", f"/proc/{main}/task/{main}/children").split()
-    do(machine, "kill", "-STOP", child)
-    eventually("it runs again", lambda: shown(machine, "NRestarts") != "0")
-    do(machine, "rm", "-r", "/run/systemd/system/anchor.service.d")
-    do(machine, "systemctl", "daemon-reload")
-    do(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
+    run_checked(machine, "mkdir", "/run/systemd/system/anchor.service.d")
+    short_watchdog = (
+        "printf '[Service]\\nWatchdogSec=3\\n' >/run/systemd/system/anchor.service.d/a.conf"
+    )
+    run_checked(machine, "sh", "-c", short_watchdog)
+    run_checked(machine, "systemctl", "daemon-reload")
+    run_checked(machine, "systemctl", "restart", "anchor")
+    main = service_property(machine, "MainPID")
+    (child,) = run_checked(machine, "cat", f"/proc/{main}/task/{main}/children").split()
+    run_checked(machine, "kill", "-STOP", child)
+    eventually("it runs again", lambda: service_property(machine, "NRestarts") != "0")
+    run_checked(machine, "rm", "-r", "/run/systemd/system/anchor.service.d")
+    run_checked(machine, "systemctl", "daemon-reload")
+    run_checked(machine, "anchor.pyz", "ready", "--wait=60", "--config=/etc/anchor/anchor.toml")
 
 
-def test_a_service_with_a_passing_user_is_taken_over(machine: Machine, pyz: Path) -> None:
+def test_install_migrates_a_dynamic_user_service(machine: Machine, pyz: Path) -> None:
     """The earlier example unit used DynamicUser, for which systemd stores data elsewhere."""
-    do(machine, "install", pyz, "/usr/local/bin/anchor.pyz")
+    run_checked(machine, "install", pyz, "/usr/local/bin/anchor.pyz")
     write = 'printf "$0" >/etc/systemd/system/anchor.service'
-    do(machine, "sh", "-c", write, OLD_UNIT)
-    do(machine, "systemctl", "enable", "--now", "anchor")
-    do(machine, "anchor.pyz", "ready", "--wait=60")
-    do(machine, "anchor.pyz", "put", "k", "kept")
-    do(machine, "anchor.pyz", "install", "--id=node1")
-    do(machine, "anchor.pyz", "ready", "--wait=60")
-    assert do(machine, "anchor.pyz", "get", "k") == "kept"
-    assert do(machine, "stat", "--format=%U %F", "/var/lib/anchor").strip() == "anchor directory"
+    run_checked(machine, "sh", "-c", write, OLD_UNIT)
+    run_checked(machine, "systemctl", "enable", "--now", "anchor")
+    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
+    run_checked(machine, "anchor.pyz", "put", "k", "kept")
+    run_checked(machine, "anchor.pyz", "install", "--id=node1")
+    run_checked(machine, "anchor.pyz", "ready", "--wait=60")
+    assert run_checked(machine, "anchor.pyz", "get", "k") == "kept"
+    assert (
+        run_checked(machine, "stat", "--format=%U %F", "/var/lib/anchor").strip()
+        == "anchor directory"
+    )
 
-    do(machine, "anchor.pyz", "install", "--replace", "--peers=localhost:1")
-    environment = do(machine, "cat", f"/proc/{shown(machine, 'MainPID')}/environ")
+    run_checked(machine, "anchor.pyz", "install", "--replace", "--peers=localhost:1")
+    environment = run_checked(
+        machine, "cat", f"/proc/{service_property(machine, 'MainPID')}/environ"
+    )
     assert "\0ANCHOR_REPLACE=yes\0" in environment
-    do(machine, "systemctl", "restart", "anchor")  # as after a reboot
-    assert "ANCHOR_REPLACE" not in do(machine, "cat", f"/proc/{shown(machine, 'MainPID')}/environ")
+    run_checked(machine, "systemctl", "restart", "anchor")  # as after a reboot
+    assert "ANCHOR_REPLACE" not in run_checked(
+        machine, "cat", f"/proc/{service_property(machine, 'MainPID')}/environ"
+    )

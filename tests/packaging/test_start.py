@@ -15,8 +15,8 @@ from pathlib import Path
 
 import pytest
 
-COLD_SECONDS_MAX = 2.0
-WARM_SECONDS_MAX = 0.5
+MAX_COLD_SECONDS = 2.0
+MAX_WARM_SECONDS = 0.5
 
 PARENT = """
 import os, subprocess, sys
@@ -61,8 +61,8 @@ def test_first_and_later_starts_are_quick(pyz: Path, bare_environment: Environme
         version(pyz, environment)
         after = os.times()
         seconds.append(sum(after[2:4]) - sum(before[2:4]))  # CPU time of exited children
-    assert seconds[0] <= COLD_SECONDS_MAX
-    assert min(seconds[1:]) <= WARM_SECONDS_MAX
+    assert seconds[0] <= MAX_COLD_SECONDS
+    assert min(seconds[1:]) <= MAX_WARM_SECONDS
 
 
 def test_it_starts_without_a_home(pyz: Path, bare_environment: Environment) -> None:
@@ -109,8 +109,8 @@ def test_two_versions_live_side_by_side(
 def test_many_first_starts_at_once_all_succeed(pyz: Path, bare_environment: Environment) -> None:
     """One process unpacks while the others wait."""
     with ThreadPoolExecutor(6) as pool:
-        answers = list(pool.map(lambda _: version(pyz, bare_environment), range(6)))
-    assert len(set(answers)) == 1
+        outputs = list(pool.map(lambda _: version(pyz, bare_environment), range(6)))
+    assert len(set(outputs)) == 1
 
 
 def test_a_first_start_that_was_killed_is_completed_by_the_next(
@@ -125,7 +125,7 @@ def test_a_first_start_that_was_killed_is_completed_by_the_next(
         shutil.rmtree(own_directory(bare_environment))
 
 
-def test_a_noexec_directory_is_passed_over(
+def test_a_noexec_directory_is_skipped(
     pyz: Path, bare_environment: Environment, tmp_path: Path
 ) -> None:
     """Native modules could be written there but not loaded."""
@@ -142,9 +142,7 @@ def test_a_noexec_directory_is_passed_over(
     assert len(unpacked(own_directory(bare_environment))) == 1
 
 
-def test_a_full_disk_is_passed_over(
-    pyz: Path, bare_environment: Environment, tmp_path: Path
-) -> None:
+def test_a_full_disk_is_skipped(pyz: Path, bare_environment: Environment, tmp_path: Path) -> None:
     mounted = tmp_path / "full"
     mounted.mkdir()
     options = ["-t", "tmpfs", "-o", "size=1m,mode=700", "none", str(mounted)]
@@ -167,7 +165,7 @@ def test_a_full_disk_is_passed_over(
         ("name", "pypy", "is built for PyPy"),
     ],
 )
-def test_another_interpreter_or_platform_is_told_in_one_line(
+def test_another_interpreter_or_platform_gets_a_one_line_error(
     pyz: Path,
     bare_environment: Environment,
     tmp_path: Path,

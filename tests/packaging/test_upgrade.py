@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.cluster.network import Network
-from tests.debian import wanted
+from tests.debian import require_packages
 from tests.packaging.conftest import ROOT
 from tests.ports import free_ports
 
@@ -86,9 +86,9 @@ class Hosts:
 
     def leader(self) -> str:
         """Return the leader's host."""
-        told = self.run(self.pyz, "status", "--endpoints", self.endpoints)
-        found = re.search(r"^([0-9.]+):\d+ +\S+ +leader ", told, re.MULTILINE)
-        assert found, told
+        output = self.run(self.pyz, "status", "--endpoints", self.endpoints)
+        found = re.search(r"^([0-9.]+):\d+ +\S+ +leader ", output, re.MULTILINE)
+        assert found, output
         return found[1]
 
 
@@ -96,20 +96,20 @@ class Hosts:
 def hosts(tmp_path: Path, pyz: Path) -> Iterator[Hosts]:
     """Three hosts that run the version to be upgraded."""
     with Network() as network, ExitStack() as cleanup:
-        made = Hosts(tmp_path, [network.address(number) for number in (1, 2, 3)], pyz)
-        for address in made.addresses:
+        cluster = Hosts(tmp_path, [network.address(number) for number in (1, 2, 3)], pyz)
+        for address in cluster.addresses:
             (tmp_path / address).mkdir()
             program = tmp_path / address / "anchor.pyz"
             program.write_text(f'#!/bin/sh\nexec {pyz} "$@"\n')
             program.chmod(0o755)
-            made.run("ssh", address, "restart")
-            cleanup.callback(made.run, "ssh", address, "kill $(cat node)")
-        made.run(pyz, "ready", "--wait=60", "--endpoints", made.endpoints)
-        yield made
+            cluster.run("ssh", address, "restart")
+            cleanup.callback(cluster.run, "ssh", address, "kill $(cat node)")
+        cluster.run(pyz, "ready", "--wait=60", "--endpoints", cluster.endpoints)
+        yield cluster
 
 
 @pytest.mark.long
-def test_a_cluster_is_upgraded_host_by_host_and_goes_back(hosts: Hosts, tmp_path: Path) -> None:
+def test_rolling_upgrade_and_rollback(hosts: Hosts, tmp_path: Path) -> None:
     """The leader goes last. A failed host stops the script, which prints the rollback command."""
     broken = tmp_path / "broken.pyz"
     broken.write_text(BROKEN.format(pyz=hosts.pyz))
@@ -117,35 +117,35 @@ def test_a_cluster_is_upgraded_host_by_host_and_goes_back(hosts: Hosts, tmp_path
     leader = hosts.leader()
     first, second = (address for address in hosts.addresses if address != leader)
     hosts.environment["READY_TIMEOUT"] = "1s"
-    told = hosts.upgrade(broken, code=1)
-    assert f"{first} did not become ready" in told
-    assert "Upgrading" not in told.partition("Upgrading")[2]
-    (way_back,) = re.findall(r"^  (ssh .*)$", told, re.MULTILINE)
-    hosts.run(*shlex.split(way_back))
+    output = hosts.upgrade(broken, code=1)
+    assert f"{first} did not become ready" in output
+    assert "Upgrading" not in output.partition("Upgrading")[2]
+    (rollback,) = re.findall(r"^  (ssh .*)$", output, re.MULTILINE)
+    hosts.run(*shlex.split(rollback))
     hosts.run(hosts.pyz, "ready", "--wait=60", "--endpoints", hosts.endpoints)
 
     del hosts.environment["READY_TIMEOUT"]
-    told = hosts.upgrade(hosts.pyz)
-    assert re.findall(r"^Upgrading (\S+)$", told, re.MULTILINE) == [first, second, leader]
+    output = hosts.upgrade(hosts.pyz)
+    assert re.findall(r"^Upgrading (\S+)$", output, re.MULTILINE) == [first, second, leader]
     for address in hosts.addresses:
         assert (tmp_path / address / "anchor.pyz").read_bytes() == hosts.pyz.read_bytes()
 
 
-def test_nothing_is_touched_where_a_host_is_not_well(tmp_path: Path, pyz: Path) -> None:
+def test_nothing_is_changed_if_a_host_is_not_ready(tmp_path: Path, pyz: Path) -> None:
     """Without any host, the script prints its usage."""
     environment = os.environ | {"AT": f"HOST:{free_ports(1)[0]}", "PATH": f"{tmp_path}:/usr/bin"}
-    for words, code, said in (
+    for words, code, message in (
         ((pyz,), 2, "examples/upgrade.sh ./anchor.pyz host1 host2 host3"),
         ((pyz, "127.0.0.1"), 1, "Nothing was changed"),
     ):
         done = subprocess.run(
             [SCRIPT, *words], env=environment, capture_output=True, text=True, check=False
         )
-        assert (done.returncode, said in done.stderr) == (code, True), done.stderr
+        assert (done.returncode, message in done.stderr) == (code, True), done.stderr
 
 
-def test_shellcheck_finds_nothing() -> None:
+def test_example_scripts_pass_shellcheck() -> None:
     scripts = sorted((ROOT / "examples").rglob("*.sh"))
-    shellcheck = wanted("bookworm", "shellcheck") / "usr/bin/shellcheck"
+    shellcheck = require_packages("bookworm", "shellcheck") / "usr/bin/shellcheck"
     checked = subprocess.run([shellcheck, *scripts], capture_output=True, text=True, check=False)
     assert checked.returncode == 0, checked.stdout + checked.stderr

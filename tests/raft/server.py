@@ -198,7 +198,7 @@ class Server:
 
     def want_commit(self, member_id: str, index: int) -> None:
         """Ask the core to tell ``member_id`` at once when ``index`` is committed."""
-        self.raft.want_commit(member_id, index)
+        self.raft.notify_on_commit(member_id, index)
         self.settle()
 
     def transfer_leadership(self, member_id: str) -> None:

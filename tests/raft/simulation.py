@@ -22,7 +22,7 @@ from collections import Counter
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from anchor.raft import InstallSnapshot, Message, Options, Refused
+from anchor.raft import InstallSnapshot, Message, Options, RejectedError
 from tests.raft.harness import Cluster, configuration
 from tests.raft.lossy import CALM, LossyNetwork, Weather
 
@@ -278,7 +278,7 @@ class Simulation:
     def _try(self, what: str, action: object) -> None:
         try:
             action()  # type: ignore[operator]
-        except Refused as refused:
+        except RejectedError as refused:
             self.seen[f"{what} {type(refused).__name__}"] += 1
         else:
             self.seen[what] += 1
@@ -353,7 +353,7 @@ class Simulation:
             return False
         try:
             self.cluster[leaders[0]].propose(b"the last word")
-        except Refused:
+        except RejectedError:
             return False
         return True
 

@@ -56,10 +56,10 @@ def test_entries_that_wait_to_be_applied_leave_the_cache() -> None:
     log.is_apply_paused = True
     log.append(entries)
     storage.append(log.take_unwritten(), HardState(1))
-    log.writing(1)
+    log.begin_write(1)
     log.persisted(1)
     log.commit_to(10)
-    assert not log.has_news
+    assert not log.has_pending_entries
     assert not log.take_committed(1 << 20)
     log.is_apply_paused = False
     from_storage, from_cache = log.take_committed(1 << 20), log.take_committed(1 << 20)

@@ -67,7 +67,7 @@ def test_the_last_entry_not_after_a_term_is_found(
     expected = index
     while expected > compacted and terms[expected - 1] > term:
         expected -= 1
-    assert Log(disk, 0, 0).last_not_after(index, term) == expected
+    assert Log(disk, 0, 0).find_conflict_by_term(index, term) == expected
 
 
 class CountingDisk(SimulatedDisk):
@@ -85,7 +85,7 @@ def test_few_entries_are_looked_at_to_find_where_logs_part() -> None:
     """Else a member that lies about it could hold the leader up."""
     disk = CountingDisk()
     disk.written.append(log_of([2] * 5000, configuration(["n1"])))
-    assert Log(disk, 0, 0).last_not_after(5000, 1) == 0
+    assert Log(disk, 0, 0).find_conflict_by_term(5000, 1) == 0
     assert disk.asked < 40
 
 

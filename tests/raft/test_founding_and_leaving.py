@@ -39,7 +39,7 @@ def persist(raft: Raft) -> None:
 def test_whoever_founds_a_cluster_leads_it_alone() -> None:
     """Its first configuration is entry 1 of term 1; the rest goes as ever."""
     raft = fresh()
-    proposed = raft.found(configuration(["n1"]))
+    proposed = raft.bootstrap(configuration(["n1"]))
     assert (proposed.term, proposed.last_index) == (1, 1)
     ready = raft.ready()
     assert ready.hard_state == HardState(1)
@@ -55,39 +55,39 @@ def test_whoever_founds_a_cluster_leads_it_alone() -> None:
 def test_who_is_the_whole_cluster_asks_nobody_about_reads() -> None:
     """Once it knows what is committed (§8); and not if it is not a member itself any more."""
     raft = fresh()
-    seen = [raft.is_whole_cluster]
-    raft.found(configuration(["n1"]))
+    seen = [raft.is_sole_member]
+    raft.bootstrap(configuration(["n1"]))
     persist(raft)
     raft.campaign()
-    seen.append(raft.is_whole_cluster)
+    seen.append(raft.is_sole_member)
     persist(raft)
-    assert [*seen, raft.is_whole_cluster] == [False, False, True]
+    assert [*seen, raft.is_sole_member] == [False, False, True]
     for others in (["n2"], ["n1", "n2"]):
         raft.configuration = configuration(others)
-        assert not raft.is_whole_cluster
+        assert not raft.is_sole_member
 
 
 def test_only_a_member_without_a_past_can_found_a_cluster() -> None:
     """Neither one with a log, nor one that has seen a term: it may have promised something."""
     raft = fresh()
     with pytest.raises(InvalidConfiguration):
-        raft.found(Configuration())
+        raft.bootstrap(Configuration())
     assert raft.last_log_index == 0
-    raft.found(configuration(["n1"]))
+    raft.bootstrap(configuration(["n1"]))
     with pytest.raises(NotReady):
-        raft.found(configuration(["n1"]))
+        raft.bootstrap(configuration(["n1"]))
     log = MemoryLog()
     log.append([], HardState(1))
     log.sync()
     with pytest.raises(NotReady):
-        Raft("n1", log, Options(), random.Random(1)).found(configuration(["n1"]))
+        Raft("n1", log, Options(), random.Random(1)).bootstrap(configuration(["n1"]))
 
 
 def test_a_member_that_was_told_that_it_is_out_campaigns_no_more() -> None:
     """Its own log knows nothing of it: the shell has the proof."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
-    n1.raft.told_removed()
+    n1.raft.mark_removed()
     assert n1.raft.is_removed
     n1.tick(10 * cluster.options.election_timeout_ticks)
     assert (n1.raft.role, n1.raft.term) == (Role.FOLLOWER, 1)
@@ -100,7 +100,7 @@ def test_being_told_ends_a_campaign() -> None:
     n1 = cluster["n1"]
     while n1.raft.role is Role.FOLLOWER:
         n1.tick()
-    n1.raft.told_removed()
+    n1.raft.mark_removed()
     assert n1.raft.role.value == "follower"
 
 
@@ -122,7 +122,7 @@ def test_a_leader_that_speaks_to_it_lets_a_member_back_in() -> None:
     """It was let in again: what it had been told is over."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
-    n1.raft.told_removed()
+    n1.raft.mark_removed()
     n1.step(append_entries(2, (1, 1)))
     assert not n1.raft.is_removed
 
@@ -131,7 +131,7 @@ def test_a_leader_knows_better_than_to_be_told() -> None:
     """A majority answers it."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
-    leader.raft.told_removed()
+    leader.raft.mark_removed()
     assert not leader.raft.is_removed
     assert leader.raft.role is Role.LEADER
 
@@ -164,7 +164,7 @@ def test_a_learner_that_hears_nothing_forgets_who_led() -> None:
 def test_a_leader_that_rejects_proposals_still_changes_the_configuration() -> None:
     """A restored node adds its voters in this state."""
     raft = fresh()
-    raft.found(configuration(["n1"]))
+    raft.bootstrap(configuration(["n1"]))
     raft.campaign()
     persist(raft)
     raft.rejects_proposals = True

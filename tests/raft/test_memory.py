@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from anchor.raft.peer_acks import DISKS_MAX, NOTHING, Memory, Remembered
+from anchor.raft.peer_acks import MAX_INCARNATIONS, NO_ACKS, AckedState, PeerAcks
 from tests.raft.harness import Cluster
 from tests.raft.messages import acknowledgement, request_vote, vote
 from tests.raft.network import between
 
-HAD = Remembered(term=5, match_index=80, committed_index=70)
+HAD = AckedState(term=5, match_index=80, committed_index=70)
 
 
 def led(voters: int = 3) -> Cluster:
@@ -54,7 +54,7 @@ def test_a_disk_that_lacks_what_it_promised_has_forgotten(
     term: int, last_log_index: int, why: str
 ) -> None:
     """Each of the three is enough."""
-    assert HAD.is_forgotten_by(term, last_log_index), why
+    assert HAD.is_lost_by(term, last_log_index), why
 
 
 @pytest.mark.parametrize(
@@ -67,36 +67,36 @@ def test_a_disk_that_lacks_what_it_promised_has_forgotten(
 )
 def test_a_disk_that_kept_its_word_has_not(term: int, last_log_index: int, why: str) -> None:
     """Nor has any of which nothing is remembered."""
-    assert not HAD.is_forgotten_by(term, last_log_index), why
-    assert not NOTHING.is_forgotten_by(0, 0)
+    assert not HAD.is_lost_by(term, last_log_index), why
+    assert not NO_ACKS.is_lost_by(0, 0)
 
 
 def test_an_older_promise_takes_nothing_back() -> None:
     """Answers may arrive in any order, and leaders may be old ones."""
-    memory = Memory()
-    memory.promised(7, term=5, match_index=80, committed_index=70)
-    memory.promised(7, term=5, match_index=60, committed_index=50)
-    memory.promised(7, term=4, match_index=95, committed_index=40)
-    assert memory.of(7) == HAD
-    memory.promised(7, term=6)
-    assert memory.of(7) == Remembered(term=6, match_index=0, committed_index=70)
+    memory = PeerAcks()
+    memory.record(7, term=5, match_index=80, committed_index=70)
+    memory.record(7, term=5, match_index=60, committed_index=50)
+    memory.record(7, term=4, match_index=95, committed_index=40)
+    assert memory.get(7) == HAD
+    memory.record(7, term=6)
+    assert memory.get(7) == AckedState(term=6, match_index=0, committed_index=70)
 
 
 def test_strangers_do_not_fill_the_memory() -> None:
     """Whoever was heard last is remembered."""
-    memory = Memory()
-    for incarnation in range(1, DISKS_MAX + 3):
-        memory.promised(1, term=1)
-        memory.promised(incarnation, term=3)
-    assert memory.of(2) == NOTHING
-    assert memory.of(1) == memory.of(DISKS_MAX + 2) == Remembered(term=3)
+    memory = PeerAcks()
+    for incarnation in range(1, MAX_INCARNATIONS + 3):
+        memory.record(1, term=1)
+        memory.record(incarnation, term=3)
+    assert memory.get(2) == NO_ACKS
+    assert memory.get(1) == memory.get(MAX_INCARNATIONS + 2) == AckedState(term=3)
 
 
 def test_without_incarnations_nothing_is_remembered() -> None:
     """One disk could not be told from the next under the same id."""
-    memory = Memory()
-    memory.promised(0, term=3)
-    assert memory.of(0) == NOTHING
+    memory = PeerAcks()
+    memory.record(0, term=3)
+    assert memory.get(0) == NO_ACKS
 
 
 # --------------------------------------------------------------------- who remembers what
@@ -107,14 +107,14 @@ def test_who_led_remembers_what_was_acknowledged() -> None:
     cluster = led()
     leader = cluster["n1"].raft
     last = leader.last_log_index
-    had = Remembered(leader.term, last, last)
+    had = AckedState(leader.term, last, last)
     leader.step_down()
-    assert leader.remembered(2) == had
+    assert leader.acked_state(2) == had
     cluster.elect("n2")
     cluster.commit(b"more")
-    assert leader.remembered(3) == had
-    assert leader.remembered(3).is_forgotten_by(leader.term, last - 1)
-    assert not leader.remembered(3).is_forgotten_by(leader.term, last)
+    assert leader.acked_state(3) == had
+    assert leader.acked_state(3).is_lost_by(leader.term, last - 1)
+    assert not leader.acked_state(3).is_lost_by(leader.term, last)
 
 
 def test_what_is_not_committed_is_remembered_for_its_term_only() -> None:
@@ -125,8 +125,8 @@ def test_what_is_not_committed_is_remembered_for_its_term_only() -> None:
     cluster.isolate("n1", "n2")
     leader.propose(b"on two of five")
     cluster.deliver()
-    assert leader.raft.remembered(2) == Remembered(leader.raft.term, committed + 1, committed)
-    assert leader.raft.remembered(3).match_index == committed
+    assert leader.raft.acked_state(2) == AckedState(leader.raft.term, committed + 1, committed)
+    assert leader.raft.acked_state(3).match_index == committed
 
 
 def test_a_vote_and_a_candidacy_are_remembered() -> None:
@@ -135,22 +135,22 @@ def test_a_vote_and_a_candidacy_are_remembered() -> None:
     follower, term = cluster["n3"], cluster["n1"].raft.term
     asked = replace(request_vote(term + 4, (9, 1), recipient="n3"), incarnation=2)
     follower.step(replace(asked, pre_vote=True))
-    assert follower.raft.remembered(2).term < term + 4
+    assert follower.raft.acked_state(2).term < term + 4
     follower.step(asked)
-    assert follower.raft.remembered(2).term == term + 4
+    assert follower.raft.acked_state(2).term == term + 4
     answer = replace(vote(term + 6, granted=False, recipient="n3"), incarnation=1)
     follower.step(replace(answer, pre_vote=True, vote_granted=True))
-    assert follower.raft.remembered(1).term < term + 6
+    assert follower.raft.acked_state(1).term < term + 6
     follower.step(answer)
-    assert follower.raft.remembered(1).term == term + 6
+    assert follower.raft.acked_state(1).term == term + 6
 
 
 def test_votes_and_candidacies_name_the_disk_they_are_of() -> None:
     """An election is remembered by those who gave the votes, and by who got them."""
     cluster = led()
     candidate = cluster.elect("n2")
-    assert cluster["n3"].raft.remembered(2).term == candidate.raft.term
-    assert candidate.raft.remembered(3).term == candidate.raft.term
+    assert cluster["n3"].raft.acked_state(2).term == candidate.raft.term
+    assert candidate.raft.acked_state(3).term == candidate.raft.term
 
 
 # --------------------------------------------------------------------- the leader's side
@@ -171,9 +171,9 @@ def test_what_an_older_copy_has_lost_is_not_committed_by_counting_it() -> None:
     cluster.restart("n2")
     cluster.deliver(between("n1", "n2"), count=1)
     cluster.deliver(between("n2", "n1"), count=1)
-    assert leader.raft.take_denied() == {"n2": index}
-    assert leader.raft.take_denied() == forgetful.raft.take_denied() == {}
-    assert leader.raft.remembered(2).match_index == index
+    assert leader.raft.take_lost_indexes() == {"n2": index}
+    assert leader.raft.take_lost_indexes() == forgetful.raft.take_lost_indexes() == {}
+    assert leader.raft.acked_state(2).match_index == index
     cluster.network.hold(between("n1", "n2"))
     cluster.heal()
     cluster.isolate("n1", "n2", "n3")
@@ -196,7 +196,7 @@ def test_a_refusal_that_was_overtaken_denies_nothing() -> None:
     late = acknowledgement(leader.term, 0, epoch=progress.epoch)
     cluster["n1"].step(replace(late, success=False, rejected_index=index))
     assert progress.match_index == index
-    assert leader.take_denied() == {}
+    assert leader.take_lost_indexes() == {}
 
 
 def test_nobody_is_asked_to_take_over_who_was_out_of_touch_since_it_had_everything() -> None:
@@ -224,6 +224,6 @@ def test_a_leader_knows_whose_disks_have_an_entry() -> None:
     cluster.isolate("n3")
     index = cluster["n1"].propose(b"on two of three").last_index
     cluster.deliver()
-    assert cluster["n1"].raft.holders_of(index) == [2]
-    assert cluster["n1"].raft.holders_of(index - 1) == [2, 3]
-    assert cluster["n2"].raft.holders_of(1) == []
+    assert cluster["n1"].raft.incarnations_with(index) == [2]
+    assert cluster["n1"].raft.incarnations_with(index - 1) == [2, 3]
+    assert cluster["n2"].raft.incarnations_with(1) == []

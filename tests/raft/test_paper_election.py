@@ -339,11 +339,11 @@ def test_a_member_says_how_long_it_will_be_patient() -> None:
     """Whoever gives it its ticks may sleep for so long: before that it does nothing by itself."""
     cluster = Cluster(3)
     raft = cluster["n1"].raft
-    while (patience := raft.patience_ticks) > 1:
+    while (patience := raft.ticks_until_election) > 1:
         raft.tick()
         assert not raft.has_ready()
-        assert raft.patience_ticks == patience - 1
+        assert raft.ticks_until_election == patience - 1
     raft.tick()
     assert raft.role is Role.PRE_CANDIDATE
     cluster.elect("n2")
-    assert cluster["n2"].raft.patience_ticks > 10**9
+    assert cluster["n2"].raft.ticks_until_election > 10**9

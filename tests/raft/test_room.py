@@ -10,10 +10,10 @@ from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
     Configuration,
-    NoRoom,
+    FreeSpace,
+    NoSpace,
     ProgressState,
     Raft,
-    Room,
     TimeoutNow,
 )
 from tests.raft.harness import Cluster, configuration
@@ -45,7 +45,7 @@ def test_a_follower_without_room_acknowledges_nothing_it_has_not() -> None:
     cluster = led()
     full = cluster["n3"]
     last_index = full.raft.last_log_index
-    full.raft.set_room(Room.VOTES)
+    full.raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster.commit(b"second")
     assert full.raft.last_log_index == last_index
     assert cluster.leader().raft.progress["n3"].match_index == last_index
@@ -57,7 +57,7 @@ def test_a_follower_without_room_acknowledges_nothing_it_has_not() -> None:
 def test_a_leader_does_not_press_a_member_that_has_no_room() -> None:
     """After one refusal it sends heartbeats only, however much there is to send."""
     cluster = led()
-    cluster["n3"].raft.set_room(Room.VOTES)
+    cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(20):
         cluster.commit(b"%d" % number)
     assert cluster.leader().raft.progress["n3"].state is ProgressState.PROBE
@@ -68,14 +68,14 @@ def test_a_member_that_has_room_again_catches_up_by_itself() -> None:
     """The next heartbeat's answer says so."""
     cluster = led()
     full = cluster["n3"]
-    full.raft.set_room(Room.VOTES)
+    full.raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(20):
         cluster.commit(b"%d" % number)
-    full.raft.set_room(Room.PLENTY)
+    full.raft.set_free_space(FreeSpace.PLENTY)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     cluster.settle()
     assert full.raft.last_log_index == cluster.leader().raft.last_log_index
-    assert cluster.leader().raft.progress["n3"].has_room
+    assert cluster.leader().raft.progress["n3"].has_space
 
 
 def test_what_a_full_member_holds_already_it_acknowledges() -> None:
@@ -90,14 +90,16 @@ def test_what_a_full_member_holds_already_it_acknowledges() -> None:
     cluster.heal()
     term, last_index = leader.raft.term, leader.raft.last_log_index
     log = [leader.raft.log.entries(i, 0)[0] for i in range(1, last_index + 1)]
-    follower.raft.set_room(Room.VOTES)
+    follower.raft.set_free_space(FreeSpace.VOTES_ONLY)
     held = follower.raft.last_log_index
     for first in (0, held - 1):
         sent = tuple(log[first:])
         prev_term = log[first - 1].term if first else 0
         follower.raft.step(AppendEntries(term, "n1", "n3", first, prev_term, sent, 0, 0, 77))
     answers = [m for m in everything_promised(follower.raft) if m.epoch == 77]
-    assert [(m.success, m.match_index, m.room) for m in answers] == [(True, held, Room.VOTES)] * 2
+    assert [(m.success, m.match_index, m.free_space) for m in answers] == [
+        (True, held, FreeSpace.VOTES_ONLY)
+    ] * 2
     sent = tuple(log[held - 1 : held])
     prev_term = log[held - 2].term
     follower.raft.step(AppendEntries(term, "n1", "n3", held - 1, prev_term, sent, 0, 0, 78))
@@ -116,8 +118,8 @@ def everything_promised(raft: Raft) -> list[AppendEntriesResponse]:
 def test_a_full_member_gives_its_vote_and_lets_others_campaign_first() -> None:
     """Terms and votes are small; who leads had better have room for more."""
     cluster = led()
-    cluster["n1"].raft.set_room(Room.VOTES)
-    cluster["n3"].raft.set_room(Room.VOTES)
+    cluster["n1"].raft.set_free_space(FreeSpace.VOTES_ONLY)
+    cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster["n1"].raft.step_down()
     cluster.run_until(lambda: bool(cluster.leaders()))
     assert cluster.leaders() == ["n2"]
@@ -129,7 +131,7 @@ def test_members_that_are_all_full_elect_a_leader_that_answers_reads() -> None:
     for server in cluster.up():
         server.crash()
         server.start()
-        server.raft.set_room(Room.VOTES)
+        server.raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster.run_until(lambda: bool(cluster.leaders()))
     cluster.run(2 * cluster.options.heartbeat_ticks)
     leader = cluster.leader()
@@ -146,7 +148,7 @@ def test_full_members_get_the_first_entry_of_a_term_however_often_it_is_lost() -
     cluster.isolate("n3")
     cluster.commit(b"second")
     for server in cluster.up():
-        server.raft.set_room(Room.VOTES)
+        server.raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster.heal()
     cluster.leader().raft.step_down()
     cluster.network.hold(lambda m: isinstance(m, AppendEntries) and bool(m.entries))
@@ -163,7 +165,7 @@ def test_full_members_get_the_first_entry_of_a_term_however_often_it_is_lost() -
 def test_a_member_without_any_room_does_not_campaign() -> None:
     """It could not even write down the new term."""
     cluster = led()
-    cluster["n3"].raft.set_room(Room.NOTHING)
+    cluster["n3"].raft.set_free_space(FreeSpace.NONE)
     cluster["n3"].raft.step(TimeoutNow(cluster.leader().raft.term, "n1", "n3"))
     cluster.run(100)
     assert cluster.leaders() == ["n1"]
@@ -174,7 +176,7 @@ def test_where_too_many_have_little_room_only_what_takes_no_space_is_taken() -> 
     cluster = led()
     leader = cluster.leader()
     for member_id in ("n2", "n3"):
-        cluster[member_id].raft.set_room(Room.LITTLE)
+        cluster[member_id].raft.set_free_space(FreeSpace.LOW)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     assert cluster.refused(lambda: leader.propose(b"a value")) == "NoRoom"
     leader.raft.propose([b"a deletion"], takes_space=False)
@@ -186,21 +188,21 @@ def test_a_leader_with_little_room_says_that_it_is_its_own_where_others_have_mor
     """Then somebody else had better lead."""
     cluster = led()
     leader = cluster.leader().raft
-    leader.set_room(Room.LITTLE)
-    for others, own in ((Room.PLENTY, True), (Room.LITTLE, False)):
+    leader.set_free_space(FreeSpace.LOW)
+    for others, own in ((FreeSpace.PLENTY, True), (FreeSpace.LOW, False)):
         for member_id in ("n2", "n3"):
-            cluster[member_id].raft.set_room(others)
+            cluster[member_id].raft.set_free_space(others)
         cluster.run(2 * cluster.options.heartbeat_ticks)
-        with pytest.raises(NoRoom) as refused:
+        with pytest.raises(NoSpace) as refused:
             leader.propose([b"a value"])
-        assert refused.value.own is own
+        assert refused.value.is_local is own
 
 
 def test_a_full_leader_takes_no_commands_and_serves_reads_until_it_hands_over() -> None:
     """What it has it may still vouch for."""
     cluster = led()
     leader = cluster.leader()
-    leader.raft.set_room(Room.VOTES)
+    leader.raft.set_free_space(FreeSpace.VOTES_ONLY)
     assert cluster.refused(lambda: leader.propose(b"more")) == "NoRoom"
     cluster.invariants.reads.asked(leader, "question")
     leader.read_index("question")
@@ -216,11 +218,11 @@ def test_a_leader_appends_nothing_that_too_few_have_room_for() -> None:
     """It would never be committed, and nobody would know."""
     cluster = led()
     for member_id in ("n2", "n3"):
-        cluster[member_id].raft.set_room(Room.VOTES)
+        cluster[member_id].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     leader = cluster.leader()
     assert cluster.refused(lambda: leader.propose(b"more")) == "NoRoom"
-    cluster["n3"].raft.set_room(Room.PLENTY)
+    cluster["n3"].raft.set_free_space(FreeSpace.PLENTY)
     cluster.run(2 * cluster.options.heartbeat_ticks)
     cluster.commit(b"more")
 
@@ -229,7 +231,7 @@ def test_a_leader_appends_nothing_that_too_few_have_room_for() -> None:
 def test_a_new_leader_finds_where_a_full_members_log_meets_its_own(turns: int) -> None:
     """With as many probes as with any other member."""
     cluster = led()
-    cluster["n3"].raft.set_room(Room.VOTES)
+    cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(30):
         cluster.commit(b"%d" % number)
     for member_id in ("n2", "n1")[:turns]:
@@ -245,13 +247,13 @@ def test_a_full_member_is_silent_where_the_leader_may_not_understand() -> None:
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.commit(b"first")
-    assert not cluster["n3"].raft.cluster_speaks(2)
-    cluster["n3"].raft.set_room(Room.VOTES)
+    assert not cluster["n3"].raft.cluster_supports(2)
+    cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster.commit(b"second")
     cluster.run(100)
     assert cluster.leaders() == ["n1"]
     assert not cluster.leader().raft.progress["n3"].recently_active
-    cluster["n3"].raft.set_room(Room.PLENTY)
+    cluster["n3"].raft.set_free_space(FreeSpace.PLENTY)
     cluster.commit(b"third")
     assert cluster["n3"].raft.last_log_index == cluster.leader().raft.last_log_index
 
@@ -260,7 +262,7 @@ def test_the_protocol_of_a_cluster_rises_and_never_falls() -> None:
     """It is agreed on in the log, and survives every change of membership."""
     cluster = led(5)
     raft = cluster.leader().raft
-    assert all(server.raft.cluster_speaks(2) for server in cluster.up())
+    assert all(server.raft.cluster_supports(2) for server in cluster.up())
     smaller = replace(
         configuration(["n1", "n2", "n3"]), protocol_version=1
     )  # two voters fewer: a joint change
@@ -268,8 +270,8 @@ def test_the_protocol_of_a_cluster_rises_and_never_falls() -> None:
     cluster.settle()
     cluster.run(2 * cluster.options.heartbeat_ticks)
     assert raft.committed_configuration.voters == {"n1", "n2", "n3"}
-    assert raft.cluster_speaks(2)
-    assert not raft.cluster_speaks(3)
+    assert raft.cluster_supports(2)
+    assert not raft.cluster_supports(3)
 
 
 def test_a_configuration_of_protocol_1_has_the_bytes_it_always_had() -> None:

@@ -29,7 +29,7 @@ class Write(NamedTuple):
     body: bytes | None
 
 
-class Again(NamedTuple):
+class RetryResponse(NamedTuple):
     """The response to a retried write."""
 
     write: Write
@@ -39,41 +39,43 @@ class Again(NamedTuple):
     replayed: str | None
 
 
-def store_some_of_everything(cluster: Cluster) -> list[Write]:
+def store_sample_data(cluster: Cluster) -> list[Write]:
     """Write through all nodes and return the retryable writes.
 
     Afterwards each node has a snapshot and log entries beyond it.
     """
     first, second, third = cluster.nodes
     _store_keys(first)
-    again = [*_writes_in_sessions(second), *_writes_by_key()]
-    for write in again:
-        _done(third, *write)
-    ended = next(write.headers["X-Session"] for write in again if "X-Session" in write.headers)
-    _done(first, "DELETE", f"/sessions/{ended}")
+    retries = [*_writes_in_sessions(second), *_idempotent_writes()]
+    for write in retries:
+        _request(third, *write)
+    closed_session = next(
+        write.headers["X-Session"] for write in retries if "X-Session" in write.headers
+    )
+    _request(first, "DELETE", f"/sessions/{closed_session}")
 
-    def have_snapshots_and_a_log() -> bool:
-        _done(first, "PUT", "/kv/beyond", {}, b"x")
+    def has_snapshots_and_log() -> bool:
+        _request(first, "PUT", "/kv/beyond", {}, b"x")
         statuses = [node.status() for node in cluster.nodes]
         return all(s and 0 < s["snapshot_index"] < s["last_log_index"] for s in statuses)
 
-    eventually("every node has a snapshot and later entries", have_snapshots_and_a_log)
+    eventually("every node has a snapshot and later entries", has_snapshots_and_log)
     cluster.wait_until_caught_up()
-    return again
+    return retries
 
 
 def _store_keys(node: NodeProcess) -> None:
     """Store text and binary keys; overwrite, delete and recreate some of them."""
     for number in range(100):
-        _done(node, "PUT", f"/kv/plain/{number % 60}", {}, b"%d" % number)
+        _request(node, "PUT", f"/kv/plain/{number % 60}", {}, b"%d" % number)
     for number in range(0, 60, 3):
-        _done(node, "DELETE", f"/kv/plain/{number}")
+        _request(node, "DELETE", f"/kv/plain/{number}")
     for number in range(0, 60, 6):
-        _done(node, "PUT", f"/kv/plain/{number}", {}, b"anew")
+        _request(node, "PUT", f"/kv/plain/{number}", {}, b"anew")
     for number, key in enumerate(BINARY_KEYS):
-        _done(node, "PUT", path_of(key), {}, VALUES[number % len(VALUES)])
+        _request(node, "PUT", path_of(key), {}, VALUES[number % len(VALUES)])
     lines = b"".join(b'{"key":"many/%03d","value":"%d"}\n' % (n, n) for n in range(150))
-    _done(node, "POST", "/kv", {"Content-Type": "application/x-ndjson"}, lines)
+    _request(node, "POST", "/kv", {"Content-Type": "application/x-ndjson"}, lines)
 
 
 def _writes_in_sessions(node: NodeProcess) -> Iterator[Write]:
@@ -82,9 +84,11 @@ def _writes_in_sessions(node: NodeProcess) -> Iterator[Write]:
     The caller closes the first session. The last one acknowledges its responses.
     """
     for name, count in (("ended", 2), ("long", SESSION_WRITES), ("acked", 5)):
-        answer = json.loads(_done(node, "POST", "/sessions", {}, b'{"ttl_seconds": 86400}'))
+        response_body = json.loads(
+            _request(node, "POST", "/sessions", {}, b'{"ttl_seconds": 86400}')
+        )
         for sequence in range(1, count + 1):
-            headers = {"X-Session": answer["session"], "X-Sequence": str(sequence)}
+            headers = {"X-Session": response_body["session"], "X-Sequence": str(sequence)}
             if name == "acked":
                 headers["X-Acked"] = str(sequence // 2)
             if sequence % 5 == 2:
@@ -93,7 +97,7 @@ def _writes_in_sessions(node: NodeProcess) -> Iterator[Write]:
             yield Write(method, f"/kv/{name}/{sequence % 3}", headers, b"%d" % sequence)
 
 
-def _writes_by_key() -> Iterator[Write]:
+def _idempotent_writes() -> Iterator[Write]:
     for number in range(10):
         headers = {"Idempotency-Key": f"key-{number}"}
         if number % 3 == 2:
@@ -106,7 +110,7 @@ def path_of(key: bytes) -> str:
     return f"/kv/{quote_from_bytes(key, safe='/')}"
 
 
-def _done(
+def _request(
     node: NodeProcess,
     method: str,
     path: str,
@@ -114,46 +118,46 @@ def _done(
     body: bytes | None = None,
 ) -> bytes:
     """Send a request that must succeed or fail its precondition, and return the response body."""
-    status, _, answer = node.request(method, path, body, dict(headers or {}))
-    assert status in {200, 201, 412}, (method, path, answer)
-    return answer
+    status, _, response_body = node.request(method, path, body, dict(headers or {}))
+    assert status in {200, 201, 412}, (method, path, response_body)
+    return response_body
 
 
 # --------------------------------------------------------------------- reading back
 
 
-class Belongings(NamedTuple):
+class Dataset(NamedTuple):
     """Everything that clients can read from a node. Equal data gives equal instances."""
 
     listed: list[dict[str, Any]]
     read: list[dict[str, Any]]
     exported: bytes
-    again: list[Again]
+    retries: list[RetryResponse]
     sessions: int
 
 
-def all_that_is_there(node: NodeProcess, again: list[Write]) -> Belongings:
+def read_dataset(node: NodeProcess, retries: list[Write]) -> Dataset:
     """Read all data. Retrying the writes changes nothing, because they were already applied."""
-    listed = list(_listed(node))
-    return Belongings(
-        [_as_released(entry) for entry in listed],
-        [_as_released(_read(node, entry)) for entry in listed],
-        _done(node, "GET", "/kv", STALE | {"Accept": "application/x-ndjson"}),
-        [_send_again(node, write) for write in again],
+    listed = list(_list_keys(node))
+    return Dataset(
+        [_without_revisions(entry) for entry in listed],
+        [_without_revisions(_read(node, entry)) for entry in listed],
+        _request(node, "GET", "/kv", STALE | {"Accept": "application/x-ndjson"}),
+        [_retry(node, write) for write in retries],
         (node.status() or {})["sessions"],
     )
 
 
-def _as_released(entry: Mapping[str, Any]) -> dict[str, Any]:
+def _without_revisions(entry: Mapping[str, Any]) -> dict[str, Any]:
     """Drop the revision fields, which the oldest release does not return."""
     return {name: value for name, value in entry.items() if not name.endswith("_revision")}
 
 
-def _listed(node: NodeProcess) -> Iterator[dict[str, Any]]:
+def _list_keys(node: NodeProcess) -> Iterator[dict[str, Any]]:
     """List all keys, page by page."""
     after = ""
     while True:
-        page = json.loads(_done(node, "GET", f"/kv?limit=100{after}", STALE))
+        page = json.loads(_request(node, "GET", f"/kv?limit=100{after}", STALE))
         yield from page["entries"]
         if page["next"] is None:
             return
@@ -164,7 +168,7 @@ def _read(node: NodeProcess, entry: Mapping[str, Any]) -> dict[str, Any]:
     """Return the key's value and metadata."""
     path = path_of(_bytes(entry["key"], entry["key_encoding"]))
     found: dict[str, Any] = json.loads(
-        _done(node, "GET", path, STALE | {"Accept": "application/json"})
+        _request(node, "GET", path, STALE | {"Accept": "application/json"})
     )
     return found
 
@@ -173,8 +177,8 @@ def _bytes(text: str, encoding: str) -> bytes:
     return text.encode() if encoding == "utf-8" else b64decode(text)
 
 
-def _send_again(node: NodeProcess, write: Write) -> Again:
+def _retry(node: NodeProcess, write: Write) -> RetryResponse:
     method, path, headers, body = write
-    status, found, answer = node.request(method, path, body, dict(headers))
-    code = json.loads(answer)["code"] if status >= 400 else ""
-    return Again(write, status, code, found.get("ETag"), found.get("X-Replayed"))
+    status, found, response_body = node.request(method, path, body, dict(headers))
+    code = json.loads(response_body)["code"] if status >= 400 else ""
+    return RetryResponse(write, status, code, found.get("ETag"), found.get("X-Replayed"))

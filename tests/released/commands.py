@@ -22,10 +22,10 @@ for name in ("anchor.cli.run", "anchor.cli.commands.dispatch", "anchor.cli", "an
         importlib.import_module(name)
 
 
-def run(words: list[str], given: str) -> tuple[int, str]:
+def run(words: list[str], stdin_text: str) -> tuple[int, str]:
     """Run one command line and return its exit code and standard output."""
     with tempfile.TemporaryFile() as stdin, tempfile.TemporaryFile() as stdout:
-        stdin.write(given.encode("latin-1"))
+        stdin.write(stdin_text.encode("latin-1"))
         stdin.seek(0)
         child = os.fork()
         if not child:

@@ -32,11 +32,11 @@ def contents(directory: DataDirectory) -> Iterator[tuple[object, ...]]:
     entries = log.entries(log.first_index(), log.last_index(), ALL_BYTES)
     for entry in entries:
         yield "entry", entry.index, entry.term, entry.kind.name, entry.payload.hex()
-    if (stands_for := log.snapshot()) is not None:
-        yield "snapshot of the log", *place(stands_for)
+    if (log_snapshot := log.snapshot()) is not None:
+        yield "snapshot of the log", *describe_snapshot(log_snapshot)
     for snapshot in directory.snapshots.all():
         snapshot.verify()
-        yield "snapshot", *place(snapshot.metadata)
+        yield "snapshot", *describe_snapshot(snapshot.metadata)
         with closing(RocksState(snapshot.path / "state", read_only=True)) as state:
             yield from records("of the snapshot", state)
     machine = StateMachine(directory.state)
@@ -45,7 +45,7 @@ def contents(directory: DataDirectory) -> Iterator[tuple[object, ...]]:
     yield from records("of the state", directory.state)
 
 
-def place(metadata: SnapshotMetadata) -> tuple[object, ...]:
+def describe_snapshot(metadata: SnapshotMetadata) -> tuple[object, ...]:
     """Return a snapshot's log position and membership."""
     return (
         metadata.last_included_index,

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class Correction(NamedTuple):
     """An allowed difference. ``request`` is the step's label as a failing test prints it."""
 
-    asked: str
+    request: str
     reason: str
     where: str = ""  # path prefix within the response; empty for the whole response
 
@@ -36,29 +36,29 @@ _PLANS = {
 }
 _WITH_ALL_FLAGS = {name: ["settings"] for name in ("all flags", "all variables", "a file")}
 
-OF_THE_INTERFACE: dict[str, Sequence[Correction]] = {
+INTERFACE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": tuple(
         Correction(
-            asked,
+            request,
             "The default value limit is etcd's 1.5 MiB instead of 1 MiB.",
-            f"/plan/{place}/max_value_bytes",
+            f"/plan/{path}/max_value_bytes",
         )
-        for asked, places in _PLANS.items()
-        for place in places
+        for request, paths in _PLANS.items()
+        for path in paths
     ),
     "48be48a": tuple(
         Correction(
-            asked,
+            request,
             "By default a node is not pinned, which the plan states as the newest protocol.",
-            f"/plan/{place}/stay_at_protocol",
+            f"/plan/{path}/stay_at_protocol",
         )
-        for asked, places in (_PLANS | _WITH_ALL_FLAGS).items()
-        for place in places
+        for request, paths in (_PLANS | _WITH_ALL_FLAGS).items()
+        for path in paths
     ),
 }
 """Corrections of ``anchor.client`` signatures and command-line parsing, by release."""
 
-OF_ANSWERS: dict[str, Sequence[Correction]] = {
+RESPONSE_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": (
         Correction(
             "node2: PUT /kv/t, If-Unmodified-Since: Sun, 20 Dec 2026 09:55:14 GMT",
@@ -80,7 +80,7 @@ _ON_A_NEWER_BACKUP = tuple(
         "recover --members one=127.0.0.1:9001 --yes",
     )
 )
-OF_ANSWERS_TO_OLD_VERBS: dict[str, Sequence[Correction]] = {
+OLD_CLI_CORRECTIONS: dict[str, Sequence[Correction]] = {
     "ada5cf3": _ON_A_NEWER_BACKUP,
     "48be48a": _ON_A_NEWER_BACKUP,
 }
@@ -89,15 +89,15 @@ OF_ANSWERS_TO_OLD_VERBS: dict[str, Sequence[Correction]] = {
 
 def unexpected(found: Iterable[Difference], corrections: Sequence[Correction]) -> list[str]:
     """Return the differences that no correction allows, and the corrections that match nothing."""
-    idle = set(corrections)
+    unused = set(corrections)
     breaks = []
     for difference in found:
-        fitting = {
+        matching = {
             each
             for each in corrections
-            if each.asked == difference.asked and difference.where.startswith(each.where)
+            if each.request == difference.request and difference.where.startswith(each.where)
         }
-        idle -= fitting
-        if not fitting:
+        unused -= matching
+        if not matching:
             breaks.append(str(difference))
-    return breaks + [f"corrects nothing: {each}" for each in sorted(idle)]
+    return breaks + [f"corrects nothing: {each}" for each in sorted(unused)]

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from tests.cluster.processes import NodeProcess
-    from tests.released.routes import Routes
+    from tests.released.routes import RouteRecorder
 
 TRANSACTION = json.dumps(
     {
@@ -32,18 +32,18 @@ def _encoded(text: str) -> str:
     return b64encode(text.encode()).decode()
 
 
-def _post(routes: Routes, node: NodeProcess, target: str, **content: object) -> Any:  # noqa: ANN401
-    return routes.ask(node, "POST", target, json.dumps(content).encode())[1]
+def _post(routes: RouteRecorder, node: NodeProcess, target: str, **content: object) -> Any:  # noqa: ANN401
+    return routes.request(node, "POST", target, json.dumps(content).encode())[1]
 
 
-def write_history(routes: Routes, node: NodeProcess) -> str:
+def write_history(routes: RouteRecorder, node: NodeProcess) -> str:
     """Store one of everything that protocol 4 added, and return the token of the user ``app``."""
     for key, value in (("h/a", b"1"), ("h/a", b"2"), ("h/b", b"3"), ("h/c?ttl=1h", b"4")):
-        routes.ask(node, "PUT", f"/kv/{key}", value)
+        routes.request(node, "PUT", f"/kv/{key}", value)
     for body in (TRANSACTION, TRANSACTION, '{"then": [{"put": "x"}]}'):
-        routes.ask(node, "POST", "/txn", body.encode())
-    routes.ask(node, "PUT", "/kv/old/1", b"5")
-    routes.ask(node, "DELETE", "/kv?prefix=old/")
+        routes.request(node, "POST", "/txn", body.encode())
+    routes.request(node, "PUT", "/kv/old/1", b"5")
+    routes.request(node, "DELETE", "/kv?prefix=old/")
     _post(routes, node, "/compact", revision=3)
     _post(routes, node, "/v3/lease/grant", ID=LEASE, TTL=3600)
     _post(routes, node, "/v3/kv/put", key=_encoded("lock/1267"), value=_encoded("me"), lease=LEASE)
@@ -51,29 +51,32 @@ def write_history(routes: Routes, node: NodeProcess) -> str:
     # Before the second token exists: the response lists tokens in the order of their random IDs.
     _post(routes, node, "/users/app", grant={"write": [{"key": "h/w"}]})
     revoked = _post(routes, node, "/users/app/tokens")
-    for number, made in enumerate((kept, revoked)):
-        routes.names |= {made["token"]: f"<token {number}>", made["id"]: f"<id {number}>"}
-    routes.ask(node, "DELETE", f"/tokens/{revoked['id']}")
+    for number, token_response in enumerate((kept, revoked)):
+        routes.names |= {
+            token_response["token"]: f"<token {number}>",
+            token_response["id"]: f"<id {number}>",
+        }
+    routes.request(node, "DELETE", f"/tokens/{revoked['id']}")
     return str(kept["token"])
 
 
-def read_history(routes: Routes, node: NodeProcess, token: str) -> None:
+def read_history(routes: RouteRecorder, node: NodeProcess, token: str) -> None:
     """Read back what :func:`write_history` stored, without changing anything."""
     for target in (
         "/kv/h/a?revision=2", "/kv/h/a?revision=3", "/kv/h/a?revision=999", "/kv/h/c",
         "/kv?prefix=h/&revision=5", "/kv/t/a?wait=1m&since=3",
         "/watch?since=1", "/locks", "/users/app", "/users/nobody", "/health",
     ):  # fmt: skip
-        routes.ask(node, "GET", target, Accept="application/json")
+        routes.request(node, "GET", target, Accept="application/json")
     _post(routes, node, "/v3/kv/range", key=_encoded("h/"), range_end=_encoded("m"))
     _post(routes, node, "/v3beta/kv/range", key=_encoded("h/a"), revision=2)
     _post(routes, node, "/v3/lease/leases")
     routes.steps.append(_watch(node, "/watch?since=3&previous=true", events=9))
     administrator, node.token = node.token, token
     for target in ("/kv/h/a", "/kv/t/a", "/status", "/users"):
-        routes.ask(node, "GET", target)
+        routes.request(node, "GET", target)
     node.token = ""
-    routes.ask(node, "GET", "/kv/h/a")
+    routes.request(node, "GET", "/kv/h/a")
     node.token = administrator
 
 
@@ -86,7 +89,7 @@ def _watch(node: NodeProcess, target: str, events: int) -> Step:
 
 def history_commands(node: NodeProcess, certificates: Path) -> list[tuple[str, str]]:
     """Return command lines of the subcommands that protocol 4 added, with their standard input."""
-    at = (
+    flags = (
         f"--endpoints {node.host}:{node.http_port} --ca {certificates}/ca.crt "
         f"--token-file {certificates}/admin.token"
     )
@@ -96,9 +99,9 @@ def history_commands(node: NodeProcess, certificates: Path) -> list[tuple[str, s
         "user revoke app --read h/", "user remove app", "user show app",
     )  # fmt: skip
     return [
-        *((f"{line} {at}", "") for line in lines),
-        *[(f"txn {at}", TRANSACTION)] * 2,
-        (f"lock job {at} -- echo locked", ""),
-        (f"elect job {at} -- echo elected", ""),
-        (f"lock lock --wait 0 {at} -- echo locked", ""),
+        *((f"{line} {flags}", "") for line in lines),
+        *[(f"txn {flags}", TRANSACTION)] * 2,
+        (f"lock job {flags} -- echo locked", ""),
+        (f"elect job {flags} -- echo elected", ""),
+        (f"lock lock --wait 0 {flags} -- echo locked", ""),
     ]

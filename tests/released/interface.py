@@ -25,14 +25,14 @@ except ModuleNotFoundError:
     except ModuleNotFoundError:
         from anchor.plan import plan_for  # type: ignore[import-not-found,no-redef]
 
-VERBS = (
+SUBCOMMANDS = (
     "get", "put", "del", "ls", "import", "export", "status", "members", "leader", "dashboard",
     "snapshot", "recover", "watch", "txn", "lock", "elect", "ready", "token", "user", "secure",
     "install", "uninstall",
 )  # fmt: skip
 
 # Node flags, each with a value that is not the default.
-FLAGS_OF_NODES = {
+NODE_FLAGS = {
     "id": "n1", "port": "9001", "http-port": "8001", "dir": "/d", "peers": "a:1,b:2",
     "host": "127.0.0.2", "advertise": "c:3", "http-advertise": "d", "election-timeout": "2s",
     "heartbeat": "150", "request-timeout": "1m", "max-value-bytes": "64KiB", "max-sessions": "7",
@@ -68,25 +68,25 @@ def signature(function: Any) -> dict[str, object]:  # noqa: ANN401 - any callabl
         for each in inspect.signature(function).parameters.values()
         if each.kind not in {each.VAR_POSITIONAL, each.VAR_KEYWORD}
     ]
-    by_place = [each.name for each in parameters if each.kind is not each.KEYWORD_ONLY]
-    needed = [each for each in parameters if each.default is each.empty]
+    positional = [each.name for each in parameters if each.kind is not each.KEYWORD_ONLY]
+    required = [each for each in parameters if each.default is each.empty]
     return {
-        "by place": dict(enumerate(by_place)),
-        "needed": [each.name for each in needed],
+        "by place": dict(enumerate(positional)),
+        "needed": [each.name for each in required],
         "defaults": {
             each.name: "a function" if callable(each.default) else repr(each.default)
             for each in parameters
-            if each not in needed
+            if each not in required
         },
     }
 
 
-def described(thing: type) -> dict[str, object]:
+def describe_class(value: type) -> dict[str, object]:
     """Describe a class: its constructor, base classes and public members."""
-    public = {name: each for name, each in inspect.getmembers(thing) if not name.startswith("_")}
+    public = {name: each for name, each in inspect.getmembers(value) if not name.startswith("_")}
     return {
-        "made": signature(thing.__init__),  # type: ignore[misc]  # exactly this class is meant
-        "is": {each.__name__: True for each in thing.__mro__},
+        "made": signature(value.__init__),  # type: ignore[misc]  # exactly this class is meant
+        "is": {each.__name__: True for each in value.__mro__},
         "has": {
             name: signature(each) if inspect.isfunction(each) else "a value"
             for name, each in public.items()
@@ -94,18 +94,18 @@ def described(thing: type) -> dict[str, object]:
     }
 
 
-FOR_PEOPLE = {"text", "lines", "hint", "warnings"}
+HUMAN_READABLE_FIELDS = {"text", "lines", "hint", "warnings"}
 
 
-def plain(thing: object) -> object:
+def to_json(value: object) -> object:
     """Convert a plan, or a value inside one, to a JSON type."""
-    if is_dataclass(thing):
-        fields_ = {each.name: getattr(thing, each.name) for each in fields(thing)}
-        return {name: value for name, value in fields_.items() if name not in FOR_PEOPLE}
-    return dict(thing) if isinstance(thing, Mapping) else str(thing)
+    if is_dataclass(value):
+        fields_ = {each.name: getattr(value, each.name) for each in fields(value)}
+        return {name: value for name, value in fields_.items() if name not in HUMAN_READABLE_FIELDS}
+    return dict(value) if isinstance(value, Mapping) else str(value)
 
 
-def meaning(arguments: list[str], environ: Mapping[str, str]) -> dict[str, object]:
+def parse_command_line(arguments: list[str], environ: Mapping[str, str]) -> dict[str, object]:
     """Return the plan that a command line parses to."""
     plan = plan_for(arguments, environ, "anchor")
     return {"kind": type(plan).__name__, "plan": plan}
@@ -114,29 +114,32 @@ def meaning(arguments: list[str], environ: Mapping[str, str]) -> dict[str, objec
 def flags_in_help() -> set[str]:
     """Return every flag that appears in a help text."""
     plans = [
-        plan_for([*verb, "--help"], {}, "anchor") for verb in ([], *([each] for each in VERBS))
+        plan_for([*subcommand, "--help"], {}, "anchor")
+        for subcommand in ([], *([each] for each in SUBCOMMANDS))
     ]
     return {flag for plan in plans for flag in re.findall(r"--[a-z][a-z-]+", str(plan))}
 
 
 def main() -> None:
     """Print the interface."""
-    written = "".join(f'{name} = "{value}"\n' for name, value in FLAGS_OF_NODES.items())
+    toml = "".join(f'{name} = "{value}"\n' for name, value in NODE_FLAGS.items())
     with tempfile.NamedTemporaryFile("w", suffix=".toml") as file:
-        file.write(written)
+        file.write(toml)
         file.flush()
         lines = {
-            "all flags": meaning([w for n, v in FLAGS_OF_NODES.items() for w in (f"--{n}", v)], {}),
-            "all variables": meaning(
-                [], {f"ANCHOR_{n.upper().replace('-', '_')}": v for n, v in FLAGS_OF_NODES.items()}
+            "all flags": parse_command_line(
+                [w for n, v in NODE_FLAGS.items() for w in (f"--{n}", v)], {}
             ),
-            "a file": meaning(["--config", file.name], {}),
-            **{line: meaning(line.split(), {}) for line in COMMAND_LINES},
+            "all variables": parse_command_line(
+                [], {f"ANCHOR_{n.upper().replace('-', '_')}": v for n, v in NODE_FLAGS.items()}
+            ),
+            "a file": parse_command_line(["--config", file.name], {}),
+            **{line: parse_command_line(line.split(), {}) for line in COMMAND_LINES},
         }
-    names = {name: described(getattr(anchor.client, name)) for name in anchor.client.__all__}
+    names = {name: describe_class(getattr(anchor.client, name)) for name in anchor.client.__all__}
     flags = dict.fromkeys(sorted(flags_in_help()), True)
     steps = [("anchor.client", names), *lines.items(), ("--help", flags)]
-    print(json.dumps(steps, default=plain))
+    print(json.dumps(steps, default=to_json))
 
 
 if __name__ == "__main__":

@@ -34,13 +34,13 @@ from anchor.client import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-BUSY = 60.0  # timeout in seconds, long enough for a busy machine
+TIMEOUT = 60.0  # timeout in seconds, long enough for a busy machine
 
-said: list[tuple[str, object]] = []
+results: list[tuple[str, object]] = []
 used: set[tuple[str, str]] = set()
 
 
-class Using:
+class RecordingClient:
     """Wraps a client and records the methods and arguments used, and the results."""
 
     def __init__(self, client: Client) -> None:
@@ -52,9 +52,9 @@ class Using:
         def call(*arguments: object, **named: object) -> Any:  # noqa: ANN401 - any result
             given = inspect.signature(method).bind(*arguments, **named).arguments
             used.update((name, each) for each in ("", *given))
-            answer = outcome_of(lambda: method(*arguments, **named))
-            said.append((name, {"mod_index": answer} if name.startswith("put") else answer))
-            return answer
+            result = outcome_of(lambda: method(*arguments, **named))
+            results.append((name, {"mod_index": result} if name.startswith("put") else result))
+            return result
 
         return call
 
@@ -72,29 +72,29 @@ def outcome_of(call: Callable[[], object]) -> object:
         return {"raised": type(error).__name__}
 
 
-def use_keys(client: Using) -> None:
+def use_keys(client: RecordingClient) -> None:
     """Use reads and writes, with and without conditions."""
-    first = client.put(key="a", value=b"\x00\xff", timeout=BUSY)
-    client.put_if(key="a", value="2", mod_index=first, timeout=BUSY)
+    first = client.put(key="a", value=b"\x00\xff", timeout=TIMEOUT)
+    client.put_if(key="a", value="2", mod_index=first, timeout=TIMEOUT)
     client.put_if(b"a", b"3", first)
     client.put_if("b", "1", 0)
-    client.get(key="a", consistency="stale", timeout=BUSY)
+    client.get(key="a", consistency="stale", timeout=TIMEOUT)
     client.get("nothing")
     client.get("k" * 5000)
-    client.entry(key=b"a", consistency="lease", timeout=BUSY)
+    client.entry(key=b"a", consistency="lease", timeout=TIMEOUT)
     client.entry("nothing")
-    client.load(lines=b'{"key":"c/1","value":"1"}\n', timeout=BUSY)
+    client.load(lines=b'{"key":"c/1","value":"1"}\n', timeout=TIMEOUT)
     client.load(b'{"key":"c/2","value":"2"}\n{')
     client.keys(
-        prefix="", after="a", limit=2, delimiter="/", consistency="linearizable", timeout=BUSY
+        prefix="", after="a", limit=2, delimiter="/", consistency="linearizable", timeout=TIMEOUT
     )
     client.keys("c/")
-    client.delete_if(key="a", mod_index=first, timeout=BUSY)
+    client.delete_if(key="a", mod_index=first, timeout=TIMEOUT)
     client.delete_if("b", client.entry("b").mod_index)
-    client.delete(key="a", timeout=BUSY)
+    client.delete(key="a", timeout=TIMEOUT)
 
 
-def use_history(client: Using, endpoint: str) -> None:
+def use_history(client: RecordingClient, endpoint: str) -> None:
     """Use TTLs, past revisions, transactions and watches."""
     from anchor.client import Key  # noqa: PLC0415 - the oldest release does not have it
 
@@ -106,49 +106,51 @@ def use_history(client: Using, endpoint: str) -> None:
     client.keys("h/", revision=revision)
     key = Key("h/b")
     for _ in range(2):
-        client.txn(if_=[key.version == 0], then=[key.put("3")], else_=[key.get()], timeout=BUSY)
-    client.txn_json(transaction=b'{"then": [{"delete": "h/b"}]}', timeout=BUSY)
-    client.delete_prefix(prefix="h/", timeout=BUSY)
+        client.txn(if_=[key.version == 0], then=[key.put("3")], else_=[key.get()], timeout=TIMEOUT)
+    client.txn_json(transaction=b'{"then": [{"delete": "h/b"}]}', timeout=TIMEOUT)
+    client.delete_prefix(prefix="h/", timeout=TIMEOUT)
     with client.watch(
         key=None, prefix="h/", since=revision, previous=True, on_lost=None, on_quiet=None
     ) as watch:
-        said[-1] = ("watch", [next(watch) for _ in range(4)])
+        results[-1] = ("watch", [next(watch) for _ in range(4)])
     client.see_that_it_works(endpoint=endpoint)
-    client.why_not_ready(endpoint=endpoint, timeout=BUSY)
-    client.administer(method="POST", path="/users/app", content={}, timeout=BUSY)
+    client.why_not_ready(endpoint=endpoint, timeout=TIMEOUT)
+    client.administer(method="POST", path="/users/app", content={}, timeout=TIMEOUT)
 
 
-def use_locks(client: Using) -> None:
+def use_locks(client: RecordingClient) -> None:
     """Hold a lock and win an election."""
-    with client.lock(name="job", wait=BUSY, ttl=BUSY, value="me", on_lost=None) as lock:
-        said[-1] = ("lock", [lock.lost, lock.token > 0])
-    election = client.election(name="job", ttl=BUSY)
-    with election.campaign("me", wait=BUSY):
-        said[-1] = ("election", election.leader().value)
+    with client.lock(name="job", wait=TIMEOUT, ttl=TIMEOUT, value="me", on_lost=None) as lock:
+        results[-1] = ("lock", [lock.lost, lock.token > 0])
+    election = client.election(name="job", ttl=TIMEOUT)
+    with election.campaign("me", wait=TIMEOUT):
+        results[-1] = ("election", election.leader().value)
 
 
-def use_members(client: Using, endpoint: str, member: str, address: str, http_address: str) -> None:
+def use_members(
+    client: RecordingClient, endpoint: str, member: str, address: str, http_address: str
+) -> None:
     """Use the status and membership methods."""
-    client.status(endpoint=endpoint, timeout=BUSY)
+    client.status(endpoint=endpoint, timeout=TIMEOUT)
     events = client.events(endpoint=endpoint, since=0, wait=0.1)["events"]
-    said[-1] = ("events", events[0])  # the number of events depends on timing
-    before = client.members(timeout=BUSY)
+    results[-1] = ("events", events[0])  # the number of events depends on timing
+    before = client.members(timeout=TIMEOUT)
     client.join(
-        member_id=member, address=address, http_address=http_address, voter=False, timeout=BUSY
+        member_id=member, address=address, http_address=http_address, voter=False, timeout=TIMEOUT
     )
-    client.promote(member_id=member, timeout=BUSY)
-    everybody = [
+    client.promote(member_id=member, timeout=TIMEOUT)
+    members = [
         {"id": each["id"], "addr": each["address"], "voter": each["role"] != "learner"}
         for each in before
     ]
-    client.replace_members(members=everybody, force=False, timeout=BUSY)
-    client.transfer_leadership(member_id="node2", timeout=BUSY)
+    client.replace_members(members=members, force=False, timeout=TIMEOUT)
+    client.transfer_leadership(member_id="node2", timeout=TIMEOUT)
     client.transfer_leadership("node1")
-    client.leader(timeout=BUSY)
-    client.remove(member_id="nobody", timeout=BUSY)
+    client.leader(timeout=TIMEOUT)
+    client.remove(member_id="nobody", timeout=TIMEOUT)
 
 
-class Silent(BaseHTTPRequestHandler):
+class HangUpHandler(BaseHTTPRequestHandler):
     """Closes the connection without responding."""
 
     def do_PUT(self) -> None:
@@ -161,35 +163,35 @@ class Silent(BaseHTTPRequestHandler):
 
 def use_errors() -> None:
     """Provoke the errors that a healthy cluster never causes, and construct the public types."""
-    server = HTTPServer(("127.0.0.1", 0), Silent)
+    server = HTTPServer(("127.0.0.1", 0), HangUpHandler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
-    silent = Using(Client(f"127.0.0.1:{server.server_port}", timeout=0.5, sessions=False))
+    silent = RecordingClient(Client(f"127.0.0.1:{server.server_port}", timeout=0.5, sessions=False))
     silent.put("a", "1")
     server.shutdown()
-    Using(Client(["127.0.0.1:1"], timeout=BUSY, patience=0.1)).get("a")
+    RecordingClient(Client(["127.0.0.1:1"], timeout=TIMEOUT, patience=0.1)).get("a")
     listed = ListedKey(key=b"k", is_prefix=True, mod_index=0, version=0, size_bytes=0)
-    made = (
+    constructed = (
         Entry(key=b"k", value=b"v", create_index=1, mod_index=2, version=3),
         KeyPage(entries=(listed,), next=None),
         *map(str, (PreconditionFailed(mod_index=3), Refused(code="c", detail="d", status=4))),
     )
     errors = (CommitUnknown, NoLeader, PreconditionFailed, Refused, Unreachable)
-    said.append(("made", [*made, all(issubclass(each, ClientError) for each in errors)]))
+    results.append(("made", [*constructed, all(issubclass(each, ClientError) for each in errors)]))
 
 
-def left_out() -> list[str]:
+def unused_arguments() -> list[str]:
     """Return the client's methods and arguments that were not used."""
     methods = inspect.getmembers(Client, inspect.isfunction)
-    there = {
+    available = {
         (name, argument)
         for name, method in methods
         for argument in ("", *list(inspect.signature(method).parameters)[1:])
         if not name.startswith("_")
     }
-    return sorted(f"{name}({argument})" for name, argument in there - used)
+    return sorted(f"{name}({argument})" for name, argument in available - used)
 
 
-def plain(value: object) -> object:
+def to_json(value: object) -> object:
     """Convert a result to a JSON type."""
     if is_dataclass(value):
         return {each.name: getattr(value, each.name) for each in fields(value)}
@@ -199,20 +201,20 @@ def plain(value: object) -> object:
 def main(protocol: str, endpoints: str, *extra: str) -> None:
     """Run the calls and print the results."""
     with Client(endpoints, timeout=6, patience=6, sessions=bool(extra), sleep=time.sleep) as client:
-        using = Using(client)
+        recording = RecordingClient(client)
         if extra:
-            use_keys(using)
+            use_keys(recording)
             if int(protocol) >= 4:
-                use_history(using, client.endpoints[0])
-                use_locks(using)
-            use_members(using, client.endpoints[0], *extra)
+                use_history(recording, client.endpoints[0])
+                use_locks(recording)
+            use_members(recording, client.endpoints[0], *extra)
             use_errors()
-            said.append(("attributes", [client.endpoints, client.timeout, client.patience]))
+            results.append(("attributes", [client.endpoints, client.timeout, client.patience]))
         else:
-            using.leader()
-            using.get("a", consistency="stale")
-        using.close()
-    print(json.dumps({"said": said, "left out": left_out()}, default=plain))
+            recording.leader()
+            recording.get("a", consistency="stale")
+        recording.close()
+    print(json.dumps({"said": results, "left out": unused_arguments()}, default=to_json))
 
 
 if __name__ == "__main__":

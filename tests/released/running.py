@@ -11,7 +11,7 @@ from tests.cluster.processes import command
 from tests.released.versions import ROOT
 
 
-def run_verb(sources: Path | None, *words: object) -> subprocess.CompletedProcess[bytes]:
+def run_subcommand(sources: Path | None, *words: object) -> subprocess.CompletedProcess[bytes]:
     """Run ``anchor WORD…`` and return the completed process."""
     return subprocess.run(
         [*command(sources), *map(str, words)],

@@ -12,21 +12,21 @@ import pytest
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
 from tests.ports import free_ports
 from tests.released.corrections import (
-    OF_ANSWERS,
-    OF_ANSWERS_TO_OLD_VERBS,
-    OF_THE_INTERFACE,
+    INTERFACE_CORRECTIONS,
+    OLD_CLI_CORRECTIONS,
+    RESPONSE_CORRECTIONS,
     unexpected,
 )
 from tests.released.routes import (
     JSON_LINES,
-    Routes,
-    ask_for_everything,
-    ask_who_was_removed,
-    ask_without_a_leader,
+    RouteRecorder,
+    exercise_all_routes,
+    exercise_removed_node,
+    exercise_without_leader,
 )
 from tests.released.running import run_script
-from tests.released.transcripts import Step, differences, equalised
-from tests.released.verbs import every_verb, run_verbs, without_a_leader
+from tests.released.transcripts import Step, differences, normalized
+from tests.released.verbs import every_subcommand, run_subcommands, without_a_leader
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -38,68 +38,68 @@ if TYPE_CHECKING:
 FLAGS = ("--election-timeout", "5s")
 
 
-def test_the_interface_has_all_that_it_had(released: Released, sources: Path) -> None:
+def test_the_released_interface_is_unchanged(released: Released, sources: Path) -> None:
     """Covers the signatures of ``anchor.client``, the flags and the meaning of command lines."""
     old, new = (
         [Step(name, content) for name, content in json.loads(run_script(version, "interface.py"))]
         for version in (sources, None)
     )
-    breaks = unexpected(differences(old, new), OF_THE_INTERFACE.get(str(released), ()))
+    breaks = unexpected(differences(old, new), INTERFACE_CORRECTIONS.get(str(released), ()))
     assert not breaks, "\n".join(breaks)
 
 
 @pytest.mark.long
-def test_everybody_is_answered_as_by_the_released_version(
-    tmp_path: Path, released: Released, sources: Path
-) -> None:
+def test_responses_match_the_release(tmp_path: Path, released: Released, sources: Path) -> None:
     """Covers HTTP, and the old and the new subcommands and ``anchor.client``."""
-    of_old, of_new = tmp_path / "old", tmp_path / "new"
-    of_old.mkdir()
-    of_new.mkdir()
+    old_directory, new_directory = tmp_path / "old", tmp_path / "new"
+    old_directory.mkdir()
+    new_directory.mkdir()
     with (
-        running_cluster(of_old, 3, *FLAGS, sources=sources) as old_cluster,
-        running_cluster(of_new, 3, *FLAGS) as new_cluster,
+        running_cluster(old_directory, 3, *FLAGS, sources=sources) as old_cluster,
+        running_cluster(new_directory, 3, *FLAGS) as new_cluster,
         ThreadPoolExecutor(2) as pool,  # the scenarios mostly wait
     ):
-        before = pool.submit(answers_of, old_cluster, of_old, [sources], released)
-        after = pool.submit(answers_of, new_cluster, of_new, [sources, None], released)
+        before = pool.submit(record_transcripts, old_cluster, old_directory, [sources], released)
+        after = pool.submit(
+            record_transcripts, new_cluster, new_directory, [sources, None], released
+        )
         old, new = before.result(), after.result()
     (expected,) = old.to_programs
-    to_old, to_new = (differences(expected, answers) for answers in new.to_programs)
+    to_old, to_new = (differences(expected, transcript) for transcript in new.to_programs)
     found = chain(differences(old.over_http, new.over_http), to_new)
-    breaks = unexpected(found, OF_ANSWERS.get(str(released), ()))
-    breaks += unexpected(to_old, OF_ANSWERS_TO_OLD_VERBS.get(str(released), ()))
+    breaks = unexpected(found, RESPONSE_CORRECTIONS.get(str(released), ()))
+    breaks += unexpected(to_old, OLD_CLI_CORRECTIONS.get(str(released), ()))
     assert not breaks, "\n".join(breaks)
 
 
-class Answers(NamedTuple):
+class Transcripts(NamedTuple):
     """The transcripts of one cluster."""
 
     over_http: list[Step]
     to_programs: list[list[Step]]  # one transcript per client version
 
 
-def answers_of(
+def record_transcripts(
     cluster: Cluster, directory: Path, versions: Sequence[Path | None], released: Released
-) -> Answers:
+) -> Transcripts:
     """Run the HTTP scenario, and the programs of each of ``versions``, against a cluster."""
     nodes = list(cluster.nodes)
-    routes = Routes()
+    routes = RouteRecorder()
     programs = [
         Programs(version, nodes, directory / f"files{number}", released.protocol)
         for number, version in enumerate(versions)
     ]
     for each in programs:
-        extra = let_in_a_learner(cluster, each.directory / "extra")
+        extra = add_learner(cluster, each.directory / "extra")
         if each is programs[0]:
-            ask_for_everything(routes, nodes, extra)
+            exercise_all_routes(routes, nodes, extra)
         each.run(extra)
         if each is programs[0]:
-            ask_who_was_removed(routes, extra)
+            exercise_removed_node(routes, extra)
     for node in nodes[1:]:
         node.kill()
     eventually("the survivor has no leader", lambda: not (nodes[0].status() or {})["leader_id"])
-    ask_without_a_leader(routes, nodes[0])
+    exercise_without_leader(routes, nodes[0])
     for each in programs:
         each.run_without_a_leader()
     names = {
@@ -107,9 +107,9 @@ def answers_of(
         for node in cluster.nodes
         for port in (node.port, node.http_port)
     }
-    return Answers(
-        equalised(routes.steps, names | routes.names),
-        [equalised(each.steps, names | {str(each.directory): "<files>"}) for each in programs],
+    return Transcripts(
+        normalized(routes.steps, names | routes.names),
+        [normalized(each.steps, names | {str(each.directory): "<files>"}) for each in programs],
     )
 
 
@@ -134,12 +134,14 @@ class Programs:
         delete_all(self._node)
         self._call(extra.node_id, extra.address, f"{extra.host}:{extra.http_port}")
         delete_all(self._node)
-        self.steps += run_verbs(self._sources, every_verb(self._endpoints, self.directory, extra))
+        self.steps += run_subcommands(
+            self._sources, every_subcommand(self._endpoints, self.directory, extra)
+        )
 
     def run_without_a_leader(self) -> None:
         """Run both while only one node is up."""
         self._call()
-        self.steps += run_verbs(self._sources, without_a_leader(self._endpoints))
+        self.steps += run_subcommands(self._sources, without_a_leader(self._endpoints))
 
     def _call(self, *extra: str) -> None:
         outcome = json.loads(
@@ -147,10 +149,10 @@ class Programs:
         )
         if self._sources and extra:
             assert not outcome["left out"]  # the program covers the whole released client
-        self.steps += [Step(f"client.{name}", answer) for name, answer in outcome["said"]]
+        self.steps += [Step(f"client.{name}", result) for name, result in outcome["said"]]
 
 
-def let_in_a_learner(cluster: Cluster, directory: Path) -> NodeProcess:
+def add_learner(cluster: Cluster, directory: Path) -> NodeProcess:
     """Start a learner of the same version as the other nodes."""
     ports = free_ports(2)
     first = cluster.nodes[0]

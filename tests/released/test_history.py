@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.settings import HISTORY_PROTOCOL, NEWEST_PROTOCOL
-from tests.cluster.processes import NodeProcess, found_alone
+from tests.cluster.processes import NodeProcess, bootstrap_single_node
 from tests.cluster.secure import make_secure
 from tests.etcd.real import Stubs
 from tests.etcd.requests import Drawing
 from tests.etcd.test_like_etcd import _answer
 from tests.ports import free_ports
 from tests.released.history import history_commands, read_history, write_history
-from tests.released.routes import Routes
+from tests.released.routes import RouteRecorder
 from tests.released.test_turning_back import start
-from tests.released.transcripts import ANY, REVISIONS, Step, differences, equalised
-from tests.released.verbs import run_verbs
+from tests.released.transcripts import ANY, REVISIONS, Step, differences, normalized
+from tests.released.verbs import run_subcommands
 from tests.released.versions import RELEASED
 from tests.security.folders import made_in
 
@@ -46,7 +46,7 @@ def single_node(
     http_port, port = free_ports(2)
     directory.mkdir()
     node = NodeProcess("node1", (port, http_port), directory / "node1", [])
-    found_alone(node, protocol)
+    bootstrap_single_node(node, protocol)
     if certificates is not None:
         make_secure(node, certificates)
     try:
@@ -66,11 +66,11 @@ def test_routes_and_subcommands_respond_as_released(
     def transcript(name: str, server: Path | None, client: Path | None) -> list[Step]:
         protocol = released.protocol if server else NEWEST_PROTOCOL
         with single_node(tmp_path / name, server, protocol, certificates) as node:
-            routes = Routes()
+            routes = RouteRecorder()
             read_history(routes, node, write_history(routes, node))
-            steps = routes.steps + run_verbs(client, history_commands(node, certificates))
+            steps = routes.steps + run_subcommands(client, history_commands(node, certificates))
             names = routes.names | {f"{node.host}:{node.http_port}": "<node>"}
-            return equalised(steps, names, VARYING)
+            return normalized(steps, names, VARYING)
 
     with ThreadPoolExecutor(3) as pool:
         servers, clients = (sources, None, None), (sources, sources, None)
@@ -86,9 +86,9 @@ def test_stored_history_and_users_survive_a_downgrade_and_an_upgrade(
     certificates = made_in(tmp_path / "certificates", "node1")
 
     def read(node: NodeProcess, token: str) -> list[Step]:
-        routes = Routes()
+        routes = RouteRecorder()
         read_history(routes, node, token)
-        return equalised(routes.steps, {}, VARYING)
+        return normalized(routes.steps, {}, VARYING)
 
     def restart(node: NodeProcess, version: Path | None, protocol: int) -> None:
         node.kill()
@@ -98,7 +98,7 @@ def test_stored_history_and_users_survive_a_downgrade_and_an_upgrade(
     for name, writer, reader in (("up", sources, None), ("down", None, sources)):
         with single_node(tmp_path / name, sources, released.protocol, certificates) as node:
             restart(node, writer, released.protocol)
-            token = write_history(Routes(), node)
+            token = write_history(RouteRecorder(), node)
             written = read(node, token)
             restart(node, reader, released.protocol)
             old, new = (written, read(node, token))[:: 1 if writer else -1]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.settings import NEWEST_PROTOCOL
-from tests.released.running import run_verb
-from tests.released.test_data import verb
+from tests.released.running import run_subcommand
+from tests.released.test_data import run_snapshot
 from tests.released.test_history import single_node
 from tests.released.test_turning_back import start
 
@@ -32,7 +32,7 @@ def test_a_release_refuses_an_upgraded_directory_and_its_backup(
         node.stop()
         start(node, None, NEWEST_PROTOCOL)
         assert node.request("PUT", "/kv/k?ttl=1h", b"kept")[0] == 200
-        verb(None, "save", backup, "--endpoints", f"{node.host}:{node.http_port}")
+        run_snapshot(None, "save", backup, "--endpoints", f"{node.host}:{node.http_port}")
         node.stop()
         before = files_of(node.directory)
         identity = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
@@ -42,7 +42,7 @@ def test_a_release_refuses_an_upgraded_directory_and_its_backup(
             (("recover", "--show", "--dir", node.directory), advice),
             (("snapshot", "restore", backup, *identity, "--dir", tmp_path / "d"), "a newer one"),
         ):
-            done = run_verb(sources, *words)
+            done = run_subcommand(sources, *words)
             output = (done.stdout + done.stderr).decode()
             assert done.returncode == 1, output
             assert expected in output

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from tests.cluster.processes import NodeProcess, eventually, running_cluster
 from tests.cluster.test_membership import post
-from tests.cluster.test_old_copy import put_back, refuses_to_start, write
+from tests.cluster.test_old_copy import refuses_to_start, rolled_back, write
 from tests.released.conftest import only_oldest
 from tests.released.test_upgrade import restart
 
@@ -21,7 +21,7 @@ pytestmark = only_oldest
 
 
 @contextmanager
-def going_over(
+def partly_upgraded(
     directory: Path, sources: Path
 ) -> Iterator[tuple[Cluster, NodeProcess, NodeProcess]]:
     """Yield a partly upgraded cluster, its leader and a follower.
@@ -32,19 +32,19 @@ def going_over(
         leader, follower, _ = cluster.nodes
         for node in (leader, follower):
             restart(node, None)
-            cluster.wait_until_whole()
+            cluster.wait_until_healthy()
         if cluster.leader() is not leader:
             assert post(leader, "/leader", {"id": leader.node_id})[0] == 200
         yield cluster, leader, follower
 
 
-def test_a_leader_names_the_member_that_has_forgotten_and_feeds_it_again(
+def test_the_leader_reports_a_member_that_lost_entries_and_replicates_them_again(
     tmp_path: Path, sources: Path
 ) -> None:
-    with going_over(tmp_path, sources) as (cluster, leader, victim):
+    with partly_upgraded(tmp_path, sources) as (cluster, leader, victim):
         victim.sources = sources
-        with put_back(victim, tmp_path):
-            cluster.wait_until_whole()
+        with rolled_back(victim, tmp_path):
+            cluster.wait_until_healthy()
             write(leader, b"new")
             cluster.wait_until_caught_up()
         victim.start()
@@ -55,11 +55,13 @@ def test_a_leader_names_the_member_that_has_forgotten_and_feeds_it_again(
         cluster.wait_until_caught_up()
 
 
-def test_a_released_version_is_no_way_back_for_an_older_copy(tmp_path: Path, sources: Path) -> None:
+def test_a_rolled_back_directory_cannot_rejoin_by_downgrading(
+    tmp_path: Path, sources: Path
+) -> None:
     """The release opens the directory, but the other members reject the node."""
-    with going_over(tmp_path, sources) as (cluster, leader, victim):
-        with put_back(victim, tmp_path):
-            cluster.wait_until_whole()
+    with partly_upgraded(tmp_path, sources) as (cluster, leader, victim):
+        with rolled_back(victim, tmp_path):
+            cluster.wait_until_healthy()
             write(leader, b"new")
             cluster.wait_until_caught_up()
         assert "an older copy that was put back" in refuses_to_start(victim)
@@ -69,5 +71,5 @@ def test_a_released_version_is_no_way_back_for_an_older_copy(tmp_path: Path, sou
         victim.kill()
         victim.sources, victim._flags = None, ("--replace",)
         victim.start()
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         cluster.wait_until_caught_up()

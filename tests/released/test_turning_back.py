@@ -8,11 +8,11 @@ import pytest
 
 from anchor.client import Client
 from anchor.settings import NEWEST_PROTOCOL
-from tests.cluster.processes import READY_SECONDS, NodeProcess, eventually, found_alone
-from tests.cluster.test_turning_back import check_is_told, write
+from tests.cluster.processes import READY_SECONDS, NodeProcess, bootstrap_single_node, eventually
+from tests.cluster.test_turning_back import check_watch_fails, write
 from tests.ports import free_ports
 from tests.released.conftest import only_oldest
-from tests.released.test_data import verb
+from tests.released.test_data import run_snapshot
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -26,7 +26,7 @@ def node(tmp_path: Path, released: Released, sources: Path) -> Iterator[NodeProc
     """A single-node cluster that runs the release."""
     http_port, port = free_ports(2)
     node = NodeProcess("node1", (port, http_port), tmp_path / "node1", [])
-    found_alone(node, released.protocol)
+    bootstrap_single_node(node, released.protocol)
     start(node, sources, released.protocol)
     yield node
     node.kill()
@@ -37,37 +37,37 @@ def start(node: NodeProcess, sources: Path | None, protocol: int) -> None:
     node.sources = sources
     node.start()
 
-    def speaks() -> bool:
+    def is_leading() -> bool:
         status = node.status() or {}
         return (status.get("role"), status.get("protocol_version")) == ("leader", protocol)
 
-    eventually("the node leads with the expected protocol", speaks)
+    eventually("the node leads with the expected protocol", is_leading)
 
 
 @only_oldest
-def test_whoever_followed_a_cluster_is_told_though_its_backup_is_older_than_revisions(
+def test_watchers_are_notified_of_a_restore_from_a_backup_without_revisions(
     tmp_path: Path, released: Released, sources: Path, node: NodeProcess
 ) -> None:
     """Either version may restore, and the release can run what this version restored."""
-    at = f"127.0.0.1:{node.http_port}"
+    endpoint = f"127.0.0.1:{node.http_port}"
     empty, backup = tmp_path / "empty", tmp_path / "backup"
-    verb(sources, "save", empty, "--endpoints", at)
+    run_snapshot(sources, "save", empty, "--endpoints", endpoint)
     assert node.request("PUT", "/kv/k", b"saved")[0] == 200
-    verb(sources, "save", backup, "--endpoints", at)
-    lives = [(backup, None), (backup, sources), (empty, None)]
-    with Client(at, timeout=READY_SECONDS) as client:
+    run_snapshot(sources, "save", backup, "--endpoints", endpoint)
+    restores = [(backup, None), (backup, sources), (empty, None)]
+    with Client(endpoint, timeout=READY_SECONDS) as client:
         node.stop()
         start(node, None, NEWEST_PROTOCOL)
         known = [write(client, 3)]
-        for number, (file, version) in enumerate(lives, 1):
+        for number, (file, version) in enumerate(restores, 1):
             node.stop()
             node.directory = tmp_path / f"life{number}"
-            where = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
-            verb(version, "restore", file, *where, "--dir", node.directory)
+            flags = ("--id", node.node_id, "--port", node.port, "--http-port", node.http_port)
+            run_snapshot(version, "restore", file, *flags, "--dir", node.directory)
             start(node, sources, released.protocol)
             node.stop()
             start(node, None, NEWEST_PROTOCOL)
             newest = write(client, 10 * number)
             for revision in known:
-                check_is_told(client, revision)
+                check_watch_fails(client, revision)
             known.append(newest)

@@ -7,8 +7,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Self
 
 from anchor.settings import NEWEST_PROTOCOL
-from tests.cluster.counters import COUNTERS, Run, counters_on
-from tests.cluster.counting import Counting
+from tests.cluster.counters import COUNTERS, RunResult, counters_on
+from tests.cluster.counting import CounterClient
 from tests.cluster.load import Writers
 from tests.cluster.membership import missing_anywhere
 from tests.cluster.processes import Cluster, NodeProcess, eventually, running_cluster
@@ -20,13 +20,13 @@ if TYPE_CHECKING:
 
     from tests.released.versions import Released
 
-COUNTING, WRITING = 3, 2  # clients
+COUNTER_CLIENTS, WRITER_CLIENTS = 3, 2  # clients
 PAUSE_SECONDS = 0.02
-DONE_MEANWHILE = 10  # increments per client between two restarts
+INCREMENTS_PER_STEP = 10  # increments per client between two restarts
 FLAGS = ("--snapshot-entries", "50")
 
 
-def test_a_cluster_goes_over_node_by_node_and_back_under_load(
+def test_rolling_upgrade_and_downgrade_under_load(
     tmp_path: Path, released: Released, sources: Path
 ) -> None:
     """Upgrade two nodes, downgrade them, then upgrade all. No write may be lost or repeated.
@@ -38,62 +38,62 @@ def test_a_cluster_goes_over_node_by_node_and_back_under_load(
     old, new = sources, None
     with running_cluster(tmp_path, 3, *FLAGS, sources=old) as cluster:
         one, two, three = cluster.nodes
-        let_the_log_begin_later(cluster)
+        compact_log(cluster)
         with Clients(cluster, tmp_path) as clients:
             for node, version, action in (
                 (two, new, replace), (one, new, restart),
                 (three, old, replace),
                 (two, old, restart), (one, old, restart),
                 (one, new, restart), (two, new, restart),
-                (three, new, partial(hold, released)), (two, old, restart), (two, new, restart),
+                (three, new, partial(restart_pinned, released)), (two, old, restart), (two, new, restart),
             ):  # fmt: skip
                 action(node, version)
-                cluster.wait_until_whole()
-                assert speaks(cluster) == {released.protocol}
-                clients.go_on()
+                cluster.wait_until_healthy()
+                assert protocols(cluster) == {released.protocol}
+                clients.wait_for_progress()
             restart(three, new)
-            cluster.wait_until_whole()
-            eventually("the protocol is upgraded", lambda: speaks(cluster) == {NEWEST_PROTOCOL})
-            clients.go_on()
-        assert clients.wrong() == []
+            cluster.wait_until_healthy()
+            eventually("the protocol is upgraded", lambda: protocols(cluster) == {NEWEST_PROTOCOL})
+            clients.wait_for_progress()
+        assert clients.violations() == []
 
 
 @only_oldest  # later releases support TLS
-def test_members_of_two_versions_pass_orders_on(tmp_path: Path, sources: Path) -> None:
+def test_admin_requests_are_forwarded_between_versions(tmp_path: Path, sources: Path) -> None:
     """A follower forwards a leadership transfer to a leader of the other version.
 
     If only the new node uses TLS, the two communicate in permissive mode. In strict mode both log
     the mismatch.
     """
-    folder = made_in(tmp_path / "s", "node1")
-    secure = f"--secure={folder / 'node1'}"
+    certificates = made_in(tmp_path / "s", "node1")
+    secure = f"--secure={certificates / 'node1'}"
     with running_cluster(tmp_path, 2, sources=sources) as cluster:
         new, old = cluster.nodes
         new._flags = (secure, "--secure-mode=permissive")
         restart(new, None)
-        cluster.wait_until_whole()
+        cluster.wait_until_healthy()
         for _ in cluster.nodes:
             leader = cluster.leader()
             (other,) = (node for node in cluster.nodes if node is not leader)
-            asked = json.dumps({"id": other.node_id}).encode()
-            assert other.request("POST", "/leader", asked)[0] == 200
+            body = json.dumps({"id": other.node_id}).encode()
+            assert other.request("POST", "/leader", body)[0] == 200
             assert cluster.leader() is other
         new._flags = (secure,)
         restart(new, None)
-        for node, said in (old, "start this node with --secure"), (new, "it does not encrypt"):
-            eventually("it logs why", lambda: said in node.log_path.read_text())  # noqa: B023
+        for node, message in (old, "start this node with --secure"), (new, "it does not encrypt"):
+            eventually("it logs why", lambda: message in node.log_path.read_text())  # noqa: B023
 
 
-def let_the_log_begin_later(cluster: Cluster) -> None:
+def compact_log(cluster: Cluster) -> None:
     """Write more than the log cache holds, until every node has compacted its log."""
     for _ in range(17):
         assert cluster.nodes[0].request("PUT", "/kv/large", bytes(1 << 20))[0] == 200
 
-    def is_dropped() -> bool:
+    def is_compacted() -> bool:
         assert cluster.nodes[0].request("PUT", "/kv/small", b"x")[0] == 200
         return all(status_of(node)["first_log_index"] > 1 for node in cluster.nodes)
 
-    eventually("the log is compacted", is_dropped)
+    eventually("the log is compacted", is_compacted)
 
 
 def restart(node: NodeProcess, sources: Path | None) -> None:
@@ -103,7 +103,7 @@ def restart(node: NodeProcess, sources: Path | None) -> None:
     node.start()
 
 
-def hold(released: Released, node: NodeProcess, sources: Path | None) -> None:
+def restart_pinned(released: Released, node: NodeProcess, sources: Path | None) -> None:
     """Restart a node with its protocol pinned to the release's."""
     node._flags = (*FLAGS, f"--stay-at-protocol={released.protocol}")
     restart(node, sources)
@@ -120,7 +120,7 @@ def replace(node: NodeProcess, sources: Path | None) -> None:
     eventually("it has got a snapshot", lambda: "has the state as of" in node.log_path.read_text())
 
 
-def speaks(cluster: Cluster) -> set[int]:
+def protocols(cluster: Cluster) -> set[int]:
     """Return the cluster protocol versions that the nodes report."""
     return {status_of(node)["protocol_version"] for node in cluster.nodes}
 
@@ -137,13 +137,13 @@ class Clients:
         self._cluster = cluster
         for name in COUNTERS:
             assert cluster.nodes[0].request("PUT", f"/kv/{name}", b"0")[0] == 200
-        self._writers = Writers(cluster, WRITING, "w", pause_seconds=PAUSE_SECONDS)
+        self._writers = Writers(cluster, WRITER_CLIENTS, "w", pause_seconds=PAUSE_SECONDS)
         self._counting = [
-            Counting(
+            CounterClient(
                 cluster.nodes, number, 1, COUNTERS, directory,
                 in_session=True, pause_seconds=PAUSE_SECONDS,
             )
-            for number in range(COUNTING)
+            for number in range(COUNTER_CLIENTS)
         ]  # fmt: skip
 
     def __enter__(self) -> Self:
@@ -155,28 +155,28 @@ class Clients:
     def __exit__(self, *_: object) -> None:
         self._writers.__exit__()
         for client in self._counting:
-            client.end()
+            client.stop()
         for client in self._counting:
             client.join(30)
 
-    def go_on(self) -> None:
+    def wait_for_progress(self) -> None:
         """Wait until every counting client has made progress."""
-        wanted = [len(client.tally.done) + DONE_MEANWHILE for client in self._counting]
+        wanted = [len(client.stats.acknowledged) + INCREMENTS_PER_STEP for client in self._counting]
         eventually(
             "all clients count",
             lambda: all(
-                len(client.tally.done) >= count
+                len(client.stats.acknowledged) >= count
                 for client, count in zip(self._counting, wanted, strict=True)
             ),
         )
 
-    def wrong(self) -> list[str]:
+    def violations(self) -> list[str]:
         """Resolve pending writes, then return every violation of what was acknowledged."""
         for client in self._counting:
             client.settle()
         self._cluster.wait_until_caught_up()  # counters are read from each node's own state
         nodes = self._cluster.nodes
         found = {node.node_id: counters_on(self._cluster, at) for at, node in enumerate(nodes)}
-        counted = Run(0, [client.tally for client in self._counting], found, 0, 0, {})
+        counted = RunResult(0, [client.stats for client in self._counting], found, 0, 0, {})
         lost = missing_anywhere(nodes, self._writers.acknowledged)
-        return counted.wrong + [f"{key} is missing" for key in lost]
+        return counted.violations + [f"{key} is missing" for key in lost]

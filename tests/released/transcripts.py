@@ -58,14 +58,14 @@ UNKNOWN_AT_FIRST = {"snapshot_time": "str"} | dict.fromkeys(
 class Step(NamedTuple):
     """A request label and its response."""
 
-    asked: str
-    answer: Json
+    request: str
+    response: Json
 
 
 class Difference(NamedTuple):
     """A part of the old version's response that the new version changed or omitted."""
 
-    asked: str
+    request: str
     where: str  # path in the response: field names and list positions, joined by slashes
     old: Json
     new: Json
@@ -81,76 +81,78 @@ class Missing:
 def differences(old: Sequence[Step], new: Sequence[Step]) -> Iterator[Difference]:
     """Yield what is missing or changed. Both transcripts must be normalized."""
     for before, after in zip(old, new, strict=True):
-        if before.asked != after.asked:  # the scenario diverged after an earlier difference
-            yield Difference(before.asked, "", before.asked, after.asked)
+        if before.request != after.request:  # the scenario diverged after an earlier difference
+            yield Difference(before.request, "", before.request, after.request)
             return
-        yield from _between(before.answer, after.answer, before.asked, "")
+        yield from _between(before.response, after.response, before.request, "")
 
 
-def _between(old: Json, new: Json, asked: str, where: str) -> Iterator[Difference]:
+def _between(old: Json, new: Json, request: str, where: str) -> Iterator[Difference]:
     if isinstance(old, dict) and isinstance(new, dict):
         for name, value in old.items():
-            yield from _between(value, new.get(name, Missing()), asked, f"{where}/{name}")
+            yield from _between(value, new.get(name, Missing()), request, f"{where}/{name}")
     elif isinstance(old, list) and isinstance(new, list) and len(old) == len(new):
         for position, (before, after) in enumerate(zip(old, new, strict=True)):
-            yield from _between(before, after, asked, f"{where}/{position}")
+            yield from _between(before, after, request, f"{where}/{position}")
     elif old != new or type(old) is not type(new):
-        yield Difference(asked, where, old, new)
+        yield Difference(request, where, old, new)
 
 
-def equalised(
+def normalized(
     steps: Sequence[Step], names: Mapping[str, str], varying: Container[str] = ANY
 ) -> list[Step]:
     """Normalize what differs between runs. ``names`` maps run-specific text to placeholders."""
-    equal = _Equaliser(names, varying)
-    return [equal.step(number, step) for number, step in enumerate(steps)]
+    normalizer = _Normalizer(names, varying)
+    return [normalizer.step(number, step) for number, step in enumerate(steps)]
 
 
-class _Equaliser:
+class _Normalizer:
     def __init__(self, names: Mapping[str, str], varying: Container[str]) -> None:
         self._names = names
         self._varying = varying
         longest_first = sorted(names, key=len, reverse=True)
         self._known = re.compile("|".join(map(re.escape, longest_first)) or r"(?!)")
         self._indexes: dict[str, str] = {}
-        self._shown = 0  # number of indexes first seen in this step
+        self._new_index_count = 0  # number of indexes first seen in this step
 
     def step(self, number: int, step: Step) -> Step:
-        self._number, self._shown = number, 0
-        return Step(self._named(step.asked), self._equal(step.answer, ""))
+        self._number, self._new_index_count = number, 0
+        return Step(self._replace_names(step.request), self._normalize(step.response, ""))
 
-    def _named(self, text: str) -> str:
+    def _replace_names(self, text: str) -> str:
         return self._known.sub(lambda found: self._names[found[0]], text)
 
-    def _equal(self, value: Json, field: str) -> Json:
+    def _normalize(self, value: Json, field: str) -> Json:
         if isinstance(value, dict) and field not in self._varying:
             return {
-                self._named(str(name)): self._equal(each, field if field == "rows" else str(name))
+                self._replace_names(str(name)): self._normalize(
+                    each, field if field == "rows" else str(name)
+                )
                 for name, each in value.items()
             }
         if isinstance(value, list) and field not in self._varying:
-            return [self._equal(each, field) for each in value]
+            return [self._normalize(each, field) for each in value]
         if field in INDEXES and (number := re.search("[1-9][0-9]*", str(value))):
             return str(value).replace(number[0], self._index(number[0]))
-        if field in {"rows", "words"} and VALUE.fullmatch(self._named(value)):
+        if field in {"rows", "words"} and VALUE.fullmatch(self._replace_names(value)):
             return "a value"
         if field in self._varying or isinstance(value, MEASURED.get(field, ())):
-            return _kind(value, field)
-        return self._named(value) if isinstance(value, str) else value
+            return _type_of(value, field)
+        return self._replace_names(value) if isinstance(value, str) else value
 
     def _index(self, index: str) -> str:
         if index not in self._indexes:
-            self._shown += 1
-            self._indexes[index] = f"<index {self._shown} of step {self._number}>"
+            self._new_index_count += 1
+            self._indexes[index] = f"<index {self._new_index_count} of step {self._number}>"
         return self._indexes[index]
 
 
-def _kind(value: Json, field: str) -> Json:
+def _type_of(value: Json, field: str) -> Json:
     """Reduce a value to its type. Integers and floats count as one type."""
     if isinstance(value, dict):
-        return {name: _kind(each, name) for name, each in value.items()}
+        return {name: _type_of(each, name) for name, each in value.items()}
     if isinstance(value, list):
-        return [_kind(each, field) for each in value]
+        return [_type_of(each, field) for each in value]
     if value is None:
         return UNKNOWN_AT_FIRST.get(field)
     if isinstance(value, int | float) and not isinstance(value, bool):

@@ -38,14 +38,14 @@ class NoHistoryError(Exception):
 def sources_of(commit: str) -> Path:
     """Return a directory with the commit's ``anchor`` package, extracting it if necessary."""
     try:
-        whole = _git("rev-parse", "--verify", f"{commit}^{{commit}}").decode().strip()
-        directory = CACHE / f"anchor-{whole[:12]}"
+        full_hash = _git("rev-parse", "--verify", f"{commit}^{{commit}}").decode().strip()
+        directory = CACHE / f"anchor-{full_hash[:12]}"
         if not directory.exists():
-            _unpack(_git("archive", "--format=tar", whole, "anchor"), directory)
+            _unpack(_git("archive", "--format=tar", full_hash, "anchor"), directory)
     except (FileNotFoundError, subprocess.CalledProcessError) as error:
-        said = getattr(error, "stderr", b"").decode(errors="replace").strip() or str(error)
+        reason = getattr(error, "stderr", b"").decode(errors="replace").strip() or str(error)
         raise NoHistoryError(
-            f"commit {commit[:12]} is not available ({said.splitlines()[0]}); it comes from the "
+            f"commit {commit[:12]} is not available ({reason.splitlines()[0]}); it comes from the "
             "Git history: use a full clone, or run `git fetch --unshallow`"
         ) from None
     return directory

@@ -13,14 +13,14 @@ from anchor.raft import (
     EntryKind,
     HardState,
     Member,
-    NoRoom,
+    NoSpace,
     Options,
     Raft,
-    Refused,
+    RejectedError,
     SnapshotMetadata,
 )
-from anchor.replica.auth_revision import JudgedEarly, judged_by
-from anchor.replica.errors import DiskFull, NodeError, RightsChanged
+from anchor.replica.auth_revision import StaleAuthRevisionError, oldest_auth_revision
+from anchor.replica.errors import DiskFull, NodeError, PermissionsChanged
 from anchor.replica.replica import Replica
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import MemoryLog
@@ -234,13 +234,15 @@ class World:
                 continue
             try:
                 leader = self.replicas[leader_id]
-                leader.propose_for(sender, [b.payload for b in batches], judged_by(batches))
-            except Refused as error:
-                is_full = isinstance(error, NoRoom) and not error.own
+                leader.propose_for(
+                    sender, [b.payload for b in batches], oldest_auth_revision(batches)
+                )
+            except RejectedError as error:
+                is_full = isinstance(error, NoSpace) and not error.is_local
                 why: NodeError | None = DiskFull(str(error)) if is_full else None
-                if isinstance(error, JudgedEarly):
-                    why = RightsChanged(str(error))
-                self.replicas[sender].writes_refused(batches, why)
+                if isinstance(error, StaleAuthRevisionError):
+                    why = PermissionsChanged(str(error))
+                self.replicas[sender].writes_rejected(batches, why)
         return moved
 
     def _question(self) -> bool:

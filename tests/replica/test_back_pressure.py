@@ -10,7 +10,7 @@ from anchor.raft import Options, Role
 from anchor.replica import replica as replica_module
 from anchor.replica.back_pressure import BULK_BACKLOG, FULL_BACKLOG, STUCK_ELECTION_TIMEOUTS
 from anchor.replica.errors import Overloaded
-from anchor.replica.replica import HUNG_ELECTION_TIMEOUTS, MAX_TURN_BYTES, Replica
+from anchor.replica.replica import HUNG_ELECTION_TIMEOUTS, MAX_WORK_BYTES, Replica
 from anchor.replica.writes import MAX_ROUND_BYTES, WriteQueue
 from tests.replica.replicas import IDS, World, delete, put
 from tests.replica.test_writes import Client, done
@@ -176,7 +176,7 @@ def test_small_entries_that_delete_large_values_are_applied_over_several_turns()
     while has_more:
         before_bytes = follower.machine.work_bytes
         has_more = follower.work()
-        assert follower.machine.work_bytes - before_bytes <= MAX_TURN_BYTES + len(LARGE)
+        assert follower.machine.work_bytes - before_bytes <= MAX_WORK_BYTES + len(LARGE)
     assert follower.machine.digest == leader.machine.digest
 
 
@@ -185,7 +185,7 @@ def test_batches_and_rounds_count_the_values_that_they_replace() -> None:
     queue = WriteQueue(7, max_rounds=1, replaced_bytes=lambda _: len(LARGE))
     for number in range(100):
         queue.add(encode_put(b"%d" % number, b"v"), b"%d" % number, Client())
-    batches = queue.due("leader")
+    batches = queue.take_due("leader")
     assert {len(batch.commands) for batch in batches} == {1}
     assert len(batches) <= MAX_ROUND_BYTES // len(LARGE)
 
@@ -194,7 +194,7 @@ def test_a_bulk_write_fails_as_overloaded_once_a_round_would_outlast_its_timeout
     """If it were sent, its outcome would be unknown."""
     queue, command, client = WriteQueue(7, max_rounds=1), encode_put(b"k", LARGE), Client(10.0)
     queue.add(command, b"k", Client())
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     queue.add(command, b"k", client)
     queue.expire(0.0, lambda: True)
     queue.expire(3.0, lambda: True)
@@ -210,7 +210,7 @@ def test_each_closed_session_gets_an_entry_of_its_own() -> None:
     queue = WriteQueue(7)
     for session in (1, 2, 3):
         queue.add(encode_command(CloseSession(session)), None, Client())
-    assert len(queue.due("leader")) == 3
+    assert len(queue.take_due("leader")) == 3
 
 
 def test_a_small_write_passes_a_full_queue_and_a_round_of_bulk_writes() -> None:
@@ -218,14 +218,14 @@ def test_a_small_write_passes_a_full_queue_and_a_round_of_bulk_writes() -> None:
     queue = WriteQueue(7, max_rounds=1, max_waiting_bytes=8 * len(LARGE))
     command = encode_put(b"k", LARGE)
     queue.add(command, b"k", Client())
-    assert len(queue.due("leader")) == 1
+    assert len(queue.take_due("leader")) == 1
     for _ in range(6):
         queue.add(command, b"k", Client())
     with pytest.raises(Overloaded):
         queue.add(command, b"k", Client())
     small = encode_put(b"small", b"v")
     queue.add(small, b"small", Client())
-    assert [batch.commands for batch in queue.due("leader")] == [[small]]
+    assert [batch.commands for batch in queue.take_due("leader")] == [[small]]
 
 
 def test_a_large_deletion_finishes_without_further_input() -> None:
@@ -233,7 +233,7 @@ def test_a_large_deletion_finishes_without_further_input() -> None:
     world = led_by_n1()
     leader = world.replicas["n1"]
     keys = [b"k%d" % number for number in range(LARGE_DELETION_KEYS)]
-    leader.writes.add_whole([encode_put(key, b"") for key in keys], Client())
+    leader.writes.add_batch([encode_put(key, b"") for key in keys], Client())
     world.tick(10)
     client = Client()
     command = encode_command(Transaction(success=(DeleteRange(b"k", b"l"),)))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import Ends, Result, Status, Write, encode_command
+from anchor.fsm import Lifetime, Result, Status, Write, encode_command
 from anchor.fsm.apply import expiry
-from anchor.fsm.encoding.session_records import Held
-from anchor.raft import Room
+from anchor.fsm.encoding.session_records import AttachedKeys
+from anchor.raft import FreeSpace
 from tests.replica.replicas import TICK_MS, World
 from tests.replica.test_leader_clock import agreed, elected
 from tests.replica.test_writes import Client
@@ -23,7 +23,7 @@ def hold(world: World, count: int) -> None:
     clients = [Client(1e9) for _ in range(count)]
     for number, client in enumerate(clients):
         key = b"%d" % number
-        write = Write(key, b"v", ends=Ends(TTL_MS))
+        write = Write(key, b"v", lifetime=Lifetime(TTL_MS))
         world.replicas["n2"].write(encode_command(write), key, client)
     world.run()
     results = [client.outcomes[0] for client in clients]
@@ -34,7 +34,7 @@ def pass_time(world: World, ms: int) -> None:
     """Let so much pass, and the leader look once at the end."""
     world.tick(ms // TICK_MS)
     for replica in world.replicas.values():
-        replica.end_what_is_due()
+        replica.propose_expiry()
     world.run()
 
 
@@ -42,7 +42,7 @@ def test_what_one_entry_leaves_ends_with_the_next_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The leader does not wait until somebody writes, nor until it looks again."""
-    monkeypatch.setattr(expiry, "MOST_AT_ONCE", Held(3, 1 << 20))
+    monkeypatch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", AttachedKeys(3, 1 << 20))
     world, leader = elected()
     hold(world, 10)
     pass_time(world, TTL_MS - 1000)
@@ -58,7 +58,7 @@ def test_keys_end_while_the_disk_is_full() -> None:
     """That makes room: so nothing of them is kept for the past."""
     world, leader = elected()
     hold(world, 10)
-    leader.raft.set_room(Room.LITTLE)
+    leader.raft.set_free_space(FreeSpace.LOW)
     pass_time(world, TTL_MS + 1000)
     assert leader.machine.get(b"0") is None
     assert leader.machine.compacted == leader.machine.revision

@@ -65,8 +65,8 @@ def test_all_forget_by_the_limits_of_who_leads() -> None:
     world = World()
     leader = world.elect("n1")
     for replica in world.replicas.values():
-        replica.forgetting.limits = Compact(kept_ms=1, kept_revisions=1000)
-    leader.forgetting.limits = Compact(kept_ms=1, kept_revisions=2)
+        replica.auto_compactor.limits = Compact(kept_ms=1, kept_revisions=1000)
+    leader.auto_compactor.limits = Compact(kept_ms=1, kept_revisions=2)
     for _ in range(9):
         put(leader, b"a")
         world.run()

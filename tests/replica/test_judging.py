@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.fsm import SetAccess, Status, encode_command
-from anchor.replica.errors import CommitUnknown, RightsChanged
+from anchor.replica.errors import CommitUnknown, PermissionsChanged
 from tests.replica.replicas import World, put
 from tests.replica.test_writes import Client
 
@@ -47,7 +47,7 @@ def test_a_write_that_a_member_behind_let_in_is_sent_back() -> None:
     assert behind.machine.access_version == 1
     world.cut = set()
     world.run()
-    assert [type(outcome) for outcome in client.outcomes] == [RightsChanged]
+    assert [type(outcome) for outcome in client.outcomes] == [PermissionsChanged]
     world.tick(10)
     assert all(replica.machine.get(b"k") is None for replica in world.replicas.values())
     again = put(behind, b"k")  # judged anew
@@ -64,7 +64,7 @@ def test_what_gathers_while_rights_change_is_judged_anew() -> None:
     client = put(leader, b"k")
     world.run()
     assert len(change.outcomes) == 1
-    assert [type(outcome) for outcome in client.outcomes] == [RightsChanged]
+    assert [type(outcome) for outcome in client.outcomes] == [PermissionsChanged]
 
 
 def test_a_new_leader_takes_no_write_before_it_knows_what_is_committed() -> None:
@@ -89,10 +89,10 @@ def test_a_write_of_which_nobody_knows_whether_an_old_leader_took_it_is_answered
     asker.work()
     ((_, _, batches),) = world.forwarded
     world.forwarded.clear()
-    asker.lost_touch()  # the leader may have it, or not
+    asker.connection_lost()  # the leader may have it, or not
     change_rights(world.replicas["n1"], 1)
     world.run()
     asker.tick(1)
     world.run()
-    assert batches[0].judged_by == 1
+    assert batches[0].auth_revision == 1
     assert [type(outcome) for outcome in client.outcomes] == [CommitUnknown]

@@ -75,7 +75,7 @@ def test_an_idle_cluster_writes_nothing_to_pass_time() -> None:
     last = leader.raft.last_log_index
     for _ in range(50):
         world.tick(10)
-        leader.end_what_is_due()
+        leader.propose_expiry()
     assert leader.raft.last_log_index == last
 
 
@@ -87,7 +87,7 @@ def test_a_session_ends_though_nobody_writes() -> None:
     for _ in range(2 * TTL_MS // (10 * TICK_MS)):
         world.tick(10)
         for replica in world.replicas.values():
-            replica.end_what_is_due()
+            replica.propose_expiry()
         world.run()
     assert agreed(world)
     assert leader.machine.session_count == 0
@@ -205,15 +205,15 @@ def test_a_follower_knows_about_what_time_it_is() -> None:
     """By what entries say, and how long ago the last one did: to tell people when a key ends."""
     follower = leader_with(role=Role.FOLLOWER)
     clock = follower.clock()
-    assert clock.about_ms() == 500
+    assert clock.estimated_ms() == 500
     clock.tick(3)
-    assert clock.about_ms() == 500 + 3 * TICK_MS
+    assert clock.estimated_ms() == 500 + 3 * TICK_MS
     follower.clock_ms = 2000
-    assert clock.about_ms() == 2000
+    assert clock.estimated_ms() == 2000
     follower.leader_id = None
     clock.tick(3)
-    assert clock.about_ms() == 2000
+    assert clock.estimated_ms() == 2000
     leader = leader_with()
     clock = leader.clock()
     clock.tick(2)
-    assert clock.about_ms() == 500 + 2 * TICK_MS
+    assert clock.estimated_ms() == 500 + 2 * TICK_MS

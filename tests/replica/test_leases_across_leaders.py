@@ -39,7 +39,7 @@ def change_leader(world: World) -> None:
 def remaining_ms(world: World, number: int) -> list[float]:
     """Return what each member that knows the session reports as its remaining time."""
     return [
-        session.end_ms - replica.clock.about_ms()
+        session.expires_at_ms - replica.clock.estimated_ms()
         for replica in world.replicas.values()
         if (session := replica.machine.session(number)) is not None
     ]

@@ -13,7 +13,7 @@ def test_one_question_is_asked_for_all_reads_that_wait() -> None:
     clients = [Client(), Client()]
     for client in clients:
         queue.add(client)
-    (question,) = queue.due("leader")
+    (question,) = queue.take_due("leader")
     queue.confirmed(question.number, index=5, applied_index=5)
     assert [client.outcomes for client in clients] == [[None], [None]]
 
@@ -23,7 +23,7 @@ def test_a_read_waits_until_its_index_is_applied() -> None:
     queue = ReadQueue()
     client = Client()
     queue.add(client)
-    (question,) = queue.due("leader")
+    (question,) = queue.take_due("leader")
     queue.confirmed(question.number, index=5, applied_index=4)
     queue.applied(4)
     assert client.outcomes == []
@@ -35,13 +35,13 @@ def test_a_read_never_joins_a_question_already_asked() -> None:
     """Its answer may be older than the read."""
     queue = ReadQueue()
     queue.add(Client())
-    (question,) = queue.due("leader")
+    (question,) = queue.take_due("leader")
     late = Client()
     queue.add(late)
-    assert queue.due("leader") == []
+    assert queue.take_due("leader") == []
     queue.confirmed(question.number, index=1, applied_index=1)
     assert late.outcomes == []
-    assert len(queue.due("leader")) == 1
+    assert len(queue.take_due("leader")) == 1
 
 
 def test_several_questions_are_open_where_that_is_allowed() -> None:
@@ -52,14 +52,14 @@ def test_several_questions_are_open_where_that_is_allowed() -> None:
     numbers = []
     for client in clients:
         queue.add(client)
-        numbers += [question.number for question in queue.due("leader")]
+        numbers += [question.number for question in queue.take_due("leader")]
     assert len(numbers) == 3
     queue.confirmed(numbers[1], index=1, applied_index=1)
     assert [len(client.outcomes) for client in clients] == [0, 1, 0, 0]
-    queue.lost_touch()  # who has waited longest is the first again
+    queue.connection_lost()  # who has waited longest is the first again
     queue.expire(1.0, lambda: True)
     assert [len(client.outcomes) for client in clients] == [1, 1, 0, 0]
-    (question,) = queue.due("next")
+    (question,) = queue.take_due("next")
     assert question.waiters == clients[2:]
 
 
@@ -68,7 +68,7 @@ def test_lease_reads_ask_their_own_question() -> None:
     queue = ReadQueue()
     queue.add(Client())
     queue.add(Client(), lease=True)
-    assert sorted(question.lease for question in queue.due("leader")) == [False, True]
+    assert sorted(question.lease for question in queue.take_due("leader")) == [False, True]
 
 
 def test_an_aborted_question_is_asked_again() -> None:
@@ -76,9 +76,9 @@ def test_an_aborted_question_is_asked_again() -> None:
     queue = ReadQueue()
     client = Client()
     queue.add(client)
-    (old,) = queue.due("leader")
+    (old,) = queue.take_due("leader")
     queue.aborted(old.number)
-    (new,) = queue.due("leader")
+    (new,) = queue.take_due("leader")
     queue.confirmed(old.number, index=1, applied_index=1)
     assert client.outcomes == []
     queue.confirmed(new.number, index=1, applied_index=1)
@@ -90,8 +90,8 @@ def test_a_new_leader_is_asked_again() -> None:
     queue = ReadQueue()
     client = Client()
     queue.add(client)
-    (old,) = queue.due("old")
-    (new,) = queue.due("new")
+    (old,) = queue.take_due("old")
+    (new,) = queue.take_due("new")
     assert new.leader == "new"
     queue.confirmed(old.number, index=1, applied_index=1)
     assert client.outcomes == []
@@ -101,9 +101,9 @@ def test_lost_touch_asks_everything_again() -> None:
     """A broken stream may have lost question or answer."""
     queue = ReadQueue()
     queue.add(Client())
-    queue.due("leader")
-    queue.lost_touch()
-    assert len(queue.due("leader")) == 1
+    queue.take_due("leader")
+    queue.connection_lost()
+    assert len(queue.take_due("leader")) == 1
 
 
 def test_late_reads_are_answered_wherever_they_wait() -> None:
@@ -111,10 +111,10 @@ def test_late_reads_are_answered_wherever_they_wait() -> None:
     queue = ReadQueue()
     confirmed, asked, gathering = Client(1.0), Client(1.0), Client(1.0)
     queue.add(confirmed)
-    (question,) = queue.due("leader")
+    (question,) = queue.take_due("leader")
     queue.confirmed(question.number, index=9, applied_index=1)
     queue.add(asked)
-    queue.due("leader")
+    queue.take_due("leader")
     queue.add(gathering)
     queue.expire(0.5, lambda: True)
     assert confirmed.outcomes == asked.outcomes == gathering.outcomes == []
@@ -127,11 +127,11 @@ def test_a_question_that_is_never_answered_blocks_nobody() -> None:
     """Once its reads are late, the next ones are asked."""
     queue = ReadQueue()
     queue.add(Client(1.0))
-    queue.due("leader")
+    queue.take_due("leader")
     queue.add(Client(5.0))
-    assert queue.due("leader") == []
+    assert queue.take_due("leader") == []
     queue.expire(1.0, lambda: True)
-    assert len(queue.due("leader")) == 1
+    assert len(queue.take_due("leader")) == 1
 
 
 def test_without_a_leader_a_late_read_says_so() -> None:
@@ -148,7 +148,7 @@ def test_a_stopping_node_answers_everybody() -> None:
     queue = ReadQueue()
     clients = [Client(), Client(), Client()]
     queue.add(clients[0])
-    queue.due("leader")
+    queue.take_due("leader")
     queue.add(clients[1])
     queue.add_confirmed(clients[2], 100)
     queue.fail_all(Stopping, "bye")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.fsm import Result, encode_batch, encode_delete, encode_put
-from anchor.raft import Role, Room
+from anchor.raft import FreeSpace, Role
 from anchor.replica.errors import DiskFull
 from tests.replica.replicas import IDS, World, delete, put
 from tests.replica.test_writes import Client
@@ -90,7 +90,7 @@ def test_a_write_rides_through_a_change_of_leader() -> None:
     client = put(world.replicas["n2"], b"k")
     world.run()
     assert client.outcomes == []
-    world.replicas["n2"].lost_touch()
+    world.replicas["n2"].connection_lost()
     world.tick(200)
     assert version(client) == 1
 
@@ -227,14 +227,14 @@ def test_what_too_many_full_disks_refuse_is_answered_at_once() -> None:
     world.run()
     world.tick(10)
     for member_id in ("n2", "n3"):
-        world.replicas[member_id].raft.set_room(Room.VOTES)
+        world.replicas[member_id].raft.set_free_space(FreeSpace.VOTES_ONLY)
     world.tick(10)
     client = put(leader, b"k")
     world.run()
     assert isinstance(client.error, DiskFull)
     assert not len(leader.writes)
     for member_id in ("n2", "n3"):
-        world.replicas[member_id].raft.set_room(Room.PLENTY)
+        world.replicas[member_id].raft.set_free_space(FreeSpace.PLENTY)
     world.tick(10)
     again = put(leader, b"k")
     world.tick(10)
@@ -249,11 +249,11 @@ def test_where_too_many_disks_are_full_what_makes_room_goes_through(via: str) ->
     put(leader, b"k")
     world.run()
     for member_id in ("n2", "n3"):
-        world.replicas[member_id].raft.set_room(Room.LITTLE)
+        world.replicas[member_id].raft.set_free_space(FreeSpace.LOW)
     world.tick(10)
     replica = world.replicas[via]
     value, deletion = put(replica, b"more"), delete(replica, b"k")
-    replica.writes.add_whole([encode_delete(b"x"), encode_put(b"x", b"v")], whole := Client(1e9))
+    replica.writes.add_batch([encode_delete(b"x"), encode_put(b"x", b"v")], whole := Client(1e9))
     world.tick(10)
     assert isinstance(value.error, DiskFull)
     assert isinstance(whole.error, DiskFull)
@@ -265,7 +265,7 @@ def test_a_leader_whose_disk_is_full_answers_what_it_has_not_proposed() -> None:
     """What gathers while the last round is on its way is in nobody's hands yet."""
     world = World()
     leader = world.elect("n1")
-    leader.raft.set_room(Room.VOTES)
+    leader.raft.set_free_space(FreeSpace.VOTES_ONLY)
     client = put(leader, b"k")
     world.run()
     assert isinstance(client.error, DiskFull)

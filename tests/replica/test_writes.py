@@ -59,7 +59,7 @@ def test_writes_gather_into_one_batch() -> None:
     """What has gathered is handed out together, as one log entry."""
     queue = WriteQueue(7)
     clients = [put(queue, b"a"), put(queue, b"b")]
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     assert len(batch.commands) == 2
     queue.applied(done(batch))
     assert [client.outcomes for client in clients] == [[RESULT], [RESULT]]
@@ -70,7 +70,7 @@ def test_a_key_is_never_written_twice_in_one_batch() -> None:
     queue = WriteQueue(7)
     for key in (b"a", b"b", b"a", b"a"):
         put(queue, key)
-    batches = queue.due("leader")
+    batches = queue.take_due("leader")
     assert [len(batch.commands) for batch in batches] == [2, 1, 1]
     assert [batch.number for batch in batches] == [1, 2, 3]
 
@@ -79,10 +79,10 @@ def test_a_whole_batch_is_one_entry_and_has_one_answer() -> None:
     """No other write joins it, before or behind, not even of another key."""
     queue, loader = WriteQueue(7), Client()
     first = put(queue, b"a")
-    queue.add_whole([encode_put(b"b", b"v"), encode_put(b"c", b"v")], loader)
+    queue.add_batch([encode_put(b"b", b"v"), encode_put(b"c", b"v")], loader)
     last = put(queue, b"d")
     queue.add(b"about no key", None, last)
-    batches = queue.due("leader")
+    batches = queue.take_due("leader")
     assert [len(batch.commands) for batch in batches] == [1, 2, 2]
     whole = done(batches[1])
     for outcome in (done(batches[0]), whole, done(batches[2])):
@@ -93,11 +93,11 @@ def test_a_whole_batch_is_one_entry_and_has_one_answer() -> None:
 def test_a_whole_batch_that_was_overtaken_is_gathered_anew() -> None:
     """As a whole again."""
     queue, loader = WriteQueue(7), Client()
-    queue.add_whole([encode_put(b"b", b"v"), encode_put(b"c", b"v")], loader)
-    (batch,) = queue.due("leader")
+    queue.add_batch([encode_put(b"b", b"v"), encode_put(b"c", b"v")], loader)
+    (batch,) = queue.take_due("leader")
     queue.applied(replayed(batch))
     put(queue, b"d")
-    again, other = queue.due("leader")
+    again, other = queue.take_due("leader")
     assert (again.number, len(again.commands), len(other.commands)) == (2, 2, 1)
     outcome = done(again)
     queue.applied(outcome)
@@ -107,13 +107,13 @@ def test_a_whole_batch_that_was_overtaken_is_gathered_anew() -> None:
 def test_a_whole_batch_runs_out_of_time_as_a_whole() -> None:
     """And makes room for others; one that finds no room is refused at once."""
     queue, loader = WriteQueue(7, max_waiting_bytes=100), Client(deadline=1.0)
-    queue.add_whole([encode_put(b"b", 40 * b"v"), encode_put(b"c", b"v")], loader)
+    queue.add_batch([encode_put(b"b", 40 * b"v"), encode_put(b"c", b"v")], loader)
     with pytest.raises(Overloaded):
-        queue.add_whole([encode_put(b"b", 40 * b"v")], Client())
+        queue.add_batch([encode_put(b"b", 40 * b"v")], Client())
     queue.expire(2.0, lambda: False)
     assert isinstance(loader.error, NoLeader)
-    assert queue.due("leader") == []
-    queue.add_whole([encode_put(b"b", 80 * b"v")], Client())
+    assert queue.take_due("leader") == []
+    queue.add_batch([encode_put(b"b", 80 * b"v")], Client())
 
 
 def test_a_round_has_one_transaction_on_a_range_of_keys() -> None:
@@ -126,7 +126,7 @@ def test_a_round_has_one_transaction_on_a_range_of_keys() -> None:
         queue.add_transaction(b"deletion %d" % number, None, client)
     writer = put(queue, b"a")
     rounds = []
-    while batches := queue.due("leader"):
+    while batches := queue.take_due("leader"):
         rounds.append([batch.commands for batch in batches])
         for batch in batches:
             queue.applied(done(batch))
@@ -140,21 +140,21 @@ def test_a_round_stays_within_its_size() -> None:
     queue = WriteQueue(7, max_batch_bytes=1, max_rounds=1)
     for key in (b"a", b"b", b"c"):
         queue.add(encode_put(key, bytes(MAX_ROUND_BYTES // 2)), key, Client())
-    first, *more = queue.due("leader")
+    first, *more = queue.take_due("leader")
     assert not more
     queue.applied(done(first))
-    assert [batch.number for batch in queue.due("leader")] == [2]
+    assert [batch.number for batch in queue.take_due("leader")] == [2]
 
 
 def test_a_batch_that_was_applied_keeps_no_values() -> None:
     """Forwarding remembers the last 256, in case they are refused."""
     queue = WriteQueue(7)
     put(queue, b"a")
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     queue.applied(done(batch))
     assert (batch.commands, batch.payload) == ([], b"")
-    queue.refused([batch])
-    assert queue.due("leader") == []
+    queue.rejected([batch])
+    assert queue.take_due("leader") == []
 
 
 def test_a_batch_stays_within_its_size() -> None:
@@ -162,7 +162,7 @@ def test_a_batch_stays_within_its_size() -> None:
     queue = WriteQueue(7, max_batch_bytes=20)
     for key in (b"a" * 8, b"b" * 8):
         put(queue, key)
-    assert len(queue.due("leader")) == 2
+    assert len(queue.take_due("leader")) == 2
 
 
 def test_only_so_many_rounds_are_on_their_way() -> None:
@@ -170,13 +170,13 @@ def test_only_so_many_rounds_are_on_their_way() -> None:
     queue = WriteQueue(7, max_rounds=1)
     put(queue, b"a")
     put(queue, b"a")
-    first = queue.due("leader")
+    first = queue.take_due("leader")
     put(queue, b"b")
-    assert queue.due("leader") == []
+    assert queue.take_due("leader") == []
     queue.applied(done(first[0]))
-    assert queue.due("leader") == []
+    assert queue.take_due("leader") == []
     queue.applied(done(first[1]))
-    (second,) = queue.due("leader")
+    (second,) = queue.take_due("leader")
     assert second.number == 3
 
 
@@ -186,25 +186,25 @@ def test_all_rounds_together_stay_within_the_size_of_one() -> None:
     rounds = []
     for key in (b"a", b"b", b"c", b"d"):
         queue.add(encode_put(key, bytes(MAX_ROUND_BYTES * 2 // 5)), key, Client())
-        rounds.append(queue.due("leader"))
+        rounds.append(queue.take_due("leader"))
     assert [len(batches) for batches in rounds] == [1, 1, 1, 0]
     queue.applied(done(rounds[0][0]))
-    assert [batch.number for batch in queue.due("leader")] == [4]
-    queue.lost_touch()
-    assert [batch.number for batch in queue.due("next")] == [2, 3, 4]
+    assert [batch.number for batch in queue.take_due("leader")] == [4]
+    queue.connection_lost()
+    assert [batch.number for batch in queue.take_due("next")] == [2, 3, 4]
 
 
 def test_all_rounds_together_have_one_transaction_on_a_range_of_keys() -> None:
     """They may be committed together, and are applied at once then."""
     queue = WriteQueue(7, max_rounds=10)
     queue.add_transaction(b"first", None, Client())
-    (first,) = queue.due("leader")
+    (first,) = queue.take_due("leader")
     queue.add_transaction(b"second", None, Client())
-    assert queue.due("leader") == []
+    assert queue.take_due("leader") == []
     put(queue, b"a")
-    assert [batch.commands for batch in queue.due("leader")] == [[encode_put(b"a", b"v")]]
+    assert [batch.commands for batch in queue.take_due("leader")] == [[encode_put(b"a", b"v")]]
     queue.applied(done(first))
-    assert [batch.commands for batch in queue.due("leader")] == [[b"second"]]
+    assert [batch.commands for batch in queue.take_due("leader")] == [[b"second"]]
 
 
 def test_more_than_may_wait_is_refused() -> None:
@@ -213,7 +213,7 @@ def test_more_than_may_wait_is_refused() -> None:
     put(queue, b"a")
     with pytest.raises(Overloaded):
         put(queue, b"b" * 10)
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     assert len(batch.commands) == 1
 
 
@@ -221,12 +221,12 @@ def test_a_new_leader_gets_everything_undecided_again() -> None:
     """In the order of their numbers, old ones before new ones."""
     queue = WriteQueue(7)
     put(queue, b"a")
-    (first,) = queue.due(("term 1", "n1"))
+    (first,) = queue.take_due(("term 1", "n1"))
     put(queue, b"b")
-    again = queue.due(("term 2", "n2"))
+    again = queue.take_due(("term 2", "n2"))
     assert again[0] is first
     assert [batch.number for batch in again] == [1, 2]
-    assert queue.due(("term 2", "n2")) == []
+    assert queue.take_due(("term 2", "n2")) == []
 
 
 def test_refused_batches_are_gathered_again() -> None:
@@ -234,10 +234,10 @@ def test_refused_batches_are_gathered_again() -> None:
     queue = WriteQueue(7)
     put(queue, b"a")
     put(queue, b"a")
-    refused = queue.due("leader")
+    refused = queue.take_due("leader")
     put(queue, b"b")
-    queue.refused(refused)
-    again = queue.due("leader")
+    queue.rejected(refused)
+    again = queue.take_due("leader")
     assert [batch.commands for batch in again[:2]] == [batch.commands for batch in refused]
     assert [batch.number for batch in again] == [3, 4, 5]
 
@@ -246,10 +246,10 @@ def test_a_refused_batch_in_doubt_keeps_its_number() -> None:
     """Another leader may have it in its log: only the same number cannot be applied twice."""
     queue = WriteQueue(7)
     put(queue, b"a")
-    queue.due("one leader")
-    batches = queue.due("another leader")
-    queue.refused(batches)
-    assert queue.due("another leader") == batches
+    queue.take_due("one leader")
+    batches = queue.take_due("another leader")
+    queue.rejected(batches)
+    assert queue.take_due("another leader") == batches
 
 
 def test_what_was_answered_no_leader_is_never_written() -> None:
@@ -257,10 +257,10 @@ def test_what_was_answered_no_leader_is_never_written() -> None:
     queue = WriteQueue(7)
     hurried = put(queue, b"a", deadline=1.0)
     put(queue, b"b", deadline=5.0)
-    queue.refused(queue.due("leader"))
+    queue.rejected(queue.take_due("leader"))
     queue.expire(1.0, lambda: False)
     assert isinstance(hurried.error, NoLeader)
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     assert batch.commands == [encode_put(b"b", b"v")]
 
 
@@ -268,16 +268,16 @@ def test_lost_touch_hands_out_again() -> None:
     """A broken stream may have lost what was on it."""
     queue = WriteQueue(7)
     put(queue, b"a")
-    (batch,) = queue.due("leader")
-    queue.lost_touch()
-    assert queue.due("leader") == [batch]
+    (batch,) = queue.take_due("leader")
+    queue.connection_lost()
+    assert queue.take_due("leader") == [batch]
 
 
 def test_a_batch_seen_twice_answers_once() -> None:
     """The second copy in the log finds nobody waiting."""
     queue = WriteQueue(7)
     client = put(queue, b"a")
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     queue.applied(done(batch))
     queue.applied(replayed(batch))
     assert client.outcomes == [RESULT]
@@ -288,10 +288,10 @@ def test_an_overtaken_batch_is_numbered_anew() -> None:
     """Replayed while its clients still wait: it never happened, and is proposed again."""
     queue = WriteQueue(7)
     client = put(queue, b"a")
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     queue.applied(replayed(batch))
     assert client.outcomes == []
-    (fresh,) = queue.due("leader")
+    (fresh,) = queue.take_due("leader")
     assert fresh.number == 2
     assert fresh.commands == batch.commands
     queue.applied(done(fresh))
@@ -306,14 +306,14 @@ def test_without_a_leader_a_late_write_promises_that_nothing_happened() -> None:
     assert client.outcomes == []
     queue.expire(1.0, lambda: False)
     assert isinstance(client.error, NoLeader)
-    assert queue.due("leader") == []
+    assert queue.take_due("leader") == []
 
 
 def test_a_leader_that_only_refused_makes_it_overloaded() -> None:
     """Refused every time: nothing happened either."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
-    queue.refused(queue.due("leader"))
+    queue.rejected(queue.take_due("leader"))
     queue.expire(1.0, lambda: True)
     assert isinstance(client.error, Overloaded)
 
@@ -322,8 +322,8 @@ def test_once_handed_out_the_fate_of_a_late_write_is_unknown() -> None:
     """Also when it was refused later on: the first copy may still be committed."""
     queue = WriteQueue(7)
     client = put(queue, b"a", deadline=1.0)
-    queue.due("one leader")
-    queue.refused(queue.due("another leader"))
+    queue.take_due("one leader")
+    queue.rejected(queue.take_due("another leader"))
     queue.expire(1.0, lambda: True)
     assert isinstance(client.error, CommitUnknown)
     assert len(queue) == 0
@@ -333,7 +333,7 @@ def test_who_was_told_that_it_is_late_is_told_nothing_more() -> None:
     """While others of its batch have time, and when all of it is done."""
     queue = WriteQueue(7)
     hasty, patient = put(queue, b"a", deadline=1.0), put(queue, b"b", deadline=10.0)
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     for now in (1.0, 2.0):
         queue.expire(now, lambda: True)
     queue.applied(done(batch))
@@ -345,10 +345,10 @@ def test_an_expired_batch_makes_room_in_the_window() -> None:
     """What nobody waits for does not block what is waited for."""
     queue = WriteQueue(7, max_rounds=1)
     put(queue, b"a", deadline=1.0)
-    queue.due("leader")
+    queue.take_due("leader")
     put(queue, b"b")
     queue.expire(1.0, lambda: True)
-    assert len(queue.due("leader")) == 1
+    assert len(queue.take_due("leader")) == 1
 
 
 def test_a_batch_with_patient_clients_stays() -> None:
@@ -356,7 +356,7 @@ def test_a_batch_with_patient_clients_stays() -> None:
     queue = WriteQueue(7)
     hurried = put(queue, b"a", deadline=1.0)
     patient = put(queue, b"b", deadline=5.0)
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     queue.expire(1.0, lambda: True)
     assert isinstance(hurried.error, CommitUnknown)
     assert patient.outcomes == []
@@ -370,7 +370,7 @@ def test_late_commands_leave_a_gathering_batch() -> None:
     put(queue, b"a", deadline=1.0)
     put(queue, b"b", deadline=5.0)
     queue.expire(1.0, lambda: False)
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     assert len(batch.commands) == 1
 
 
@@ -378,7 +378,7 @@ def test_a_stopping_node_answers_everybody() -> None:
     """Those whose writes were handed out cannot be told that nothing happened."""
     queue = WriteQueue(7, max_rounds=1)
     handed_out = put(queue, b"a")
-    queue.due("leader")
+    queue.take_due("leader")
     gathering = put(queue, b"b")
     queue.fail_all(Stopping, "bye")
     assert isinstance(handed_out.error, CommitUnknown)
@@ -390,13 +390,13 @@ def test_a_snapshot_leaves_the_fate_of_what_it_may_include_unknown() -> None:
     """It is answered so and never handed out again; what still gathers is done as ever."""
     queue = WriteQueue(7, max_rounds=1)
     handed_out = put(queue, b"a")
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     gathering = put(queue, b"b")
-    queue.skipped(batch.number)
+    queue.snapshot_installed(batch.number)
     assert isinstance(handed_out.error, CommitUnknown)
-    queue.refused([batch])  # this answer comes too late to be of use
+    queue.rejected([batch])  # this answer comes too late to be of use
     queue.applied(replayed(batch))
-    (next_batch,) = queue.due("other leader")
+    (next_batch,) = queue.take_due("other leader")
     assert len(next_batch.commands) == 1
     queue.applied(done(next_batch))
     assert gathering.outcomes == [RESULT]
@@ -407,9 +407,9 @@ def test_what_a_snapshot_cannot_include_goes_on() -> None:
     """A batch with a number above its origin's last one is handed out again, as it was."""
     queue = WriteQueue(7, max_rounds=1)
     waiter = put(queue, b"a")
-    (batch,) = queue.due("leader")
-    queue.skipped(batch.number - 1)
-    assert queue.due("leader") == [batch]
+    (batch,) = queue.take_due("leader")
+    queue.snapshot_installed(batch.number - 1)
+    assert queue.take_due("leader") == [batch]
     queue.applied(done(batch))
     assert waiter.outcomes == [RESULT]
 
@@ -419,5 +419,5 @@ def test_commands_without_a_key_share_a_batch() -> None:
     queue = WriteQueue(7)
     for _ in range(2):
         queue.add(b"open", None, Client(9.0))
-    (batch,) = queue.due("leader")
+    (batch,) = queue.take_due("leader")
     assert len(batch.commands) == 2

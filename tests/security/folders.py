@@ -11,8 +11,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from anchor.security import pki_directory
-from anchor.security.certificates import Authority
-from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, NODE_FILES, USER_FILES
+from anchor.security.certificates import CertificateAuthority
+from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES, USER_FILES
 from anchor.settings import CredentialFiles
 
 if TYPE_CHECKING:
@@ -30,16 +30,14 @@ def made_in(directory: Path, *node_ids: str, users: tuple[str, ...] = ()) -> Pat
 def files_in(path: Path) -> CredentialFiles:
     """The files of a node's folder, or of a user's."""
     certificate, key = USER_FILES if (path / USER_FILES[0]).exists() else NODE_FILES
-    return CredentialFiles(
-        path / certificate, path / key, path / AUTHORITY_FILE, path / ADMIN_HASH_FILE
-    )
+    return CredentialFiles(path / certificate, path / key, path / CA_FILE, path / ADMIN_HASH_FILE)
 
 
-def below_a_root() -> tuple[Authority, bytes]:
+def below_a_root() -> tuple[CertificateAuthority, bytes]:
     """Make an authority that another one vouches for; gives the other one's certificate too."""
     root, issuing = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     above, below = _certificate("root", root, root), _certificate("for us", issuing, root)
-    return Authority(below, issuing), above.public_bytes(serialization.Encoding.PEM)
+    return CertificateAuthority(below, issuing), above.public_bytes(serialization.Encoding.PEM)
 
 
 def _certificate(

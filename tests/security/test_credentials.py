@@ -16,9 +16,9 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from anchor.security import pki_directory
-from anchor.security.certificates import Authority, Pair
+from anchor.security.certificates import CertificateAuthority, KeyPair
 from anchor.security.credentials import BadCredentials, Credentials, load
-from anchor.security.names import AUTHORITY_FILE, AUTHORITY_KEY_FILE, NODE_FILES
+from anchor.security.names import CA_FILE, CA_KEY_FILE, NODE_FILES
 from anchor.settings import CredentialFiles
 from tests.security.folders import below_a_root, files_in, made_in
 
@@ -32,11 +32,11 @@ def directory(tmp_path: Path) -> Path:
     return made_in(tmp_path / "s", "node1", "node2", "*", users=("bob",))
 
 
-def written(directory: Path, authority: Authority, pair: Pair) -> CredentialFiles:
+def written(directory: Path, authority: CertificateAuthority, pair: KeyPair) -> CredentialFiles:
     """Write a certificate of this authority."""
     directory.mkdir()
     files = files_in(directory)
-    files.authority.write_bytes(authority.pair.certificate)
+    files.ca.write_bytes(authority.pair.certificate)
     files.certificate.write_bytes(pair.certificate)
     files.key.write_bytes(pair.key)
     files.key.chmod(0o600)
@@ -69,7 +69,9 @@ def test_an_authority_of_others_is_named_as_it_names_itself() -> None:
         .add_extension(x509.SubjectKeyIdentifier(b"of their own"), critical=False)
         .sign(key, hashes.SHA256())
     )
-    made = x509.load_pem_x509_certificate(Authority(itself, key).for_node("node1").certificate)
+    made = x509.load_pem_x509_certificate(
+        CertificateAuthority(itself, key).for_node("node1").certificate
+    )
     found = made.extensions.get_extension_for_class(x509.AuthorityKeyIdentifier)
     assert found.value.key_identifier == b"of their own"
 
@@ -99,7 +101,7 @@ def test_a_certificate_tells_the_names_of_its_node(tmp_path: Path) -> None:
 
 def test_an_expired_certificate_is_named_with_its_day(tmp_path: Path) -> None:
     """And the cure is a command."""
-    authority = Authority.new()
+    authority = CertificateAuthority.new()
     long_ago = datetime.now(UTC) - timedelta(days=1000)
     files = written(tmp_path / "old", authority, authority.for_node("node1", now=long_ago))
     text = complaint_about(files)
@@ -109,14 +111,14 @@ def test_an_expired_certificate_is_named_with_its_day(tmp_path: Path) -> None:
 
 def test_an_expired_authority_is_named(tmp_path: Path) -> None:
     """The node's own certificate is fine, which is no use."""
-    authority = Authority.new(datetime.now(UTC) - timedelta(days=4000))
+    authority = CertificateAuthority.new(datetime.now(UTC) - timedelta(days=4000))
     files = written(tmp_path / "old", authority, authority.for_node("node1"))
-    assert complaint_about(files).startswith(f"{files.authority}: has ended; ")
+    assert complaint_about(files).startswith(f"{files.ca}: has ended; ")
 
 
 def test_a_certificate_that_does_not_hold_yet_points_at_the_clock(tmp_path: Path) -> None:
     """That is what is wrong as a rule."""
-    authority = Authority.new()
+    authority = CertificateAuthority.new()
     soon = datetime.now(UTC) + timedelta(days=10)
     files = written(tmp_path / "new", authority, authority.for_node("node1", now=soon))
     assert "clock" in complaint_about(files)
@@ -126,9 +128,9 @@ def test_a_certificate_of_another_authority_is_refused(directory: Path, tmp_path
     """No other node would talk to it."""
     files = files_in(directory / "node1")
     other = made_in(tmp_path / "other", "node1") / "ca.crt"
-    shutil.copy(other, files.authority)
+    shutil.copy(other, files.ca)
     text = complaint_about(files)
-    assert text.startswith(f"{files.certificate}: is not from the authority in {files.authority}")
+    assert text.startswith(f"{files.certificate}: is not from the authority in {files.ca}")
 
 
 def test_a_key_that_does_not_fit_is_named(directory: Path) -> None:
@@ -185,18 +187,18 @@ def test_new_files_are_taken_once_they_are_whole(
     files = files_in(directory / "node1")
     credentials = Credentials(files, "node1")
     first = credentials.current
-    credentials.look()
+    credentials.reload_if_changed()
     assert credentials.current is first
-    other = Authority.new()
+    other = CertificateAuthority.new()
     pair = other.for_node("node1")
     files.key.write_bytes(pair.key)
-    credentials.look()
+    credentials.reload_if_changed()
     assert credentials.current is first
     files.certificate.write_bytes(pair.certificate)
-    files.authority.write_bytes(other.pair.certificate)
-    credentials.look()
+    files.ca.write_bytes(other.pair.certificate)
+    credentials.reload_if_changed()
     assert credentials.current is first
-    credentials.look()
+    credentials.reload_if_changed()
     assert credentials.current is not first
     assert [record.levelname for record in caplog.records] == ["INFO"]
 
@@ -210,7 +212,7 @@ def test_a_bad_new_file_is_refused_once_and_the_old_one_stays(
     first = credentials.current
     os.replace(files_in(directory / "node2").certificate, files.certificate)  # noqa: PTH105 - as cp does
     for _ in range(4):
-        credentials.look()
+        credentials.reload_if_changed()
     assert credentials.current is first
     (record,) = caplog.records
     assert "the old one stays" in record.getMessage()
@@ -232,8 +234,8 @@ def test_a_secret_of_kubernetes_is_used_and_followed(directory: Path, tmp_path: 
     first = credentials.current
     (mount / "..new").symlink_to("..2")
     (mount / "..new").rename(mount / "..data")
-    credentials.look()
-    credentials.look()
+    credentials.reload_if_changed()
+    credentials.reload_if_changed()
     assert credentials.current is not first
     (mount / "..2/tls.key").chmod(0o644)
     assert complaint_about(files).endswith("give its volume defaultMode: 0440")
@@ -248,7 +250,7 @@ def test_an_authority_that_another_one_vouches_for_is_enough(tmp_path: Path) -> 
 def test_what_stands_beside_a_certificate_may_be_in_any_language(directory: Path) -> None:
     """As in bundles of authorities; it is a comment."""
     files = files_in(directory / "node1")
-    for path in (files.authority, files.certificate):
+    for path in (files.ca, files.certificate):
         path.write_bytes("# Főtanúsítvány\n".encode() + path.read_bytes())
     load(files, "node1")
 
@@ -257,16 +259,16 @@ def test_what_cannot_be_renewed_is_named(directory: Path) -> None:
     """With its file, also if it is the authority: its key has a password, or is none of ours."""
     certificate = directory / "node1" / NODE_FILES[0]
     whole = certificate.read_bytes()
-    for damaged in (b"", whole[:200], (directory / AUTHORITY_FILE).read_bytes()):
+    for damaged in (b"", whole[:200], (directory / CA_FILE).read_bytes()):
         certificate.write_bytes(damaged)
-        with pytest.raises(pki_directory.FolderError, match=f"{certificate} cannot be renewed"):
+        with pytest.raises(pki_directory.PkiError, match=f"{certificate} cannot be renewed"):
             pki_directory.renew(directory)
-    key = serialization.load_pem_private_key((directory / AUTHORITY_KEY_FILE).read_bytes(), None)
+    key = serialization.load_pem_private_key((directory / CA_KEY_FILE).read_bytes(), None)
     locked = key.private_bytes(
         serialization.Encoding.PEM,
         serialization.PrivateFormat.PKCS8,
         serialization.BestAvailableEncryption(b"secret"),
     )
-    (directory / AUTHORITY_KEY_FILE).write_bytes(locked)
-    with pytest.raises(pki_directory.FolderError, match="cannot be used: Password"):
+    (directory / CA_KEY_FILE).write_bytes(locked)
+    with pytest.raises(pki_directory.PkiError, match="cannot be used: Password"):
         pki_directory.renew(directory)

@@ -10,12 +10,12 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from anchor.api.auth.certificate_monitor import Certificate
+from anchor.api.auth.certificate_monitor import CertificateMonitor
 from anchor.node.events import Events
 from anchor.security import pki_directory
-from anchor.security.certificates import Authority
+from anchor.security.certificates import CertificateAuthority
 from anchor.security.credentials import BadCredentials, Credentials
-from anchor.security.names import AUTHORITY_FILE, AUTHORITY_KEY_FILE
+from anchor.security.names import CA_FILE, CA_KEY_FILE
 from tests.security.folders import files_in, made_in
 
 if TYPE_CHECKING:
@@ -50,13 +50,13 @@ class Ca:
             .sign(issuer.key, hashes.SHA256())
         )
         self.pem: bytes = certificate.public_bytes(serialization.Encoding.PEM)
-        self.authority = Authority(certificate, self.key)
+        self.ca = CertificateAuthority(certificate, self.key)
 
 
 def load(path: Path, issuer: Ca, trusted: Sequence[Ca], sent: Sequence[Ca] = ()) -> Credentials:
     """Load a node's files, with ``trusted`` in ca.crt and ``sent`` after its own certificate."""
-    files, pair = files_in(path), issuer.authority.for_node("n1")
-    files.authority.write_bytes(b"".join(ca.pem for ca in trusted))
+    files, pair = files_in(path), issuer.ca.for_node("n1")
+    files.ca.write_bytes(b"".join(ca.pem for ca in trusted))
     files.certificate.write_bytes(pair.certificate + b"".join(ca.pem for ca in sent))
     files.key.write_bytes(pair.key)
     files.key.chmod(0o600)
@@ -77,9 +77,9 @@ def test_a_ca_that_expires_first_is_reported(
     else:
         credentials = load(tmp_path, intermediate, [root], [intermediate])
     events = Events()
-    certificate = Certificate(credentials, events)
+    certificate = CertificateMonitor(credentials, events)
     assert certificate.status() == {"certificate_days_left": 2.0}
-    certificate.look()
+    certificate.poll()
     file = tmp_path / ("ca.crt" if expiring == "root" else intermediate_file)
     (warning,) = events.after(0)
     assert f"(commonName={expiring}) in {file} expires in 2 days" in warning.message
@@ -113,9 +113,9 @@ def test_an_expired_intermediate_is_rejected_with_the_file_that_holds_it(tmp_pat
 
 def replace_ca(directory: Path, days: int) -> None:
     """Give a directory of ``secure new`` a CA that expires in so many days."""
-    pair = Ca("root", days).authority.pair
-    (directory / AUTHORITY_FILE).write_bytes(pair.certificate)
-    (directory / AUTHORITY_KEY_FILE).write_bytes(pair.key)
+    pair = Ca("root", days).ca.pair
+    (directory / CA_FILE).write_bytes(pair.certificate)
+    (directory / CA_KEY_FILE).write_bytes(pair.key)
 
 
 def test_an_expired_ca_signs_nothing_and_an_expiring_one_warns(tmp_path: Path) -> None:
@@ -126,8 +126,8 @@ def test_an_expired_ca_signs_nothing_and_an_expiring_one_warns(tmp_path: Path) -
     assert pki_directory.ca_expiry_warning(directory).startswith("The CA expires on ")
     replace_ca(directory, -2)
     before = {path: path.read_bytes() for path in directory.glob("*/*")}
-    with pytest.raises(pki_directory.FolderError, match=r"ca\.crt expired on"):
+    with pytest.raises(pki_directory.PkiError, match=r"ca\.crt expired on"):
         pki_directory.renew(directory)
-    with pytest.raises(pki_directory.FolderError, match=r"ca\.crt expired on"):
+    with pytest.raises(pki_directory.PkiError, match=r"ca\.crt expired on"):
         pki_directory.add(directory, {"n2": ()}, ["bob"])
     assert {path: path.read_bytes() for path in directory.glob("*/*")} == before

@@ -14,7 +14,7 @@ from gevent import socket as green
 
 from anchor.security import handshakes
 from anchor.security.credentials import load
-from anchor.security.handshakes import Secured, shake_hands
+from anchor.security.handshakes import Secured, run_handshake
 from anchor.security.tls import RECORD_BYTES
 from tests.security.folders import files_in, made_in
 
@@ -23,23 +23,23 @@ if TYPE_CHECKING:
 
     import pytest
 
-    from anchor.security.credentials import Loaded
+    from anchor.security.credentials import TlsContexts
 
 YEARS_SECONDS = 10 * 365 * 86_400
 
 
 def meet(
-    loaded: Loaded, context: ssl.SSLContext, session: ssl.SSLSession | None
+    loaded: TlsContexts, context: ssl.SSLContext, session: ssl.SSLSession | None
 ) -> tuple[ssl.SSLObject, Secured]:
     """Shake hands with a client, which may take a session up again; gives both sides."""
-    secured = Secured(loaded.for_clients, serves=True)
+    secured = Secured(loaded.for_clients, is_server=True)
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(back, there, server_hostname="localhost", session=session)
     is_done: bool | OSError = False
     while is_done is False:
         with suppress(ssl.SSLWantReadError):
             client.do_handshake()
-        said, is_done = secured.go_on(there.read())
+        said, is_done = secured.step(there.read())
         back.write(said)
     assert is_done is True
     client.do_handshake()
@@ -89,10 +89,10 @@ class Steps:
     Its clock stands still but for steps, each of which takes a second.
     """
 
-    def __init__(self, loaded: Loaded, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, loaded: TlsContexts, monkeypatch: pytest.MonkeyPatch) -> None:
         self._loaded = loaded
         self.now = 1.0
-        hub, go_on = threading.get_ident(), Secured.go_on
+        hub, go_on = threading.get_ident(), Secured.step
         self.on_hub: dict[int, list[bool]] = {}
 
         def noted(secured: Secured, heard: bytes) -> tuple[bytes, bool | OSError]:
@@ -101,8 +101,8 @@ class Steps:
             steps.append(threading.get_ident() == hub)
             return go_on(secured, heard)
 
-        monkeypatch.setattr(Secured, "go_on", noted)
-        monkeypatch.setattr(handshakes, "_threads", [])
+        monkeypatch.setattr(Secured, "step", noted)
+        monkeypatch.setattr(handshakes, "_pools", [])
         clock = SimpleNamespace(perf_counter=lambda: self.now, time=time.time)
         monkeypatch.setattr(handshakes, "time", clock)
 
@@ -117,7 +117,9 @@ class Steps:
                 barrier.append(hello)
                 while len(barrier) < len(contexts):
                     gevent.sleep(0)
-                secured = shake_hands(ours, self._loaded.for_clients, hello, is_quick=is_quick)
+                secured = run_handshake(
+                    ours, self._loaded.for_clients, hello, has_fast_key=is_quick
+                )
                 greeting.get()
                 return secured
 
@@ -137,7 +139,7 @@ def test_the_hub_answers_who_comes_alone_and_threads_answer_a_crowd(
     for each in (nobody, bob):  # two steps: with TLS 1.3 they depend on the groups of both sides
         each.maximum_version = ssl.TLSVersion.TLSv1_2
     loaded = load(files_in(directory / "node1"), "node1")
-    assert loaded.is_quick
+    assert loaded.has_fast_key
     steps = Steps(loaded, monkeypatch)
     assert steps.of(nobody) == [[True, True]]
     steps.now += 10

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from anchor.security.names import ANY_NODE, holds_for, nodes_in, user_in
+from anchor.security.names import ANY_NODE, covers_node, nodes_in, user_in
 
 NODE, ANY, BOB = "urn:anchor:node:a", "urn:anchor:node:*", "urn:anchor:user:bob"
 
@@ -21,7 +21,7 @@ def test_a_nodes_certificate_is_no_users() -> None:
 
 def test_a_certificate_holds_for_the_ids_in_it() -> None:
     """For one, several, or all."""
-    assert holds_for(nodes_in([NODE]), "a")
-    assert not holds_for(nodes_in([NODE]), "ab")
-    assert not holds_for(nodes_in([BOB]), "bob")
-    assert holds_for(nodes_in([ANY]), "whoever")
+    assert covers_node(nodes_in([NODE]), "a")
+    assert not covers_node(nodes_in([NODE]), "ab")
+    assert not covers_node(nodes_in([BOB]), "bob")
+    assert covers_node(nodes_in([ANY]), "whoever")

@@ -7,15 +7,15 @@ from hypothesis import strategies as st
 
 from anchor.security.permissions import (
     ALL_KEYS,
-    ALL_RIGHTS,
-    Rights,
-    add_up,
-    has_key,
-    has_span,
+    ALL_PERMISSIONS,
+    Permissions,
+    combine_permissions,
+    contains_key,
+    contains_range,
     is_single_key,
-    rights_of,
-    span_of_key,
-    span_of_prefix,
+    merge_ranges,
+    prefix_range,
+    single_key_range,
 )
 
 KEYS = st.lists(st.sampled_from([0, 1, 97, 98, 254, 255]), max_size=3).map(bytes)
@@ -34,8 +34,8 @@ def test_what_adds_up_has_the_same_keys(
     spans: list[tuple[bytes, bytes | None]], key: bytes
 ) -> None:
     """No key more, and none less."""
-    joined = add_up(spans)
-    assert has_key(joined, key) is any(has(span, key) for span in spans)
+    joined = merge_ranges(spans)
+    assert contains_key(joined, key) is any(has(span, key) for span in spans)
     assert list(joined) == sorted(joined, key=lambda span: span[0])
 
 
@@ -45,13 +45,13 @@ def test_a_span_is_allowed_if_all_its_keys_are(
     spans: list[tuple[bytes, bytes | None]], asked: tuple[bytes, bytes | None]
 ) -> None:
     """Also where several grants have to add up; and if it is, each key that is tried is."""
-    joined = add_up(spans)
+    joined = merge_ranges(spans)
     tried = [key for key in {*FEW, asked[0], *(s[0] for s in spans)} if has(asked, key)]
     ends = {span[1] for span in spans if span[1] is not None and has(asked, span[1])}
-    is_all_granted = bool(tried) and all(has_key(joined, key) for key in {*tried, *ends})
+    is_all_granted = bool(tried) and all(contains_key(joined, key) for key in {*tried, *ends})
     if asked[1] is None:
         is_all_granted = is_all_granted and any(span[1] is None for span in joined)
-    assert has_span(joined, asked) is is_all_granted
+    assert contains_range(joined, asked) is is_all_granted
 
 
 @given(SPANS, st.binary(max_size=2))
@@ -61,52 +61,52 @@ def test_a_range_that_sticks_out_by_one_byte_is_refused(
     """Before its beginning or behind its end."""
     start, end = granted
     if end is not None and start < end:
-        spans = add_up([granted])
-        assert has_span(spans, granted)
-        assert not has_span(spans, (start, end + b"\0" + tail))
-        assert not has_span(spans, (start, None))
+        spans = merge_ranges([granted])
+        assert contains_range(spans, granted)
+        assert not contains_range(spans, (start, end + b"\0" + tail))
+        assert not contains_range(spans, (start, None))
         if start:
-            assert not has_span(spans, (start[:-1], end))
+            assert not contains_range(spans, (start[:-1], end))
 
 
 def test_a_prefix_has_what_begins_so_and_nothing_else() -> None:
     """Also one that ends with the highest byte there is."""
-    app = add_up([span_of_prefix(b"app/")])
-    assert has_span(app, span_of_prefix(b"app/x"))
-    assert not has_span(app, span_of_prefix(b"app"))
-    assert not has_span(app, (b"app/", b"app0\0"))
-    assert span_of_prefix(b"\xff") == (b"\xff", None)
-    assert span_of_prefix(b"") == ALL_KEYS
+    app = merge_ranges([prefix_range(b"app/")])
+    assert contains_range(app, prefix_range(b"app/x"))
+    assert not contains_range(app, prefix_range(b"app"))
+    assert not contains_range(app, (b"app/", b"app0\0"))
+    assert prefix_range(b"\xff") == (b"\xff", None)
+    assert prefix_range(b"") == ALL_KEYS
 
 
 @given(st.lists(SPANS, max_size=4))
-@example([span_of_prefix(b""), span_of_key(b"a")])
-@example([span_of_prefix(b"a"), span_of_key(b"b"), span_of_prefix(b"\xff")])
+@example([prefix_range(b""), single_key_range(b"a")])
+@example([prefix_range(b"a"), single_key_range(b"b"), prefix_range(b"\xff")])
 def test_what_begins_with_a_granted_prefix_is_granted(
     spans: list[tuple[bytes, bytes | None]],
 ) -> None:
     """And each grant that is a prefix is found: most requests need no longer look."""
-    joined = add_up(spans)
-    prefixes, others = Rights(joined).prefixes()
+    joined = merge_ranges(spans)
+    prefixes, others = Permissions(joined).prefixes()
     assert others == ()
     for key in FEW:
-        assert not key.startswith(prefixes) or has_key(joined, key)
-        assert (key in prefixes) is (span_of_prefix(key) in joined)
+        assert not key.startswith(prefixes) or contains_key(joined, key)
+        assert (key in prefixes) is (prefix_range(key) in joined)
 
 
 def test_a_single_key_is_no_prefix() -> None:
     """Who may read ``a`` may not read ``ab``."""
-    one = add_up([span_of_key(b"a")])
-    assert has_key(one, b"a")
-    assert not has_key(one, b"a\0")
-    assert not has_span(one, span_of_prefix(b"a"))
-    assert is_single_key(span_of_key(b"a"))
-    assert not is_single_key(span_of_prefix(b"a"))
+    one = merge_ranges([single_key_range(b"a")])
+    assert contains_key(one, b"a")
+    assert not contains_key(one, b"a\0")
+    assert not contains_range(one, prefix_range(b"a"))
+    assert is_single_key(single_key_range(b"a"))
+    assert not is_single_key(prefix_range(b"a"))
 
 
 def test_who_administers_may_do_anything() -> None:
     """It could give itself any right."""
-    assert rights_of([Rights(), Rights(administers=True)]) == ALL_RIGHTS
-    assert rights_of([Rights(sees_state=True), Rights((span_of_key(b"a"),))]) == Rights(
-        (span_of_key(b"a"),), sees_state=True
-    )
+    assert combine_permissions([Permissions(), Permissions(administers=True)]) == ALL_PERMISSIONS
+    assert combine_permissions(
+        [Permissions(sees_state=True), Permissions((single_key_range(b"a"),))]
+    ) == Permissions((single_key_range(b"a"),), sees_state=True)

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from anchor.security.cert_chain import show_with_issuers
-from anchor.security.certificates import Authority
+from anchor.security.cert_chain import preload_chain
+from anchor.security.certificates import CertificateAuthority
 from tests.security.folders import below_a_root
 
 pytestmark = pytest.mark.skipif(
@@ -37,12 +37,12 @@ def shown_by(directory: Path, own: bytes, trusted: bytes, *, reads_all: bool = T
     """Give what a node shows whose certificate is the first of ``own``; nothing if that stays."""
     certificate, key = directory / "node.crt", directory / "node.key"
     certificate.write_bytes(own)
-    key.write_bytes(Authority.new().pair.key)
+    key.write_bytes(CertificateAuthority.new().pair.key)
     context = Noting(ssl.PROTOCOL_TLS_SERVER)
     context.reads_all = reads_all
     context.load_verify_locations(cadata=trusted.decode())
     issuer = ((("commonName", "for us"),),)
-    show_with_issuers(context, certificate, key, {"issuer": issuer})
+    preload_chain(context, certificate, key, {"issuer": issuer})
     return context.shown
 
 
@@ -50,7 +50,7 @@ def test_each_is_followed_by_who_vouches_for_it(tmp_path: Path) -> None:
     """RFC 5246 §7.4.2: in this order, whatever the order and the others in the file are."""
     authority, root = below_a_root()
     own, issuer = authority.for_node("node1").certificate, authority.pair.certificate
-    trusted = Authority.new().pair.certificate + root + issuer
+    trusted = CertificateAuthority.new().pair.certificate + root + issuer
     shown = shown_by(tmp_path, own, trusted)
     assert shown.replace(b"\n\n", b"\n") == own + issuer + root
     assert shown_by(tmp_path, own, issuer).replace(b"\n\n", b"\n") == own + issuer
@@ -61,7 +61,7 @@ def test_what_is_in_the_file_already_stays(tmp_path: Path) -> None:
     authority, root = below_a_root()
     own, issuer = authority.for_node("node1").certificate, authority.pair.certificate
     assert shown_by(tmp_path, own + issuer, issuer + root) == b""
-    assert shown_by(tmp_path, own, Authority.new().pair.certificate) == b""
+    assert shown_by(tmp_path, own, CertificateAuthority.new().pair.certificate) == b""
 
 
 def test_where_files_alone_can_be_read_the_certificate_is_shown_as_it_is(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ import pytest
 from gevent import socket as green
 
 from anchor.security.credentials import load
-from anchor.security.handshakes import shake_hands
+from anchor.security.handshakes import run_handshake
 from anchor.security.tls import RECORD_BYTES, TlsStream
 from tests.security.folders import files_in, made_in
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from anchor.security.credentials import Loaded
+    from anchor.security.credentials import TlsContexts
 
 Pair = tuple[TlsStream, ssl.SSLSocket]
 
@@ -33,22 +33,22 @@ def native_socket(sock: green.socket) -> socket.socket:
 
 
 @pytest.fixture(scope="module", name="loaded")
-def credentials_of_node1(tmp_path_factory: pytest.TempPathFactory) -> Loaded:
+def credentials_of_node1(tmp_path_factory: pytest.TempPathFactory) -> TlsContexts:
     """Make them once: it takes a moment."""
     directory: Path = tmp_path_factory.mktemp("secure") / "s"
     return load(files_in(made_in(directory, "node1") / "node1"), "node1")
 
 
 @pytest.fixture(params=["TLSv1.2", "TLSv1.3"])
-def pair(loaded: Loaded, request: pytest.FixtureRequest) -> Iterator[Pair]:
+def pair(loaded: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair]:
     """Our end, which does not wait, and another that is Python's own."""
     ours, theirs = green.socketpair()
     context = loaded.to_nodes
     context.maximum_version = getattr(ssl.TLSVersion, request.param.replace(".", "_"))
 
     def serve() -> TlsStream:
-        secured = shake_hands(ours, loaded.for_nodes, ours.recv(RECORD_BYTES))
-        return secured.over(native_socket(ours))[0]
+        secured = run_handshake(ours, loaded.for_nodes, ours.recv(RECORD_BYTES))
+        return secured.into_stream(native_socket(ours))[0]
 
     serving = gevent.spawn(serve)
     native = socket.socket(fileno=theirs.detach())

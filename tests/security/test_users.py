@@ -6,34 +6,34 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.security.permissions import ALL_RIGHTS, Rights, span_of_key, span_of_prefix
+from anchor.security.permissions import ALL_PERMISSIONS, Permissions, prefix_range, single_key_range
 from anchor.security.users import (
     Accounts,
     Token,
     User,
     encode_role,
-    hash_of_token,
-    is_name,
+    hash_token,
+    is_valid_name,
     token_id,
-    token_name,
+    token_record_name,
 )
 
-SPANS = st.lists(st.binary(max_size=3).map(span_of_prefix) | st.binary().map(span_of_key)).map(
+SPANS = st.lists(st.binary(max_size=3).map(prefix_range) | st.binary().map(single_key_range)).map(
     tuple
 )
-RIGHTS = st.builds(Rights, SPANS, SPANS, st.booleans(), st.booleans())
+RIGHTS = st.builds(Permissions, SPANS, SPANS, st.booleans(), st.booleans())
 
 
 @given(RIGHTS, RIGHTS, st.lists(st.sampled_from(["r", "s"])).map(tuple))
 def test_what_is_recorded_is_read_as_it_was(
-    grants: Rights, role: Rights, roles: tuple[str, ...]
+    grants: Permissions, role: Permissions, roles: tuple[str, ...]
 ) -> None:
     """Whatever bytes the keys have."""
-    user, hashed = User(grants, roles, "scrypt"), hash_of_token(b"t")
+    user, hashed = User(grants, roles, "scrypt"), hash_token(b"t")
     records = {
         b"user/u": user.encode(),
         b"role/r": encode_role(role),
-        token_name(hashed): Token("u", 5).encode(),
+        token_record_name(hashed): Token("u", 5).encode(),
         b"entered/" + hashed.hex().encode(): b"{}",
         b"~open/node1": b"{}",
     }
@@ -52,18 +52,18 @@ def test_what_is_recorded_is_read_as_it_was(
 
 def test_a_user_may_do_what_its_roles_may() -> None:
     """Added up; a role that is gone gives nothing, and who is no user has no rights at all."""
-    reads = Rights((span_of_prefix(b"a"),))
-    writes = Rights((), (span_of_prefix(b"b"),), sees_state=True)
+    reads = Permissions((prefix_range(b"a"),))
+    writes = Permissions((), (prefix_range(b"b"),), sees_state=True)
     users = {"u": User(reads, ("r", "gone")), "root": User(roles=("all",))}
-    accounts = Accounts(1, users, {"r": writes, "all": Rights(administers=True)})
-    assert accounts.rights_of("u") == Rights(reads.reads, writes.writes, sees_state=True)
-    assert accounts.rights_of("root") == ALL_RIGHTS
-    assert accounts.rights_of("v") is None
+    accounts = Accounts(1, users, {"r": writes, "all": Permissions(administers=True)})
+    assert accounts.permissions_of("u") == Permissions(reads.reads, writes.writes, sees_state=True)
+    assert accounts.permissions_of("root") == ALL_PERMISSIONS
+    assert accounts.permissions_of("v") is None
 
 
 def test_a_record_that_cannot_be_read_gives_no_rights() -> None:
     """A field of a later version may take something away."""
-    good = User(Rights(administers=True)).encode()
+    good = User(Permissions(administers=True)).encode()
     records = {
         b"user/later": good[:-1] + b',"only_on_mondays":true}',
         b"user/broken": good[:-1],
@@ -76,15 +76,15 @@ def test_a_record_that_cannot_be_read_gives_no_rights() -> None:
 
 def test_a_token_is_known_by_all_of_its_hash() -> None:
     """People see its beginning, which is no use to anybody."""
-    hashed = hash_of_token(b"anchor_x")
+    hashed = hash_token(b"anchor_x")
     assert token_id(hashed) == hashed.hex()[:12]
-    assert hash_of_token(b"anchor_") != hashed
+    assert hash_token(b"anchor_") != hashed
 
 
 def test_names_can_stand_in_a_path_and_a_certificate() -> None:
     """And begin with a letter or a digit."""
-    assert is_name("billing-2.eu@corp")
-    assert not any(map(is_name, ["", "a/b", "-x", "ä", "a b", "x" * 65]))
+    assert is_valid_name("billing-2.eu@corp")
+    assert not any(map(is_valid_name, ["", "a/b", "-x", "ä", "a b", "x" * 65]))
 
 
 @pytest.mark.parametrize(
@@ -103,11 +103,11 @@ def test_names_can_stand_in_a_path_and_a_certificate() -> None:
 )
 def test_a_record_that_makes_no_sense_here_gives_no_right_and_takes_none(record: bytes) -> None:
     """It may be of a newer version; everybody else goes on."""
-    reads = Rights((span_of_prefix(b"a"),))
+    reads = Permissions((prefix_range(b"a"),))
     records = {b"user/u": User(reads, ("r",)).encode(), b"role/r": record, b"user/v": record}
     records |= {b"token/00": record, b"~logins": record}
     accounts = Accounts.load(3, records)
-    assert accounts.rights_of("u") == reads
-    assert accounts.rights_of("v") in {None, Rights()}
+    assert accounts.permissions_of("u") == reads
+    assert accounts.permissions_of("v") in {None, Permissions()}
     assert not accounts.tokens
-    assert accounts.who_logged_in(b"login_v:x") == ""
+    assert accounts.login_user(b"login_v:x") == ""

@@ -14,16 +14,16 @@ from functools import partial
 from typing import TYPE_CHECKING
 from zlib import crc32
 
-from tests.simulation.seeds import outcomes_of, run_seeds
+from tests.simulation.seeds import run_in_parallel, run_seeds
 from tests.simulation.shrinking import Reduction
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-FAILURES_MAX = 5  # then it gives up
+MAX_FAILURES = 5  # then it gives up
 
 
-def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
+def parse_arguments(argv: Sequence[str] | None = None) -> argparse.Namespace:
     """Read the command line."""
     parser = argparse.ArgumentParser(
         prog="python -m tests.simulation",
@@ -36,21 +36,23 @@ def parse(words: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument(
         "--brief", action="store_true", help="only say which seeds fail, and what they violate"
     )
-    less = parser.add_argument_group("less than what the seed draws")
-    less.add_argument("--only", metavar="PLACES", help="only these faults: 3,5 or none")
-    less.add_argument("--clients", type=int)
-    less.add_argument("--keys", type=int)
-    less.add_argument("--trouble-ms", type=float, help="heal everything after this time")
-    less.add_argument("--calm", action="store_true", help="a network that loses and delays nothing")
-    less.add_argument("--steady", action="store_true", help="clocks that do not drift")
-    return parser.parse_args(words)
+    reductions = parser.add_argument_group("less than what the seed draws")
+    reductions.add_argument("--only", metavar="PLACES", help="only these faults: 3,5 or none")
+    reductions.add_argument("--clients", type=int)
+    reductions.add_argument("--keys", type=int)
+    reductions.add_argument("--trouble-ms", type=float, help="heal everything after this time")
+    reductions.add_argument(
+        "--calm", action="store_true", help="a network that loses and delays nothing"
+    )
+    reductions.add_argument("--steady", action="store_true", help="clocks that do not drift")
+    return parser.parse_args(argv)
 
 
 def reduction_of(arguments: argparse.Namespace) -> Reduction:
     """Give what the command line leaves of a plan."""
     only = None
     if arguments.only is not None:
-        only = tuple(int(place) for place in arguments.only.split(",") if place != "none")
+        only = tuple(int(index) for index in arguments.only.split(",") if index != "none")
     return Reduction(
         only,
         arguments.clients,
@@ -63,30 +65,30 @@ def reduction_of(arguments: argparse.Namespace) -> Reduction:
 
 def main() -> int:
     """Run the seeds asked for, and print what was seen."""
-    arguments = parse()
+    arguments = parse_arguments()
     # Whoever ends this process ends the others, too.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     seeds = range(*map(int, arguments.seeds.split(":")))
     run = partial(run_seeds, reduction=reduction_of(arguments), brief=arguments.brief)
-    seen: Counter[str] = Counter()
-    simulated_ms = took_seconds = 0.0
+    counts: Counter[str] = Counter()
+    simulated_ms = cpu_seconds = 0.0
     done = failed = checksum = 0
-    for outcome in outcomes_of(run, seeds, arguments.jobs):
-        done += len(outcome.checksums)
-        seen += outcome.seen
-        simulated_ms += outcome.simulated_ms
-        took_seconds += outcome.took_seconds
-        checksum = crc32(repr(outcome.checksums).encode(), checksum)
-        failed += len(outcome.failures)
-        print(*(f"{failure}\n" for failure in outcome.failures), sep="\n", end="", flush=True)
+    for result in run_in_parallel(run, seeds, arguments.jobs):
+        done += len(result.checksums)
+        counts += result.counts
+        simulated_ms += result.simulated_ms
+        cpu_seconds += result.cpu_seconds
+        checksum = crc32(repr(result.checksums).encode(), checksum)
+        failed += len(result.failures)
+        print(*(f"{failure}\n" for failure in result.failures), sep="\n", end="", flush=True)
         if arguments.checksums:
-            print("\n".join(f"{seed} {sum_:08x}" for seed, sum_ in outcome.checksums.items()))
-        if failed >= FAILURES_MAX:
+            print("\n".join(f"{seed} {sum_:08x}" for seed, sum_ in result.checksums.items()))
+        if failed >= MAX_FAILURES:
             break
-    print(", ".join(f"{what} {count}" for what, count in sorted(seen.items())))
+    print(", ".join(f"{event} {count}" for event, count in sorted(counts.items())))
     print(
         f"{done} seeds, {failed} failed; {simulated_ms / 1000:.0f} simulated seconds, "
-        f"{simulated_ms / 1000 / max(took_seconds, 0.001):.0f} a second of one processor; "
+        f"{simulated_ms / 1000 / max(cpu_seconds, 0.001):.0f} a second of one processor; "
         f"checksum of all: {checksum:08x}"
     )
     return 1 if failed else 0

@@ -13,10 +13,10 @@ if TYPE_CHECKING:
     from tests.raft.server import Server
     from tests.simulation.node import Node
 
-BEHIND_MAX = 100  # entries; the product waits until it is less
+MAX_PROMOTION_LAG = 100  # entries; the product waits until it is less
 
 
-class Leases(Checker):
+class LeaseSafety(Checker):
     """Thesis §6.4.1: once a leader has committed anything, no earlier one answers by its lease.
 
     Only where clocks may be trusted. It sees what clients would have to ask for at that moment.
@@ -38,7 +38,7 @@ class Leases(Checker):
                 require(not is_stale, "a stale lease", other.id, node.id, term)
 
 
-class Promotions(Checker):
+class PromotionSafety(Checker):
     """Thesis §4.2.1: who joins gets its vote once it has caught up: commits have to wait for it."""
 
     def __init__(self, nodes: Mapping[str, Node]) -> None:
@@ -54,5 +54,5 @@ class Promotions(Checker):
             return
         for learner in before.learners & raft.configuration.voters:
             if before.members[learner].promote:
-                behind = raft.commit_index - self._nodes[learner].disk.written.last_index
-                require(behind <= BEHIND_MAX, "a vote for who is far behind", learner, behind)
+                lag = raft.commit_index - self._nodes[learner].disk.written.last_index
+                require(lag <= MAX_PROMOTION_LAG, "a vote for who is far behind", learner, lag)

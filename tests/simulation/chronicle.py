@@ -12,12 +12,12 @@ from bisect import bisect_left
 from typing import TYPE_CHECKING
 
 from anchor.fsm import Compact, Result, Status, Transaction, Write
-from anchor.fsm.commands import named_write
+from anchor.fsm.commands import write_from_fields
 from anchor.fsm.encoding.commands import decode_batch
 from tests.fsm.model import Model
 from tests.linearizability.revisions import Point
 from tests.raft.invariants import require
-from tests.simulation.ending import Endings, without_place
+from tests.simulation.ending import ExpiryModel, without_queue_position
 
 if TYPE_CHECKING:
     import random
@@ -25,46 +25,46 @@ if TYPE_CHECKING:
 
     from anchor.fsm import AppliedEntry, BatchOutcome, StateMachine
 
-LOOKS_BACK = 0.1  # of all moments at which a node has applied something
+HISTORICAL_READ_PROBABILITY = 0.1  # of all moments at which a node has applied something
 
-_TOOK_EFFECT = (Status.DONE, Status.IMPOSSIBLE)  # the latter at least looked at the keys
+_TOOK_EFFECT = (Status.DONE, Status.ABORTED)  # the latter at least looked at the keys
 
 
-class Chronicle:
+class Reference:
     """The history of one world. Whoever is first to apply an entry has it written down."""
 
     def __init__(self, chance: random.Random) -> None:
         self.model = Model()
-        self.endings = Endings(self.model)
+        self.expiry = ExpiryModel(self.model)
         self._chance = chance
         self._revisions = [0]  # after each entry
         self._compacted: list[tuple[int, int]] = []  # after some, in order
 
-    def applied(
+    def record_applied(
         self, entries: Sequence[AppliedEntry], outcomes: Sequence[BatchOutcome | None]
     ) -> None:
         """A node has applied these: write down what is new."""
         for entry, outcome in zip(entries, outcomes, strict=True):
             if entry.index == len(self._revisions):
                 self.model.index = entry.index
-                self.endings.see_term(entry.term)
+                self.expiry.observe_term(entry.term)
                 if outcome is not None:
-                    self._do(entry, outcome)
+                    self._apply_batch(entry, outcome)
                 self._revisions.append(self.model.revision)
 
-    def _do(self, entry: AppliedEntry, outcome: BatchOutcome) -> None:
+    def _apply_batch(self, entry: AppliedEntry, outcome: BatchOutcome) -> None:
         batch = decode_batch(entry.payload)
         if batch.revisions_by_clock:
             self.model.begin(batch.revisions_by_clock)
-        self.endings.limits_grace |= batch.limits_grace
-        self.endings.pass_time(batch.clock_ms)
+        self.expiry.limits_grace |= batch.limits_grace
+        self.expiry.advance_clock(batch.clock_ms)
         self.model.is_written |= bool(batch.origin)
         if outcome.replayed:
             return
-        commands = [*map(named_write, batch.writes), *batch.others]
+        commands = [*map(write_from_fields, batch.writes), *batch.others]
         for command, result in zip(commands, outcome.results, strict=True):
-            self.endings.see(command, result)
-            if isinstance(command, Write) and result.status is Status.IMPOSSIBLE:
+            self.expiry.observe(command, result)
+            if isinstance(command, Write) and result.status is Status.ABORTED:
                 continue  # what its key was to end with is not there
             if not isinstance(result, Result) or result.replayed:
                 continue
@@ -78,12 +78,12 @@ class Chronicle:
             elif isinstance(command, Compact):
                 self.model.do(command)
 
-    def start(self) -> Point:
+    def initial_state(self) -> Point:
         """Give what there was when changes began to be counted."""
         first = min(self.model.states, default=1)
         keys = self.model.states.get(first, {})
-        held = {key.decode(): (each.value.decode(), each.mod_index) for key, each in keys.items()}
-        return Point(first, held, frozenset())
+        values = {key.decode(): (each.value.decode(), each.mod_index) for key, each in keys.items()}
+        return Point(first, values, frozenset())
 
     def values_at(self, revision: int) -> dict[str, str]:
         """Give what the keys held."""
@@ -93,22 +93,22 @@ class Chronicle:
     def check(self, node_id: str, machine: StateMachine) -> None:
         """A node has applied something: it is to be as all others are at this entry."""
         index, revision, compacted = machine.applied_index, machine.revision, machine.compacted
-        known = self._revisions[index]
-        require(revision == known, "revisions differ", node_id, index, revision, known)
-        place = bisect_left(self._compacted, (index, 0))
-        if self._compacted[place : place + 1] != [(index, compacted)]:
-            self._compacted.insert(place, (index, compacted))
-            near = self._compacted[max(0, place - 1) : place + 2]
-            is_ordered = [at for at, _ in near] == sorted({at for at, _ in near})
-            is_ordered &= near == sorted(near, key=lambda each: each[1])
-            require(is_ordered, "what is forgotten differs, or comes back", node_id, *near)
-        if revision and self._chance.random() < LOOKS_BACK:
-            self._look_back(node_id, machine)
+        expected = self._revisions[index]
+        require(revision == expected, "revisions differ", node_id, index, revision, expected)
+        position = bisect_left(self._compacted, (index, 0))
+        if self._compacted[position : position + 1] != [(index, compacted)]:
+            self._compacted.insert(position, (index, compacted))
+            neighbors = self._compacted[max(0, position - 1) : position + 2]
+            is_ordered = [at for at, _ in neighbors] == sorted({at for at, _ in neighbors})
+            is_ordered &= neighbors == sorted(neighbors, key=lambda each: each[1])
+            require(is_ordered, "what is forgotten differs, or comes back", node_id, *neighbors)
+        if revision and self._chance.random() < HISTORICAL_READ_PROBABILITY:
+            self._check_historical_read(node_id, machine)
 
-    def _look_back(self, node_id: str, machine: StateMachine) -> None:
+    def _check_historical_read(self, node_id: str, machine: StateMachine) -> None:
         """Ask a node for a key as it was at any revision that is not forgotten."""
         revision = self._chance.randint(machine.compacted, machine.revision)
         key = self._chance.choice([*self.model.keys, b"k0"])
-        found, was = machine.get_as_of(key, revision), self.model.states[revision].get(key)
-        is_same = without_place(found) == without_place(was)
-        require(is_same, "not what it was", node_id, revision, key, found, was)
+        actual, expected = machine.get_as_of(key, revision), self.model.states[revision].get(key)
+        is_same = without_queue_position(actual) == without_queue_position(expected)
+        require(is_same, "not what it was", node_id, revision, key, actual, expected)

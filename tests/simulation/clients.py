@@ -14,8 +14,17 @@ from anchor.fsm import OpenSession, Result, SessionResult, Status, encode_comman
 from anchor.replica.errors import CommitUnknown, NodeError
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
-from tests.simulation.network import CLOSE_MS
-from tests.simulation.requests import Answer, Asked, Caller, Joint, Once, Part, Request, joint
+from tests.simulation.network import LOCAL_LATENCY_MS
+from tests.simulation.requests import (
+    Caller,
+    Deduplication,
+    KeyRequest,
+    Part,
+    PendingRequest,
+    Response,
+    TransactionRequest,
+    build_transaction,
+)
 
 if TYPE_CHECKING:
     import random
@@ -26,11 +35,11 @@ if TYPE_CHECKING:
     from tests.simulation.plan import Plan
 
 REQUEST_TIMEOUT_MS = 2500.0  # of the nodes
-PATIENCE_MS = (400.0, 1500.0, 4000.0)  # of clients: some ask again before the node gave up
-NOBODY_THERE_MS = 30.0
+CLIENT_TIMEOUTS_MS = (400.0, 1500.0, 4000.0)  # of clients: some ask again before the node gave up
+RETRY_DELAY_MS = 30.0
 
 
-class Waiter:
+class Attempt:
     """One copy of a request at one node."""
 
     def __init__(self, client: Client, node: Node, request: object) -> None:
@@ -39,204 +48,222 @@ class Waiter:
         self.node = node
         self.request = request
         self.committed_index = node.committed_index  # when it was asked
-        self._decided = False
+        self._resolved = False
 
     def resolve(self, outcome: object) -> None:
         """Let the client hear it, None if the connection broke."""
-        if not self._decided:
-            self._decided = True
-            self.node.served(self)
-            self.client.hear(self, outcome)
+        if not self._resolved:
+            self._resolved = True
+            self.node.remove_pending(self)
+            self.client.on_outcome(self, outcome)
 
 
 class Client:
     """One client. What it does, and how often, is in the plan."""
 
-    patience_ms: tuple[float, ...] = PATIENCE_MS
+    timeouts_ms: tuple[float, ...] = CLIENT_TIMEOUTS_MS
 
     def __init__(
-        self, name: str, cluster: Cluster, chance: random.Random, plan: Plan, once: Once
+        self,
+        name: str,
+        cluster: Cluster,
+        chance: random.Random,
+        plan: Plan,
+        deduplication: Deduplication,
     ) -> None:
         self.name = self._first_name = name
-        self.once = once
+        self.deduplication = deduplication
         self.session: tuple[int, int] | None = None
         self.history: list[Operation] = []
-        self.request: Asked | None = None
+        self.request: PendingRequest | None = None
         self._cluster = cluster
         self._chance = chance
         self._plan = plan
-        self._session_asked_ms = self._session_used_ms = 0.0
-        self._known: dict[str, int] = {}  # the mod_index last seen, by key; 0: it was not there
+        self._session_requested_ms = self._session_used_ms = 0.0
+        self._known_indexes: dict[
+            str, int
+        ] = {}  # the mod_index last seen, by key; 0: it was not there
         self._node = chance.choice(sorted(cluster.nodes))
-        self._number = 0  # of the last write: in its session, or of its key
-        self._values = 0
-        self._renamed = 0
-        self._copy: Waiter | None = None
+        self._sequence = 0  # of the last write: in its session, or of its key
+        self._value_count = 0
+        self._rename_count = 0
+        self._attempt: Attempt | None = None
         self._stopping = False
-        self._after(chance.random() * plan.think_ms, self._go_on)
+        self._after(chance.random() * plan.think_ms, self._next_request)
 
     def stop(self) -> None:
         """Ask for nothing new. What is under way is seen to its end."""
         self._stopping = True
 
     @property
-    def under_way(self) -> list[Operation]:
+    def pending_operations(self) -> list[Operation]:
         """What it waits for, as far as that can be written down yet."""
-        return [] if self.request is None else self._signed(self.request.asked())
+        return [] if self.request is None else self._with_client_name(self.request.operations())
 
     # ----------------------------------------------------------------- asking
 
     def _after(self, delay_ms: float, action: Callable[[], None]) -> None:
         self._cluster.agenda.after(delay_ms, action)
 
-    def _go_on(self) -> None:
+    def _next_request(self) -> None:
         if self._stopping:
             return
-        if self.once is Once.SESSION and self.session is None:
+        if self.deduplication is Deduplication.SESSION and self.session is None:
             self._open_session()
             return
         self.request = self._draw()
         self._send()
 
-    def _draw(self) -> Asked:
+    def _draw(self) -> PendingRequest:
         """Choose what to ask for next."""
-        return self._draw_wish()
+        return self._draw_native_request()
 
-    def _draw_wish(self) -> Request | Joint:
+    def _draw_native_request(self) -> KeyRequest | TransactionRequest:
         chance, plan = self._chance, self._plan
         key = chance.choice(plan.key_names)
         now_ms = self._cluster.agenda.now_ms
-        if chance.random() < plan.transactions:
-            return self._draw_together(now_ms)
-        if chance.random() < plan.reads:
-            return Request(Kind.GET, key, now_ms, lease=chance.random() < plan.leases)
-        self._number += 1
+        if chance.random() < plan.transaction_ratio:
+            return self._draw_transaction(now_ms)
+        if chance.random() < plan.read_ratio:
+            return KeyRequest(Kind.GET, key, now_ms, lease=chance.random() < plan.lease_read_ratio)
+        self._sequence += 1
         kind, _, value, expected = self._draw_write(key)
-        return Request(kind, key, now_ms, value, expected, number=self._number)
+        return KeyRequest(kind, key, now_ms, value, expected, number=self._sequence)
 
     def _draw_write(self, key: str) -> Part:
         chance = self._chance
-        expected = self._known.get(key, 0) if chance.random() < self._plan.conditions else None
+        expected = (
+            self._known_indexes.get(key, 0)
+            if chance.random() < self._plan.conditional_ratio
+            else None
+        )
         if chance.random() < 0.15:
             return Part(Kind.DELETE, key, None, expected)
-        self._values += 1
-        return Part(Kind.PUT, key, f"{self.name}.{self._values}", expected)
+        self._value_count += 1
+        return Part(Kind.PUT, key, f"{self.name}.{self._value_count}", expected)
 
-    def _draw_together(self, now_ms: float) -> Joint:
+    def _draw_transaction(self, now_ms: float) -> TransactionRequest:
         """Draw a transaction on some keys: some write, some read; or delete all there is."""
         chance, keys = self._chance, self._plan.key_names
-        self._number += 1
+        self._sequence += 1
         if chance.random() < 0.1:
             parts = [Part(Kind.DELETE, key) for key in keys]
         else:
             parts = [
-                Part(Kind.GET, key) if chance.random() < self._plan.reads else self._draw_write(key)
+                Part(Kind.GET, key)
+                if chance.random() < self._plan.read_ratio
+                else self._draw_write(key)
                 for key in chance.sample(keys, chance.randint(1, len(keys)))
             ]
-        return joint(now_ms, self._number, parts, keys, chance)
+        return build_transaction(now_ms, self._sequence, parts, keys, chance)
 
     def _open_session(self) -> None:
         token = self._chance.getrandbits(64)
-        self._session_asked_ms = self._cluster.agenda.now_ms
-        opened = OpenSession(self._plan.session_ttl_ms, token, self._plan.sessions_max)
-        self._ask(token, lambda node, waiter: node.write(encode_command(opened), None, waiter))
+        self._session_requested_ms = self._cluster.agenda.now_ms
+        command = OpenSession(self._plan.session_ttl_ms, token, self._plan.max_sessions)
+        self._send_attempt(
+            token, lambda node, attempt: node.write(encode_command(command), None, attempt)
+        )
 
     def _send(self) -> None:
-        request, caller = self.request, Caller(self.name, self.once, self.session)
+        request, caller = self.request, Caller(self.name, self.deduplication, self.session)
         assert request is not None
-        self._ask(request, lambda node, waiter: request.send(node, waiter, caller))
+        self._send_attempt(request, lambda node, attempt: request.send(node, attempt, caller))
 
-    def _ask(self, request: object, ask: Callable[[Node, Waiter], None]) -> None:
+    def _send_attempt(self, request: object, submit: Callable[[Node, Attempt], None]) -> None:
         """Send one copy to the node that this client talks to."""
         node = self._cluster.nodes[self._node]
-        waiter = self._copy = Waiter(self, node, request)
+        attempt = self._attempt = Attempt(self, node, request)
 
         def arrive() -> None:
             if node.up:
-                ask(node, waiter)
+                submit(node, attempt)
             else:
-                waiter.resolve(ConnectionRefusedError())
+                attempt.resolve(ConnectionRefusedError())
 
-        self._after(CLOSE_MS * (0.5 + self._chance.random()), arrive)
-        self._after(self._chance.choice(self.patience_ms), lambda: self._lose_patience(waiter))
+        self._after(LOCAL_LATENCY_MS * (0.5 + self._chance.random()), arrive)
+        self._after(self._chance.choice(self.timeouts_ms), lambda: self._on_timeout(attempt))
 
-    def _lose_patience(self, waiter: Waiter) -> None:
-        if self._copy is waiter:
-            self._answered(waiter, None)
+    def _on_timeout(self, attempt: Attempt) -> None:
+        if self._attempt is attempt:
+            self._on_response(attempt, None)
 
     # ----------------------------------------------------------------- being told
 
-    def hear(self, waiter: Waiter, outcome: object) -> None:
+    def on_outcome(self, attempt: Attempt, outcome: object) -> None:
         """A node decides a copy; its answer takes a moment. What is read, it reads at once."""
-        if isinstance(waiter.request, Asked):
-            outcome = waiter.request.answer(waiter.node, waiter.committed_index, outcome)
+        if isinstance(attempt.request, PendingRequest):
+            outcome = attempt.request.build_response(attempt.node, attempt.committed_index, outcome)
         self._after(
-            CLOSE_MS * (0.5 + self._chance.random()), lambda: self._answered(waiter, outcome)
+            LOCAL_LATENCY_MS * (0.5 + self._chance.random()),
+            lambda: self._on_response(attempt, outcome),
         )
 
-    def _answered(self, waiter: Waiter, outcome: object) -> None:
-        if self._copy is not waiter:
+    def _on_response(self, attempt: Attempt, outcome: object) -> None:
+        if self._attempt is not attempt:
             return  # it gave up on that one
-        self._copy = None
-        if isinstance(waiter.request, Asked):
-            self._judge(waiter.request, outcome)
+        self._attempt = None
+        if isinstance(attempt.request, PendingRequest):
+            self._handle_outcome(attempt.request, outcome)
         else:
-            self._session_opened(waiter.request, outcome)
+            self._session_opened(attempt.request, outcome)
 
     def _session_opened(self, token: object, outcome: object) -> None:
         if isinstance(outcome, SessionResult) and isinstance(token, int):
             self.session = (outcome.number, token)
-            self._session_used_ms = self._session_asked_ms
-            self._number = 0
-            self._rest()
+            self._session_used_ms = self._session_requested_ms
+            self._sequence = 0
+            self._think()
         else:
-            self._turn_away()
-            self._after(NOBODY_THERE_MS, self._go_on)
+            self._switch_node()
+            self._after(RETRY_DELAY_MS, self._next_request)
 
-    def _judge(self, request: Asked, outcome: object) -> None:
-        if isinstance(outcome, Answer):
-            self._learn(request, outcome)
+    def _handle_outcome(self, request: PendingRequest, outcome: object) -> None:
+        if isinstance(outcome, Response):
+            self._handle_response(request, outcome)
         elif isinstance(outcome, Result):
-            self._be_refused(request, outcome)
+            self._handle_rejection(request, outcome)
         else:
-            nothing_done = isinstance(outcome, NodeError | ConnectionRefusedError)
-            request.doubtful |= not nothing_done or isinstance(outcome, CommitUnknown)
-            what = "no answer" if outcome is None else type(outcome).__name__
-            self._cluster.trace.count(what)
-            self._go_elsewhere(request)
+            not_applied = isinstance(outcome, NodeError | ConnectionRefusedError)
+            request.maybe_applied |= not not_applied or isinstance(outcome, CommitUnknown)
+            event = "no answer" if outcome is None else type(outcome).__name__
+            self._cluster.trace.count(event)
+            self._handle_failure(request)
 
-    def _learn(self, request: Asked, answer: Answer) -> None:
+    def _handle_response(self, request: PendingRequest, response: Response) -> None:
         """Take in what became of it."""
-        if answer.result is not None:
+        if response.result is not None:
             self._session_used_ms = request.began_ms
-            if answer.result.replayed:
+            if response.result.replayed:
                 self._cluster.trace.count("replayed")
-        self._record(request, request.told(answer))
+        self._record(request, request.completed_operations(response))
 
-    def _be_refused(self, request: Asked, result: Result) -> None:
+    def _handle_rejection(self, request: PendingRequest, result: Result) -> None:
         """The state machine did not do it, and this copy did not change that."""
         require(result.status is Status.NO_SESSION, "refused", request, result)
         self._cluster.trace.count("session ended")
         self.session = None
         unused_ms = self._cluster.agenda.now_ms - self._session_used_ms
-        lasts_ms = self._plan.session_lasts_ms
-        require(unused_ms >= lasts_ms, "a session ended early", self.name, unused_ms)
-        if request.doubtful:
+        min_lifetime_ms = self._plan.min_session_lifetime_ms
+        require(unused_ms >= min_lifetime_ms, "a session ended early", self.name, unused_ms)
+        if request.maybe_applied:
             self._record_unknown(request)
         else:
-            self._rest()
+            self._think()
 
-    def _go_elsewhere(self, request: Asked) -> None:
+    def _handle_failure(self, request: PendingRequest) -> None:
         """There was no answer, or none that says what became of it."""
-        self._turn_away()
-        if request.is_read or (self.once is Once.NOT and not request.doubtful):
-            self._rest()
-        elif self.once is Once.NOT:
+        self._switch_node()
+        if request.is_read or (
+            self.deduplication is Deduplication.NONE and not request.maybe_applied
+        ):
+            self._think()
+        elif self.deduplication is Deduplication.NONE:
             self._record_unknown(request)
         else:
-            self._after(NOBODY_THERE_MS * self._chance.random(), self._send)
+            self._after(RETRY_DELAY_MS * self._chance.random(), self._send)
 
-    def _turn_away(self) -> None:
+    def _switch_node(self) -> None:
         """Ask somebody else. At the end in turn: who was removed while away answers nobody."""
         nodes = sorted(self._cluster.nodes)
         chosen = self._chance.choice(nodes)
@@ -244,25 +271,25 @@ class Client:
 
     # ----------------------------------------------------------------- writing it down
 
-    def _record_unknown(self, request: Asked) -> None:
-        self._record(request, request.asked())
-        self._renamed += 1
-        self.name = f"{self._first_name}'{self._renamed}"
+    def _record_unknown(self, request: PendingRequest) -> None:
+        self._record(request, request.operations())
+        self._rename_count += 1
+        self.name = f"{self._first_name}'{self._rename_count}"
 
-    def _record(self, request: Asked, operations: list[Operation]) -> None:
+    def _record(self, request: PendingRequest, operations: list[Operation]) -> None:
         now_ms = self._cluster.agenda.now_ms
-        for operation in self._signed(operations):
+        for operation in self._with_client_name(operations):
             is_known = operation.outcome is not Outcome.UNKNOWN
-            done = operation._replace(ended=now_ms if is_known else inf)
-            self.history.append(done)
-            self._cluster.trace.answered(self._node, done)
+            recorded = operation._replace(ended=now_ms if is_known else inf)
+            self.history.append(recorded)
+            self._cluster.trace.operation_ended(self._node, recorded)
             if is_known and (operation.together is None or operation.outcome is Outcome.DONE):
-                self._known[operation.key] = operation.etag or 0
+                self._known_indexes[operation.key] = operation.etag or 0
         outcome = operations[0].outcome if operations else Outcome.UNKNOWN
         self._cluster.trace.count(f"{request.name} {outcome.value}")
-        self._rest()
+        self._think()
 
-    def _signed(self, operations: list[Operation]) -> list[Operation]:
+    def _with_client_name(self, operations: list[Operation]) -> list[Operation]:
         """Write one's name below."""
         return [
             each._replace(
@@ -271,6 +298,6 @@ class Client:
             for each in operations
         ]
 
-    def _rest(self) -> None:
+    def _think(self) -> None:
         self.request = None
-        self._after(2 * self._plan.think_ms * self._chance.random(), self._go_on)
+        self._after(2 * self._plan.think_ms * self._chance.random(), self._next_request)

@@ -18,10 +18,10 @@ from tests.raft.invariants import (
     PromisesAreDurable,
     require,
 )
-from tests.simulation.agenda import Agenda
-from tests.simulation.checkers import Promotions
-from tests.simulation.chronicle import Chronicle
-from tests.simulation.moments import test_of
+from tests.simulation.agenda import Scheduler
+from tests.simulation.checkers import PromotionSafety
+from tests.simulation.chronicle import Reference
+from tests.simulation.moments import predicate_for
 from tests.simulation.network import Network
 from tests.simulation.node import Node
 from tests.simulation.trace import Trace
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
     from anchor.raft import Message, Options, Ready
     from tests.raft.invariants import Checker
-from tests.simulation.moments import Moment
+from tests.simulation.moments import Trigger
 
 
 class Cluster:
@@ -50,20 +50,20 @@ class Cluster:
         self.options = options
         self.is_on_one_machine = is_on_one_machine
         self.healed = False
-        self.without_disk: Node | None = None  # until another disk has taken its place
-        self._awaited: list[tuple[Callable[[Node], bool], Callable[[Node], None]]] = []
-        self.agenda = Agenda()
+        self.node_awaiting_disk: Node | None = None  # until another disk has taken its place
+        self._triggers: list[tuple[Callable[[Node], bool], Callable[[Node], None]]] = []
+        self.agenda = Scheduler()
         self.trace = Trace(self.agenda)
-        self.chronicle = Chronicle(chance(seed, "the past"))
+        self.reference = Reference(make_rng(seed, "the past"))
         self.nodes: dict[str, Node] = {}
-        self.network = Network(self.agenda, chance(seed, "network"), self.nodes, self.trace)
-        self._applied: dict[int, bytes] = {}  # digests, by index
-        self._digested: dict[tuple[str, int], int] = {}  # by node and life: up to this index
+        self.network = Network(self.agenda, make_rng(seed, "network"), self.nodes, self.trace)
+        self._digests: dict[int, bytes] = {}  # digests, by index
+        self._checked_indexes: dict[tuple[str, int], int] = {}  # by node and life: up to this index
         # They were made for the servers of tests.raft, which look the same from here.
         servers: dict[str, Node] = self.nodes
         committed = CommittedEntries(servers)  # type: ignore[arg-type]
         self.committed = committed
-        self._never_back = NeverBack()
+        self._monotonicity = NeverBack()
         self._matches = MatchesAreReal(servers)  # type: ignore[arg-type]
         self._checked: dict[str, tuple[object, ...]] = {}  # how each node was when last looked at
         self.checkers: list[Checker] = [
@@ -71,17 +71,17 @@ class Cluster:
             LeaderAppendOnly(),
             self._matches,
             committed,
-            self._never_back,
+            self._monotonicity,
             ConfigurationSafety(),
-            Promotions(self.nodes),
+            PromotionSafety(self.nodes),
         ]
-        self._promises = PromisesAreDurable()
+        self._durability = PromisesAreDurable()
         self._log_matching = LogMatching()
         ids = [f"n{number + 1}" for number in range(voters + spares)]
         for node_id in ids:
-            for_leases = chance(seed, f"leases of {node_id}")
-            self.nodes[node_id] = Node(node_id, self, chance(seed, node_id), for_leases)
-        first = found([self.nodes[node_id] for node_id in ids[:voters]], protocol_version)
+            lease_rng = make_rng(seed, f"leases of {node_id}")
+            self.nodes[node_id] = Node(node_id, self, make_rng(seed, node_id), lease_rng)
+        first = bootstrap_entry([self.nodes[node_id] for node_id in ids[:voters]], protocol_version)
         for node in self.nodes.values():
             if node.id in ids[:voters]:
                 node.disk.append([first], HardState(1))
@@ -95,8 +95,8 @@ class Cluster:
 
     def leader(self) -> Node | None:
         """Who leads the newest term, if anybody does."""
-        leading = [node for node in self.nodes.values() if node.is_leader]
-        return max(leading, key=lambda node: node.raft.term, default=None)
+        leaders = [node for node in self.nodes.values() if node.is_leader]
+        return max(leaders, key=lambda node: node.raft.term, default=None)
 
     def members(self) -> list[Node]:
         """The nodes of the newest committed configuration that anybody knows."""
@@ -116,32 +116,32 @@ class Cluster:
         if not self.healed:
             action(*arguments)
 
-    def wait_for(self, moment: Moment, action: Callable[[Node], None]) -> None:
+    def wait_for(self, trigger: Trigger, action: Callable[[Node], None]) -> None:
         """Let this happen as soon as a node comes to such a moment, before anything else does."""
-        self._awaited.append((test_of(moment), action))
+        self._triggers.append((predicate_for(trigger), action))
 
-    def _look_for_moments(self, node: Node) -> None:
-        come = [each for each in self._awaited if each[0](node)]
-        for each in come:
-            self._awaited.remove(each)
+    def _fire_triggers(self, node: Node) -> None:
+        fired = [each for each in self._triggers if each[0](node)]
+        for each in fired:
+            self._triggers.remove(each)
             self.later(0.0, each[1], node)
 
     # ----------------------------------------------------------------- who looks on
 
     def ready(self, node: Node, ready: Ready) -> None:
         """A core has handed this out, and nothing was done about it yet."""
-        if ready.entries and not node.identity.is_astray:
+        if ready.entries and not node.identity.is_in_other_cluster:
             self._log_matching.ready(node, ready)  # type: ignore[arg-type]
 
     def before_send(self, node: Node, messages: Sequence[Message]) -> None:
         """These are about to leave a node."""
-        self._promises.before_send(node, messages)  # type: ignore[arg-type]
+        self._durability.before_send(node, messages)  # type: ignore[arg-type]
 
     def changed(self, node: Node) -> None:
         """A node has done something, and is at rest again."""
-        if node.identity.is_astray:
+        if node.identity.is_in_other_cluster:
             return  # what its clients are told is judged all the same
-        state = state_of(node)
+        state = checked_state(node)
         if state != self._checked.get(node.id):
             self._checked[node.id] = state
             for checker in self.checkers:
@@ -149,14 +149,14 @@ class Cluster:
             self._check_applied(node)
         else:  # it has spoken or listened: a leader may have learned something
             self._matches.changed(node)  # type: ignore[arg-type]
-        if self._awaited:
-            self._look_for_moments(node)
+        if self._triggers:
+            self._fire_triggers(node)
 
     def _check_applied(self, node: Node) -> None:
         """§5.4.3: state machines agree at each index, sessions included: the digest covers all."""
         machine = node.replica.machine
-        life, last = (node.id, node.lives), machine.applied_index
-        before = self._digested.get(life, last - 1)
+        process, last = (node.id, node.start_count), machine.applied_index
+        before = self._checked_indexes.get(process, last - 1)
         if last == before:
             return
         require(last > before, "the applied index fell", node.id, before, last)
@@ -164,15 +164,15 @@ class Cluster:
         for index in range(before + 1, last + 1):
             digest = machine.digest_at(index)
             if digest is not None:  # else it came with a snapshot
-                known = self._applied.setdefault(index, digest)
-                require(known == digest, "state machines differ", node.id, index)
-        self._digested[life] = last
-        self.chronicle.check(node.id, machine)
+                expected = self._digests.setdefault(index, digest)
+                require(expected == digest, "state machines differ", node.id, index)
+        self._checked_indexes[process] = last
+        self.reference.check(node.id, machine)
 
-    def forget(self, node: Node) -> None:
+    def reset_node(self, node: Node) -> None:
         """It has lost its disk, and is somebody else."""
-        self.network.renew(node.id)
-        self._never_back.forget(node.id)
+        self.network.drop_in_flight(node.id)
+        self._monotonicity.forget(node.id)
 
     def process_ended(self, node: Node) -> None:
         """Its connections break, which others hear soon."""
@@ -182,14 +182,14 @@ class Cluster:
                 self.agenda.after(3.0, other.do, disconnection(other, node.id))
 
 
-def state_of(node: Node) -> tuple[object, ...]:
+def checked_state(node: Node) -> tuple[object, ...]:
     """Give what decides all that is checked of a node at rest, but for what a leader has learned.
 
     Most of what happens is a heartbeat, after which nothing of this is another.
     """
     raft, log, disk = node.raft, node.raft.log, node.disk
     return (
-        node.lives,
+        node.start_count,
         raft.role,
         raft.term,
         log.commit_index,
@@ -209,12 +209,12 @@ def disconnection(node: Node, member_id: str) -> Callable[[], None]:
     return lambda: node.raft.disconnected(member_id)
 
 
-def chance(seed: int, whose: str) -> random.Random:
+def make_rng(seed: int, actor: str) -> random.Random:
     """Give everybody chance of their own: what one does not draw changes nothing for the others."""
-    return random.Random(f"{seed} {whose}")
+    return random.Random(f"{seed} {actor}")
 
 
-def found(nodes: Iterable[Node], protocol_version: int) -> Entry:
+def bootstrap_entry(nodes: Iterable[Node], protocol_version: int) -> Entry:
     """The first entry of a cluster of these voters."""
     members = {node.id: node.identity.member() for node in nodes}
     configuration = Configuration(

@@ -19,96 +19,100 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.linearizability.wording import asked, told
-from tests.simulation.scene import Look
-from tests.simulation.wording import brief
+from tests.simulation.scene import NodeState
+from tests.simulation.wording import shorten
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from tests.simulation.scene import Arrow, Scene
+    from tests.simulation.scene import Arrow, Timeline
 
-COLUMN = 7
+COLUMN_WIDTH = 7
 LATE_MS = 100.0  # a message that takes longer gets a line where it arrives, too
 LANES = {
-    Look.FOLLOWER: "│",
-    Look.CANDIDATE: "┊",
-    Look.LEADER: "┃",
-    Look.PAUSED: "░",
-    Look.DOWN: " ",
+    NodeState.FOLLOWER: "│",
+    NodeState.CANDIDATE: "┊",
+    NodeState.LEADER: "┃",
+    NodeState.PAUSED: "░",
+    NodeState.DOWN: " ",
 }
 
 
-class Line(NamedTuple):
+class DiagramLine(NamedTuple):
     """One line: a message to some, or a remark."""
 
     at_ms: float
-    says: str
+    text: str
     sender: str = ""
-    ends: dict[str, str] = {}  # noqa: RUF012 - nobody changes it; how the message ends, by recipient
+    heads: dict[str, str] = {}  # noqa: RUF012 - nobody changes it; how the message ends, by recipient
 
 
-def diagram_of(scene: Scene) -> str:
+def render_text(timeline: Timeline) -> str:
     """Draw it."""
     lines = sorted(
-        [*lines_for(scene.arrows), *lines_for_others(scene)], key=lambda line: line.at_ms
+        [*message_lines(timeline.arrows), *other_lines(timeline)], key=lambda line: line.at_ms
     )
-    nodes = list(scene.stretches)
-    heading = " " * 11 + "".join(node_id.ljust(COLUMN) for node_id in nodes)
-    if scene.why:
-        lines.append(Line(scene.ended_ms, scene.why.upper()))
-    return "\n".join([heading.rstrip(), *(drawn(line, nodes, scene) for line in lines)])
+    nodes = list(timeline.periods)
+    heading = " " * 11 + "".join(node_id.ljust(COLUMN_WIDTH) for node_id in nodes)
+    if timeline.violation:
+        lines.append(DiagramLine(timeline.ended_ms, timeline.violation.upper()))
+    return "\n".join([heading.rstrip(), *(render_line(line, nodes, timeline) for line in lines)])
 
 
-def lines_for(arrows: Sequence[Arrow]) -> Iterator[Line]:
+def message_lines(arrows: Sequence[Arrow]) -> Iterator[DiagramLine]:
     """One line for what is said to several at once, and one where it arrives late."""
 
-    def saying(arrow: Arrow) -> tuple[float, str, str]:
-        return arrow.sent_ms, arrow.message.sender, arrow.says
+    def broadcast_key(arrow: Arrow) -> tuple[float, str, str]:
+        return arrow.sent_ms, arrow.message.sender, arrow.text
 
-    for (sent_ms, sender, says), group in groupby(sorted(arrows, key=saying), saying):
-        ends = {}
+    for (sent_ms, sender, text), group in groupby(sorted(arrows, key=broadcast_key), broadcast_key):
+        heads = {}
         times = 1
         for arrow in group:
             recipient = arrow.message.recipient
             is_late = arrow.ended_ms - sent_ms > LATE_MS and not arrow.is_lost
-            ends[recipient] = "✗" if arrow.is_lost else "…" if is_late else "▶"
+            heads[recipient] = "✗" if arrow.is_lost else "…" if is_late else "▶"
             times = max(times, arrow.times)
             if is_late and arrow.ended_ms < inf:
-                late = f"{says}, {arrow.ended_ms - sent_ms:.0f} ms late"
-                yield Line(arrow.ended_ms, late, sender, {recipient: "▶"})
-        yield Line(sent_ms, f"{says}{f', {times} times' if times > 1 else ''}", sender, ends)
+                late = f"{text}, {arrow.ended_ms - sent_ms:.0f} ms late"
+                yield DiagramLine(arrow.ended_ms, late, sender, {recipient: "▶"})
+        yield DiagramLine(
+            sent_ms, f"{text}{f', {times} times' if times > 1 else ''}", sender, heads
+        )
 
 
-def lines_for_others(scene: Scene) -> Iterator[Line]:
+def other_lines(timeline: Timeline) -> Iterator[DiagramLine]:
     """What is no message: remarks, and what clients were told."""
-    for remark in scene.remarks:
-        yield Line(remark.at_ms, f"{remark.node_id} {remark.says}".strip())
-    for operation in scene.operations:
+    for annotation in timeline.notes:
+        yield DiagramLine(annotation.at_ms, f"{annotation.node_id} {annotation.text}".strip())
+    for operation in timeline.operations:
         what = f"{operation.client}: {operation.key} {asked(operation)}"
-        if operation.ended <= scene.ended_ms:
+        if operation.ended <= timeline.ended_ms:
             since = f"(asked at {operation.began:.1f})"
-            yield Line(operation.ended, f"{what} → {told(operation)} {since}")
+            yield DiagramLine(operation.ended, f"{what} → {told(operation)} {since}")
         else:
-            yield Line(max(operation.began, scene.began_ms), f"{what} …")
+            yield DiagramLine(max(operation.began, timeline.began_ms), f"{what} …")
 
 
-def drawn(line: Line, nodes: Sequence[str], scene: Scene) -> str:
+def render_line(line: DiagramLine, nodes: Sequence[str], timeline: Timeline) -> str:
     """Draw one line."""
-    cells = list(" " * COLUMN * len(nodes))
-    places = {node_id: COLUMN * number for number, node_id in enumerate(nodes)}
-    for node_id, place in places.items():
-        cells[place] = LANES[scene.look_of(node_id, line.at_ms)]
+    cells = list(" " * COLUMN_WIDTH * len(nodes))
+    columns = {node_id: COLUMN_WIDTH * number for number, node_id in enumerate(nodes)}
+    for node_id, column in columns.items():
+        cells[column] = LANES[timeline.state_of(node_id, line.at_ms)]
     if line.sender:
-        _draw_message(cells, places[line.sender], {places[i]: end for i, end in line.ends.items()})
-    return f"{line.at_ms:9.1f}  {''.join(cells)}{brief(line.says)}".rstrip()
+        _draw_message(
+            cells, columns[line.sender], {columns[i]: head for i, head in line.heads.items()}
+        )
+    return f"{line.at_ms:9.1f}  {''.join(cells)}{shorten(line.text)}".rstrip()
 
 
-def _draw_message(cells: list[str], start: int, ends: dict[int, str]) -> None:
+def _draw_message(cells: list[str], start: int, heads: dict[int, str]) -> None:
     """Draw a line from a column to others, with a head at each that it is meant for."""
-    for place, end in ends.items():
-        step = 1 if place > start else -1
-        for cell in range(start + step, place, step):
+    for column, head in heads.items():
+        step = 1 if column > start else -1
+        for cell in range(start + step, column, step):
             if cells[cell] == " ":
                 cells[cell] = "─"
-        cells[place - step] = end if step > 0 or end != "▶" else "◀"
+        cells[column - step] = head if step > 0 or head != "▶" else "◀"
     cells[start] = "●"

@@ -21,16 +21,16 @@ from anchor.raft import (
     TimeoutNow,
 )
 from tests.linearizability.wording import asked, told
-from tests.simulation.layout import CHARACTER, ROW, TOP, Labels, Rows, end_of, instants_of
-from tests.simulation.scene import Look
-from tests.simulation.trace import Happening
-from tests.simulation.wording import brief
+from tests.simulation.layout import CHARACTER_WIDTH, ROW, TOP, Labels, Rows, end_of, instants_of
+from tests.simulation.scene import NodeState
+from tests.simulation.trace import EventKind
+from tests.simulation.wording import shorten
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from anchor.raft import Message
-    from tests.simulation.scene import Arrow, Remark, Scene
+    from tests.simulation.scene import Annotation, Arrow, Timeline
 
 # All in pixels.
 MARGIN = 80  # for the times
@@ -92,21 +92,21 @@ text.wrong { fill: var(--wrong); font-weight: 600; }
 class Drawing(NamedTuple):
     """What all parts of a drawing go by."""
 
-    scene: Scene
+    timeline: Timeline
     rows: Rows
     lanes: dict[str, float]  # by node
     clients: dict[str, float]  # by name
 
 
-def drawing_of(scene: Scene, title: str) -> str:
+def render_svg(timeline: Timeline, title: str) -> str:
     """Draw it, as the text of an SVG file."""
-    lanes = {node_id: MARGIN + LANE * (n + 0.5) for n, node_id in enumerate(scene.stretches)}
-    beside = MARGIN + LANE * (len(lanes) - 0.15)
-    names = dict.fromkeys(operation.client for operation in scene.operations)
-    clients = {name: beside + CLIENT * number for number, name in enumerate(names)}
-    rows = Rows(instants_of(scene))
-    drawing, labels = Drawing(scene, rows, lanes, clients), Labels()
-    width, height = beside + CLIENT * len(clients) + TEXT, rows.bottom + ROW
+    lanes = {node_id: MARGIN + LANE * (n + 0.5) for n, node_id in enumerate(timeline.periods)}
+    clients_x = MARGIN + LANE * (len(lanes) - 0.15)
+    names = dict.fromkeys(operation.client for operation in timeline.operations)
+    clients = {name: clients_x + CLIENT * number for number, name in enumerate(names)}
+    rows = Rows(instants_of(timeline))
+    drawing, labels = Drawing(timeline, rows, lanes, clients), Labels()
+    width, height = clients_x + CLIENT * len(clients) + TEXT, rows.bottom + ROW
     size = f'width="{width:.0f}" height="{height:.0f}"'
     return "\n".join(
         [
@@ -114,45 +114,45 @@ def drawing_of(scene: Scene, title: str) -> str:
             f"<title>{escape(title)}</title><style>{STYLE}</style>",
             f'<rect class="paper" {size}/>',
             f'<text class="title" x="{ROW}" y="{ROW + 6}">{escape(title)}</text>',
-            *drawn_times(drawing, width),
-            *drawn_lanes(drawing),
-            *drawn_clients(drawing),
-            *(drawn_message(drawing, arrow) for arrow in scene.arrows),
-            *(drawn_words(drawing, arrow, labels) for arrow in scene.arrows),
-            *(drawn_remark(drawing, remark) for remark in scene.remarks),
-            drawn_line(drawing, rows.bottom, scene.why, "wrong"),
+            *draw_times(drawing, width),
+            *draw_lanes(drawing),
+            *draw_clients(drawing),
+            *(draw_message(drawing, arrow) for arrow in timeline.arrows),
+            *(draw_message_label(drawing, arrow, labels) for arrow in timeline.arrows),
+            *(draw_annotation(drawing, annotation) for annotation in timeline.notes),
+            draw_side_text(drawing, rows.bottom, timeline.violation, "wrong"),
             "</svg>\n",
         ]
     )
 
 
-def drawn_times(drawing: Drawing, width: float) -> Iterator[str]:
+def draw_times(drawing: Drawing, width: float) -> Iterator[str]:
     """Draw a scale that is none."""
     for at_ms, y in drawing.rows.times():
         yield f'<text class="time" x="{MARGIN - 12}" y="{y:.1f}">{at_ms:.1f} ms</text>'
         yield f'<line class="grid" x1="{MARGIN}" x2="{width}" y1="{y:.1f}" y2="{y:.1f}"/>'
 
 
-def drawn_lanes(drawing: Drawing) -> Iterator[str]:
+def draw_lanes(drawing: Drawing) -> Iterator[str]:
     """Draw how each node was, and when."""
-    scene, rows = drawing.scene, drawing.rows
+    timeline, rows = drawing.timeline, drawing.rows
     for node_id, x in drawing.lanes.items():
         yield f'<text class="name" x="{x}" y="{TOP - 28}">{escape(node_id)}</text>'
-        stretches = scene.stretches[node_id]
-        at_first = [each for each in stretches if each.began_ms <= scene.began_ms][-1:]
-        for look, term in ((each.look, each.term) for each in at_first):
-            yield f'<text class="label quiet" x="{x}" y="{TOP - 12}">{look.value}, {term}</text>'
-        ends = [each.began_ms for each in stretches[1:]] + [inf]
-        for stretch, ended_ms in zip(stretches, ends, strict=True):
-            if ended_ms <= scene.began_ms or stretch.began_ms > scene.ended_ms:
+        periods = timeline.periods[node_id]
+        initial = [each for each in periods if each.began_ms <= timeline.began_ms][-1:]
+        for state, term in ((each.state, each.term) for each in initial):
+            yield f'<text class="label quiet" x="{x}" y="{TOP - 12}">{state.value}, {term}</text>'
+        ends = [each.began_ms for each in periods[1:]] + [inf]
+        for period, ended_ms in zip(periods, ends, strict=True):
+            if ended_ms <= timeline.began_ms or period.began_ms > timeline.ended_ms:
                 continue
-            top, bottom = rows.at(stretch.began_ms), min(rows.at(ended_ms), rows.bottom)
-            looks = stretch.look.value
-            if stretch.look not in {Look.DOWN, Look.PAUSED}:
-                looks += f" term{stretch.term % TERM_COLOURS}"
+            top, bottom = rows.y_at(period.began_ms), min(rows.y_at(ended_ms), rows.bottom)
+            css_class = period.state.value
+            if period.state not in {NodeState.DOWN, NodeState.PAUSED}:
+                css_class += f" term{period.term % TERM_COLOURS}"
             yield (
-                f'<line class="{looks}" x1="{x}" x2="{x}" y1="{top:.1f}" y2="{bottom:.1f}">'
-                f"<title>{node_id}: {stretch.look.value} in term {stretch.term}</title></line>"
+                f'<line class="{css_class}" x1="{x}" x2="{x}" y1="{top:.1f}" y2="{bottom:.1f}">'
+                f"<title>{node_id}: {period.state.value} in term {period.term}</title></line>"
             )
 
 
@@ -167,85 +167,85 @@ _KINDS: dict[type[Message], str] = {
     InstallSnapshot: "snapshot",
     InstallSnapshotResponse: "snapshot",
 }
-_ANSWERS = (AppendEntriesResponse, RequestVoteResponse, InstallSnapshotResponse)
+_RESPONSES = (AppendEntriesResponse, RequestVoteResponse, InstallSnapshotResponse)
 
 
-def drawn_message(drawing: Drawing, arrow: Arrow) -> str:
+def draw_message(drawing: Drawing, arrow: Arrow) -> str:
     """Draw an arrow from one lane to another; one that is lost ends before, at a cross."""
-    (x1, y1), (x2, y2) = ends_of(drawing, arrow)
-    looks = _KINDS[type(arrow.message)]
+    (x1, y1), (x2, y2) = endpoints_of(drawing, arrow)
+    css_class = _KINDS[type(arrow.message)]
     if arrow.is_lost:
         end = f'<path class="cross" d="M{x2 - 4:.1f} {y2 - 4:.1f}l8 8m0 -8l-8 8"/>'
-        looks += " lost"
+        css_class += " lost"
     else:
         back = -7 if x2 > x1 else 7
-        end = (
-            f'<path class="{looks}" d="M{x2 + back:.1f} {y2 - 4:.1f}L{x2:.1f} {y2:.1f}l{back} 3"/>'
-        )
+        end = f'<path class="{css_class}" d="M{x2 + back:.1f} {y2 - 4:.1f}L{x2:.1f} {y2:.1f}l{back} 3"/>'
     line = f'x1="{x1:.1f}" y1="{y1:.1f}" x2="{x2:.1f}" y2="{y2:.1f}"'
-    return f'<g class="message"><line class="{looks}" {line}/>{end}</g>'
+    return f'<g class="message"><line class="{css_class}" {line}/>{end}</g>'
 
 
-def ends_of(drawing: Drawing, arrow: Arrow) -> tuple[tuple[float, float], tuple[float, float]]:
+def endpoints_of(drawing: Drawing, arrow: Arrow) -> tuple[tuple[float, float], tuple[float, float]]:
     """Where an arrow begins, and where it ends."""
     message, rows = arrow.message, drawing.rows
     x1, x2 = drawing.lanes[message.sender], drawing.lanes[message.recipient]
-    is_over = arrow.ended_ms <= drawing.scene.ended_ms
-    y2 = rows.of(arrow.ended_ms, id(arrow)) if is_over else rows.bottom
+    has_ended = arrow.ended_ms <= drawing.timeline.ended_ms
+    y2 = rows.y_of(arrow.ended_ms, id(arrow)) if has_ended else rows.bottom
     if arrow.is_lost:
         x2 += 0.3 * LANE * (1 if x2 < x1 else -1)
-    return (x1, rows.of(arrow.sent_ms, message.sender)), (x2, y2)
+    return (x1, rows.y_of(arrow.sent_ms, message.sender)), (x2, y2)
 
 
-def drawn_words(drawing: Drawing, arrow: Arrow, labels: Labels) -> str:
+def draw_message_label(drawing: Drawing, arrow: Arrow, labels: Labels) -> str:
     """Write what is said on the arrow, by the node that is not in the middle of it all."""
-    (x1, y1), (x2, y2) = ends_of(drawing, arrow)
+    (x1, y1), (x2, y2) = endpoints_of(drawing, arrow)
     lane = min(1.0, LANE / abs(x2 - x1))  # as a part of the way
-    is_answer = isinstance(arrow.message, _ANSWERS)
-    shares = (lane * place if is_answer else 1 - lane * place for place in (0.5, 0.4, 0.6, 0.3))
-    says = f"{arrow.says}, {arrow.times} times" if arrow.times > 1 else arrow.says
-    places = ((x1 + share * (x2 - x1), y1 + share * (y2 - y1)) for share in shares)
-    return drawn_label(says, *labels.place(says, places))
+    is_response = isinstance(arrow.message, _RESPONSES)
+    fractions = (
+        lane * position if is_response else 1 - lane * position for position in (0.5, 0.4, 0.6, 0.3)
+    )
+    text = f"{arrow.text}, {arrow.times} times" if arrow.times > 1 else arrow.text
+    positions = ((x1 + fraction * (x2 - x1), y1 + fraction * (y2 - y1)) for fraction in fractions)
+    return draw_label(text, *labels.place(text, positions))
 
 
-def drawn_label(says: str, x: float, y: float, looks: str = "") -> str:
+def draw_label(text: str, x: float, y: float, css_class: str = "") -> str:
     """Write something in the middle of what is drawn there already."""
-    width = CHARACTER * len(says) + 4
+    width = CHARACTER_WIDTH * len(text) + 4
     return (
         f'<rect class="paper" x="{x - width / 2:.1f}" y="{y - 6:.1f}" width="{width:.1f}" '
-        f'height="12"/><text class="label {looks}" x="{x:.1f}" y="{y:.1f}">{escape(says)}</text>'
+        f'height="12"/><text class="label {css_class}" x="{x:.1f}" y="{y:.1f}">{escape(text)}</text>'
     )
 
 
 # --------------------------------------------------------------------- what else happens
 
 
-def drawn_remark(drawing: Drawing, remark: Remark) -> str:
+def draw_annotation(drawing: Drawing, annotation: Annotation) -> str:
     """Write it on the node's lane, or beside all if it is long or about none."""
-    y = drawing.rows.of(remark.at_ms, id(remark))
-    if remark.happening is Happening.FAULT:
-        whose = f"{remark.node_id}: " if remark.node_id else ""
-        return drawn_line(drawing, y, whose + remark.says, "fault")
-    x = drawing.lanes[remark.node_id]
-    return drawn_label(remark.says, x, y, remark.happening.value)
+    y = drawing.rows.y_of(annotation.at_ms, id(annotation))
+    if annotation.kind is EventKind.FAULT:
+        prefix = f"{annotation.node_id}: " if annotation.node_id else ""
+        return draw_side_text(drawing, y, prefix + annotation.text, "fault")
+    x = drawing.lanes[annotation.node_id]
+    return draw_label(annotation.text, x, y, annotation.kind.value)
 
 
-def drawn_line(drawing: Drawing, y: float, says: str, looks: str = "") -> str:
+def draw_side_text(drawing: Drawing, y: float, text: str, css_class: str = "") -> str:
     """Write a line beside all lanes."""
     x = max([*drawing.lanes.values(), *drawing.clients.values()]) + 2 * CLIENT
-    return f'<text class="{looks}" x="{x:.1f}" y="{y:.1f}">{escape(brief(says))}</text>'
+    return f'<text class="{css_class}" x="{x:.1f}" y="{y:.1f}">{escape(shorten(text))}</text>'
 
 
-def drawn_clients(drawing: Drawing) -> Iterator[str]:
+def draw_clients(drawing: Drawing) -> Iterator[str]:
     """Draw how long each client waited, and what for."""
-    scene, rows = drawing.scene, drawing.rows
-    for operation in scene.operations:
-        x, top = drawing.clients[operation.client], rows.at(operation.began)
-        y = rows.of(end_of(operation, scene), id(operation))
-        wrong = "wrong" if operation in scene.contradicting else ""
-        answer = told(operation) if operation.ended <= scene.ended_ms else "…"
-        says = f"{operation.client}: {operation.key} {asked(operation)} → {answer}"
+    timeline, rows = drawing.timeline, drawing.rows
+    for operation in timeline.operations:
+        x, top = drawing.clients[operation.client], rows.y_at(operation.began)
+        y = rows.y_of(end_of(operation, timeline), id(operation))
+        wrong = "wrong" if operation in timeline.contradicting else ""
+        response = told(operation) if operation.ended <= timeline.ended_ms else "…"
+        text = f"{operation.client}: {operation.key} {asked(operation)} → {response}"
         yield (
             f'<line class="client {wrong}" x1="{x}" x2="{x}" y1="{top:.1f}" y2="{y:.1f}"/>'
-            f"{drawn_line(drawing, y, says, wrong)}"
+            f"{draw_side_text(drawing, y, text, wrong)}"
         )

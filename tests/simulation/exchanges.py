@@ -1,6 +1,6 @@
 """Requests over HTTP to simulated nodes, which get lost, or come late, as their answers do.
 
-:class:`Exchanges` takes the place of :class:`anchor.client.connections.Connections`: what is sent
+:class:`SimulatedConnections` takes the place of :class:`anchor.client.connections.Connections`: what is sent
 again, where and how often, is up to the client's own code.
 """
 
@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 from anchor.client.clock import clock
 from anchor.client.connections import SILENCE_SECONDS, Answer, Broken, ExchangeError, NotSent
-from tests.simulation.network import CLOSE_MS
+from tests.simulation.network import LOCAL_LATENCY_MS
 from tests.simulation.process import Signal
-from tests.simulation.serving import Serving
+from tests.simulation.serving import RequestHandler
 
 if TYPE_CHECKING:
     import random
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.process import Process
 
-LOSS = 0.02  # of requests, and of answers
-LATE = 0.03
-LATE_MS = 1500.0
+LOSS_PROBABILITY = 0.02  # of requests, and of answers
+DELAY_PROBABILITY = 0.03
+MAX_DELAY_MS = 1500.0
 
 
-class Exchanges:
+class SimulatedConnections:
     """Those of one process."""
 
     def __init__(self, process: Process, cluster: Cluster, chance: random.Random) -> None:
@@ -39,11 +39,11 @@ class Exchanges:
         self._closed: set[str] = set()
 
     @property
-    def left(self) -> set[str]:
+    def open_sessions(self) -> set[str]:
         """The sessions that it wrote in, was not told to be over, and has not tried to end."""
         return self._used - self._closed
 
-    def _note(self, request: Request) -> None:
+    def _track_session(self, request: Request) -> None:
         if "X-Session" in request.headers:
             self._used.add(request.headers["X-Session"])
         if request.method == "DELETE":
@@ -58,42 +58,45 @@ class Exchanges:
         when_silent: Callable[[], Awaitable[None]] | None = None,
     ) -> Answer:
         """Do what ``Connections.exchange`` does."""
-        self._process.check()
-        self._note(request)
+        self._process.check_alive()
+        self._track_session(request)
         deadline = clock() + timeout
-        answered = Signal[Answer | ExchangeError](self._process)
-        self._carry(self._arrive, self._cluster.nodes[endpoint], request, answered)
-        heard = None
+        response_signal = Signal[Answer | ExchangeError](self._process)
+        self._deliver(self._arrive, self._cluster.nodes[endpoint], request, response_signal)
+        response = None
         if when_silent is not None:
-            heard = await answered.within(min(timeout, SILENCE_SECONDS))
-            if heard is None:
+            response = await response_signal.wait(min(timeout, SILENCE_SECONDS))
+            if response is None:
                 await when_silent()
-        heard = heard or await answered.within(deadline - clock())
-        if heard is None:
+        response = response or await response_signal.wait(deadline - clock())
+        if response is None:
             raise Broken(f"{endpoint} did not answer in time")
-        if isinstance(heard, ExchangeError):
-            raise heard
-        if 400 <= heard.status < 500:
+        if isinstance(response, ExchangeError):
+            raise response
+        if 400 <= response.status < 500:
             self._closed.add(request.headers.get("X-Session", ""))
-        return heard
+        return response
 
-    def _carry(self, action: Callable[..., None], *arguments: object) -> None:
+    def _deliver(self, action: Callable[..., None], *arguments: object) -> None:
         """Bring something to the other side, if nothing happens to it."""
-        delay_ms, fate = CLOSE_MS * (0.5 + self._chance.random()), self._chance.random()
+        delay_ms, draw = LOCAL_LATENCY_MS * (0.5 + self._chance.random()), self._chance.random()
         if not self._cluster.healed:
-            if fate < LOSS:
+            if draw < LOSS_PROBABILITY:
                 return
-            if fate < LOSS + LATE:
-                delay_ms += LATE_MS * self._chance.random()
+            if draw < LOSS_PROBABILITY + DELAY_PROBABILITY:
+                delay_ms += MAX_DELAY_MS * self._chance.random()
         self._cluster.agenda.after(delay_ms, action, *arguments)
 
     def _arrive(
-        self, node: Node, request: Request, answered: Signal[Answer | ExchangeError]
+        self, node: Node, request: Request, response_signal: Signal[Answer | ExchangeError]
     ) -> None:
         if node.up:
-            serving = Serving(
-                node, request, self._chance, lambda answer: self._carry(answered.send, answer)
+            handler = RequestHandler(
+                node,
+                request,
+                self._chance,
+                lambda response: self._deliver(response_signal.send, response),
             )
-            serving.begin()
+            handler.handle()
         else:
-            answered.send(NotSent(f"{node.id} is not there"))
+            response_signal.send(NotSent(f"{node.id} is not there"))

@@ -13,23 +13,23 @@ from __future__ import annotations
 from dataclasses import dataclass, field, fields
 from typing import TYPE_CHECKING, ClassVar, TypeAlias
 
-from anchor.raft import Room
-from tests.simulation.moments import Moment
+from anchor.raft import FreeSpace
+from tests.simulation.moments import Trigger
 
 if TYPE_CHECKING:
     import random
     from collections.abc import Set as AbstractSet
 
     from tests.simulation.cluster import Cluster
-    from tests.simulation.network import Weather
+    from tests.simulation.network import NetworkConditions
     from tests.simulation.node import Node
 
 Links: TypeAlias = "list[tuple[str, str]]"
 
-LEADER, FOLLOWER, ANY, IT = "leader", "follower", "any", "it"
+LEADER, FOLLOWER, ANY, TRIGGERING = "leader", "follower", "any", "it"
 
-_WORDS = {LEADER: "the leader", FOLLOWER: "a follower", ANY: "any node"}
-_COMMON = {"at_ms", "whom", "lasts_ms", "moment"}  # what all faults have
+_TARGET_NAMES = {LEADER: "the leader", FOLLOWER: "a follower", ANY: "any node"}
+_BASE_FIELDS = {"at_ms", "whom", "lasts_ms", "moment"}  # what all faults have
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,37 +37,39 @@ class Fault:
     """Something that goes wrong for a while."""
 
     at_ms: float
-    whom: str = ANY
-    lasts_ms: float = 0.0
-    moment: Moment = field(default=Moment.ANY, kw_only=True)
+    target: str = ANY
+    duration_ms: float = 0.0
+    trigger: Trigger = field(default=Trigger.ANY, kw_only=True)
 
     name: ClassVar[str] = "nothing"
-    is_everywhere: ClassVar[bool] = False  # then ``whom`` means nothing
+    is_cluster_wide: ClassVar[bool] = False  # then ``whom`` means nothing
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Let it happen, and plan its end."""
         raise NotImplementedError
 
     def __str__(self) -> str:
         """Say what is planned: ``at 1200 ms: crash of the leader for 300 ms``."""
         text = f"at {self.at_ms:.0f} ms: {self.name}"
-        if not self.is_everywhere:
-            text += f" of {_WORDS.get(self.whom, self.whom)}"
-        if self.lasts_ms:
-            text += f" for {self.lasts_ms:.0f} ms"
-        if self.moment is not Moment.ANY:
-            text += f", as soon as {self.moment.value}"
-        own = [each for each in fields(self) if each.name not in _COMMON]
-        return "".join([text, *(f", {each.name} {getattr(self, each.name)}" for each in own)])
+        if not self.is_cluster_wide:
+            text += f" of {_TARGET_NAMES.get(self.target, self.target)}"
+        if self.duration_ms:
+            text += f" for {self.duration_ms:.0f} ms"
+        if self.trigger is not Trigger.ANY:
+            text += f", as soon as {self.trigger.value}"
+        own_fields = [each for each in fields(self) if each.name not in _BASE_FIELDS]
+        return "".join(
+            [text, *(f", {each.name} {getattr(self, each.name)}" for each in own_fields)]
+        )
 
-    def find(self, cluster: Cluster, chance: random.Random) -> Node:
+    def find_target(self, cluster: Cluster, chance: random.Random) -> Node:
         """Whom it strikes."""
-        if self.whom in cluster.nodes:
-            return cluster.nodes[self.whom]
+        if self.target in cluster.nodes:
+            return cluster.nodes[self.target]
         leader = cluster.leader()
-        if self.whom == LEADER and leader is not None:
+        if self.target == LEADER and leader is not None:
             return leader
-        others = [node for node in cluster.members() if self.whom == ANY or node is not leader]
+        others = [node for node in cluster.members() if self.target == ANY or node is not leader]
         return chance.choice(others or list(cluster.nodes.values()))
 
 
@@ -77,13 +79,13 @@ class Crash(Fault):
 
     name: ClassVar[str] = "crash"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Lose power; the state may have been flushed a moment ago, or long ago."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         if node.up and chance.random() < 0.3:
             node.disk.flush()
         node.crash(keep=chance.choice((0, 0, 1, 2, 5)))
-        cluster.later(self.lasts_ms, node.start)
+        cluster.later(self.duration_ms, node.start)
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,13 +93,13 @@ class CrashAll(Fault):
     """The power of the whole site is lost. Nodes come back one after the other."""
 
     name: ClassVar[str] = "crash of all"
-    is_everywhere: ClassVar[bool] = True
+    is_cluster_wide: ClassVar[bool] = True
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Lose power everywhere."""
         for node in cluster.nodes.values():
             node.crash(keep=chance.choice((0, 1, 3)))
-            cluster.later(self.lasts_ms * (0.5 + chance.random()), node.start)
+            cluster.later(self.duration_ms * (0.5 + chance.random()), node.start)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,95 +108,95 @@ class Pause(Fault):
 
     name: ClassVar[str] = "pause"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """SIGSTOP, and SIGCONT."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         node.pause()
-        cluster.later(self.lasts_ms, node.resume)
+        cluster.later(self.duration_ms, node.resume)
 
 
 @dataclass(frozen=True, slots=True)
-class Cut(Fault):
+class LinkFault(Fault):
     """Links that carry nothing. Which ones, the kinds of cuts decide."""
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Cut them, and mend them."""
-        what, links = self.choose(cluster, chance)
-        cluster.trace.fault("", what)
+        description, links = self.choose_links(cluster, chance)
+        cluster.trace.fault("", description)
         for link in links:
             cluster.network.cut(*link)
-        cluster.later(self.lasts_ms, self._mend, cluster, what, links)
+        cluster.later(self.duration_ms, self._restore, cluster, description, links)
 
-    def choose(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
         """Choose pairs of a sender and a recipient, and say in words what that means."""
         raise NotImplementedError
 
     @staticmethod
-    def _mend(cluster: Cluster, what: str, links: Links) -> None:
-        cluster.trace.fault("", f"no more: {what}")
+    def _restore(cluster: Cluster, description: str, links: Links) -> None:
+        cluster.trace.fault("", f"no more: {description}")
         for link in links:
-            cluster.network.mend(*link)
+            cluster.network.restore(*link)
 
 
 @dataclass(frozen=True, slots=True)
-class Partition(Cut):
-    """One node and ``with_it`` others on one side, all others on the other."""
+class Partition(LinkFault):
+    """One node and ``companions`` others on one side, all others on the other."""
 
-    with_it: int = 0
+    companions: int = 0
     name: ClassVar[str] = "partition"
 
-    def choose(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
         """All links between the sides."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         others = [i for i in cluster.nodes if i != node.id]
-        side = {node.id, *chance.sample(others, min(self.with_it, len(others)))}
-        return between(side, cluster.nodes.keys() - side)
+        side = {node.id, *chance.sample(others, min(self.companions, len(others)))}
+        return links_between(side, cluster.nodes.keys() - side)
 
 
 @dataclass(frozen=True, slots=True)
-class OneWay(Cut):
+class OneWayPartition(LinkFault):
     """A node that hears everybody and is heard by nobody; or, ``deaf``, the other way round."""
 
-    deaf: bool = False
+    inbound: bool = False
     name: ClassVar[str] = "one-way cut"
 
-    def choose(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
         """All links in one direction."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         others = [i for i in cluster.nodes if i != node.id]
-        if self.deaf:
+        if self.inbound:
             return f"{node.id} hears nobody", [(i, node.id) for i in others]
         return f"nobody hears {node.id}", [(node.id, i) for i in others]
 
 
 @dataclass(frozen=True, slots=True)
-class Bridge(Cut):
+class BridgePartition(LinkFault):
     """Two sides that only one node is in touch with."""
 
     name: ClassVar[str] = "bridge"
 
-    def choose(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
+    def choose_links(self, cluster: Cluster, chance: random.Random) -> tuple[str, Links]:
         """All links between the sides but for those of the bridge."""
-        bridge = self.find(cluster, chance).id
+        bridge = self.find_target(cluster, chance).id
         others = [i for i in cluster.nodes if i != bridge]
         chance.shuffle(others)
         left = set(others[: len(others) // 2])
-        return between(left, set(others) - left)
+        return links_between(left, set(others) - left)
 
 
 @dataclass(frozen=True, slots=True)
 class Flapping(Fault):
     """A node's links that come and go."""
 
-    every_ms: float = 150.0
+    interval_ms: float = 150.0
     name: ClassVar[str] = "flapping"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Cut them again and again."""
-        node = self.find(cluster, chance)
-        for number in range(int(self.lasts_ms / self.every_ms / 2)):
-            cut = Partition(0, node.id, self.every_ms)
-            cluster.later(2 * number * self.every_ms, cut.strike, cluster, chance)
+        node = self.find_target(cluster, chance)
+        for number in range(int(self.duration_ms / self.interval_ms / 2)):
+            cut = Partition(0, node.id, self.interval_ms)
+            cluster.later(2 * number * self.interval_ms, cut.inject, cluster, chance)
 
 
 @dataclass(frozen=True, slots=True)
@@ -204,11 +206,11 @@ class SlowDisk(Fault):
     sync_ms: float = 300.0
     name: ClassVar[str] = "slow disk"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Slow it down."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         cluster.trace.fault(node.id, f"syncs take {self.sync_ms:.0f} ms")
-        cluster.later(self.lasts_ms, node.sync_ms.change(self.sync_ms))
+        cluster.later(self.duration_ms, node.sync_ms.override(self.sync_ms))
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,50 +219,50 @@ class FullDisk(Fault):
 
     name: ClassVar[str] = "full disk"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Fill it."""
-        node = self.find(cluster, chance)
-        room = chance.choice((Room.LITTLE, Room.VOTES))
-        cluster.trace.fault(node.id, f"its disk has room for {room.name.lower()}")
-        node.do(lambda: node.raft.set_room(room))
-        cluster.later(self.lasts_ms, node.do, lambda: node.raft.set_room(Room.PLENTY))
+        node = self.find_target(cluster, chance)
+        space = chance.choice((FreeSpace.LOW, FreeSpace.VOTES_ONLY))
+        cluster.trace.fault(node.id, f"its disk has room for {space.name.lower()}")
+        node.do(lambda: node.raft.set_free_space(space))
+        cluster.later(self.duration_ms, node.do, lambda: node.raft.set_free_space(FreeSpace.PLENTY))
 
 
 @dataclass(frozen=True, slots=True)
-class WrongClock(Fault):
+class ClockSkew(Fault):
     """A node's clock runs at another speed, or jumps ahead by ``jump_ms`` as after a sleep."""
 
     rate: float = 1.0
     jump_ms: float = 0.0
     name: ClassVar[str] = "wrong clock"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Put it wrong."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         cluster.trace.fault(
             node.id,
             f"its clock jumps by {self.jump_ms:.0f} ms and runs at {self.rate:.2f}",
         )
-        node.sleep(self.jump_ms)
-        cluster.later(self.lasts_ms, node.rate.change(self.rate))
+        node.jump_clock(self.jump_ms)
+        cluster.later(self.duration_ms, node.rate.override(self.rate))
 
 
 @dataclass(frozen=True, slots=True)
-class Storm(Fault):
+class DegradedNetwork(Fault):
     """Bad weather in the network."""
 
-    weather: Weather | None = None
+    conditions: NetworkConditions | None = None
     name: ClassVar[str] = "storm"
-    is_everywhere: ClassVar[bool] = True
+    is_cluster_wide: ClassVar[bool] = True
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
         """Let it begin."""
-        if self.weather is not None:
-            cluster.trace.fault("", f"bad weather: {self.weather}")
-            cluster.later(self.lasts_ms, cluster.network.weather.change(self.weather))
+        if self.conditions is not None:
+            cluster.trace.fault("", f"bad weather: {self.conditions}")
+            cluster.later(self.duration_ms, cluster.network.conditions.override(self.conditions))
 
 
-def between(side: AbstractSet[str], other: AbstractSet[str]) -> tuple[str, Links]:
+def links_between(side: AbstractSet[str], other: AbstractSet[str]) -> tuple[str, Links]:
     """Choose all links from one side to the other, and back."""
     pairs = [(a, b) for a in sorted(side) for b in sorted(other)]
     return (

@@ -23,60 +23,62 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.etcd.store import Store
-    from anchor.fsm import Ending, KeyValue, Span
+    from anchor.fsm import Expiry, KeyRange, KeyValue
     from anchor.node.reads.context import ReadContext
     from anchor.node.reads.snapshot import View
     from anchor.replica.writes import Pending
     from tests.simulation.node import Node
 
-REQUEST_MS = 2500.0
+REQUEST_TIMEOUT_MS = 2500.0
 
 
-def call(node: Node, ask: Callable[[EtcdService], object], tell: Callable[[object], None]) -> None:
+def call_service(
+    node: Node, invoke: Callable[[EtcdService], object], on_outcome: Callable[[object], None]
+) -> None:
     """Have a node do one of the service's calls; ``tell`` what it answers, or how it fails.
 
     Of a node that loses power meanwhile nothing is told, or None.
     """
 
-    def do() -> None:
-        store = cast("Store", Here(node, tell))
-        service = EtcdService(store, REQUEST_MS / 1000, random_bytes=node.random_bytes)
+    def run() -> None:
+        store = cast("Store", NodeStore(node, on_outcome))
+        service = EtcdService(store, REQUEST_TIMEOUT_MS / 1000, random_bytes=node.random_bytes)
         try:
-            outcome = ask(service)
+            outcome = invoke(service)
         except EtcdError as error:
             outcome = error
-        tell(outcome)
+        on_outcome(outcome)
 
-    node.do(greenlet(do).switch)
+    node.do(greenlet(run).switch)
 
 
-class Wait:
+class GreenletWaiter:
     """Somebody who waits for the replica, as :class:`anchor.node.sync.Waiter` does."""
 
-    def __init__(self, node: Node, lose: Callable[[object], None]) -> None:
-        self.deadline = (node.clock_ms() + REQUEST_MS) / 1000
+    def __init__(self, node: Node, on_crash: Callable[[object], None]) -> None:
+        self.deadline = (node.clock_ms() + REQUEST_TIMEOUT_MS) / 1000
         self._node = node
-        self._lose = lose
+        self._on_crash = on_crash
         self._greenlet = getcurrent()
-        self._is_decided = self._sleeps = False
+        self._is_resolved = self._is_blocked = False
         self._outcome: object = None
 
     def resolve(self, outcome: object) -> None:
         """Wake up, in a moment."""
-        if self._is_decided:
+        if self._is_resolved:
             return
-        self._is_decided, self._outcome = True, outcome
-        self._node.served(self)
+        self._is_resolved, self._outcome = True, outcome
+        self._node.remove_pending(self)
         if not self._node.up:
-            self._lose(None)
+            self._on_crash(None)
             self._greenlet.throw(GreenletExit)
-        elif self._sleeps:
+        elif self._is_blocked:
             self._node.after(0.0, self._greenlet.switch)
 
     def wait(self) -> Any:  # noqa: ANN401 - what was asked decides what comes back
         """Sleep until there is an outcome; raises a NodeError."""
-        if not self._is_decided:
-            self._sleeps = True
+        if not self._is_resolved:
+            self._is_blocked = True
             parent = self._greenlet.parent
             assert parent is not None
             parent.switch()
@@ -95,18 +97,18 @@ class StoredView:
         """There is nothing to let go of."""
 
 
-class Here:
+class NodeStore:
     """A node as the service knows it: a :class:`anchor.etcd.store.Store`."""
 
     cluster_id = "one"
 
-    def __init__(self, node: Node, lose: Callable[[object], None]) -> None:
+    def __init__(self, node: Node, on_crash: Callable[[object], None]) -> None:
         self._node = node
-        self._lose = lose
+        self._on_crash = on_crash
         machine = self._machine = node.replica.machine
         self.member_id = node.id
         self.watches = node.watches
-        self.remembers, self.get_as_of = machine.remembers, machine.get_as_of
+        self.remembers, self.get_as_of = machine.can_read, machine.get_as_of
         self.replaced_at, self.keys_of_session = machine.replaced_at, machine.keys_of_session
         self.session, self.sessions = machine.session, machine.sessions
         ticks = node.raft.options.election_timeout_ticks
@@ -124,7 +126,7 @@ class Here:
 
     @property
     def speaks_history(self) -> bool:
-        return self._node.raft.cluster_speaks(HISTORY_PROTOCOL)
+        return self._node.raft.cluster_supports(HISTORY_PROTOCOL)
 
     @property
     def revision(self) -> int:
@@ -134,9 +136,9 @@ class Here:
     def compacted(self) -> int:
         return self._machine.compacted
 
-    def seconds_left(self, ending: Ending) -> float:
-        end_ms = self._machine.ends_at_ms(ending) or 0
-        return max(0.0, end_ms - self._node.replica.clock.about_ms()) / 1000
+    def seconds_left(self, ending: Expiry) -> float:
+        expires_ms = self._machine.expires_at_ms(ending) or 0
+        return max(0.0, expires_ms - self._node.replica.clock.estimated_ms()) / 1000
 
     # ----------------------------------------------------------------- what it does
 
@@ -153,19 +155,19 @@ class Here:
             return self._machine.get(key)
         return self._node.look_up(key.decode(), committed_index)
 
-    def _wait(self, ask: Callable[[Pending], None]) -> object:
-        wait = Wait(self._node, self._lose)
-        ask(wait)
+    def _wait(self, invoke: Callable[[Pending], None]) -> object:
+        wait = GreenletWaiter(self._node, self._on_crash)
+        invoke(wait)
         return wait.wait()
 
     def between(
-        self, span: Span, revision: int, context: ReadContext
+        self, span: KeyRange, revision: int, context: ReadContext
     ) -> Iterable[tuple[bytes, bytes]]:
         """Read a range as ``Node.between`` does."""
         if context.snapshot is None:
-            found = read_at_once(self._machine, span, revision, context)
-            if found is not None:
-                return found
+            records = read_at_once(self._machine, span, revision, context)
+            if records is not None:
+                return records
             open_view = partial(cast("Callable[[Node], View]", StoredView), self._node)
             context.snapshot = ReadSnapshot(self._machine, open_view, revision, self._check)
         return context.snapshot.between(span, revision)

@@ -15,13 +15,13 @@ from anchor.raft import (
 from anchor.settings import OLDEST_PROTOCOL
 from anchor.transport.codec.header import Envelope
 from anchor.transport.options import LocalMember
-from anchor.transport.peer_auth import Admission, Rejection
+from anchor.transport.peer_auth import PeerAuthenticator, Rejection
 
 if TYPE_CHECKING:
     from anchor.raft import Configuration, Message
 
-CLUSTER_ID, ANOTHER_ID = "simulated", "a mistake"
-ANSWERS = (AppendEntriesResponse, RequestVoteResponse, InstallSnapshotResponse)
+CLUSTER_ID, OTHER_CLUSTER_ID = "simulated", "a mistake"
+RESPONSES = (AppendEntriesResponse, RequestVoteResponse, InstallSnapshotResponse)
 
 
 class Identity:
@@ -38,17 +38,19 @@ class Identity:
         Without a cluster's id it does not know yet that it belongs to this one.
         """
         self.incarnation += 1
-        self.is_astray = False  # in a cluster of its own, whose terms and entries are none of ours
+        self.is_in_other_cluster = (
+            False  # in a cluster of its own, whose terms and entries are none of ours
+        )
         self._known: dict[str, Member] = {}  # members, and those who were: they still get answers
         local = LocalMember(self._id, self.incarnation, cluster_id)
-        self._admission = Admission(local, clock=float)  # whose time nobody asks for
+        self._admission = PeerAuthenticator(local, clock=float)  # whose time nobody asks for
 
     def next_step(self, *, has_listened: bool) -> Step:
         """Ask the product what it does that knows nobody; it enters what it is a member of."""
         step = next_step(self._admission.claim, self.incarnation, has_listened=has_listened)
         if step is not Step.LISTEN:
-            self._admission.set_cluster_id(CLUSTER_ID if step is Step.ENTER else ANOTHER_ID)
-            self.is_astray = self._admission.cluster_id == ANOTHER_ID
+            self._admission.set_cluster_id(CLUSTER_ID if step is Step.JOIN else OTHER_CLUSTER_ID)
+            self.is_in_other_cluster = self._admission.cluster_id == OTHER_CLUSTER_ID
         return step
 
     def member(self, *, promote: bool = False) -> Member:
@@ -60,22 +62,22 @@ class Identity:
         member = configuration.members.get(self._id)
         return member is not None and member.incarnation == self.incarnation
 
-    def learn(self, configuration: Configuration) -> None:
+    def update_members(self, configuration: Configuration) -> None:
         """Another configuration is in force."""
         self._known.update(configuration.members)
         self._admission.set_members(self._known.values())
 
     def envelope(self, message: Message) -> Envelope:
         """Say who speaks to whom, as far as this node knows. An answer goes to whoever asked."""
-        known = None if isinstance(message, ANSWERS) else self._known.get(message.recipient)
+        known = None if isinstance(message, RESPONSES) else self._known.get(message.recipient)
         incarnation = known.incarnation if known else 0
         return Envelope(
             OLDEST_PROTOCOL, CLUSTER_ID, self._id, message.recipient, self.incarnation, incarnation
         )
 
-    def admits(self, message: Message, envelope: Envelope) -> bool:
+    def accepts(self, message: Message, envelope: Envelope) -> bool:
         """Whether this node listens to that."""
-        if isinstance(message, ANSWERS):
+        if isinstance(message, RESPONSES):
             is_known = envelope.sender in self._known
             return envelope.cluster_id == self._admission.cluster_id and (
                 not is_known
@@ -83,7 +85,7 @@ class Identity:
             )
         leads = not isinstance(message, TimeoutNow)
         try:
-            self._admission.check(envelope, leads=leads)
+            self._admission.check(envelope, is_leader=leads)
         except Rejection:
             return False
         return True

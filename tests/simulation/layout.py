@@ -10,11 +10,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
     from tests.linearizability import Operation
-    from tests.simulation.scene import Scene
+    from tests.simulation.scene import Timeline
 
 TOP = 76  # for the names
 ROW = 15
-CHARACTER = 6.7  # what one is wide
+CHARACTER_WIDTH = 6.7  # what one is wide
 
 
 class Rows:
@@ -23,21 +23,21 @@ class Rows:
     def __init__(self, instants: Iterable[tuple[float, object]]) -> None:
         self._times: list[float] = []
         self._heights: list[float] = []
-        self._of: dict[tuple[float, object], float] = {}
+        self._rows: dict[tuple[float, object], float] = {}
         y, before = float(TOP), inf
-        for at_ms, what in sorted(dict.fromkeys(instants), key=lambda instant: instant[0]):
+        for at_ms, event in sorted(dict.fromkeys(instants), key=lambda instant: instant[0]):
             y += ROW + min(40.0, 6 * log2(1 + max(0.0, at_ms - before) / 5))
             before = at_ms
             self._times.append(at_ms)
             self._heights.append(y)
-            self._of[at_ms, what] = y
+            self._rows[at_ms, event] = y
         self.bottom = y + 2 * ROW
 
-    def of(self, at_ms: float, what: object) -> float:
+    def y_of(self, at_ms: float, event: object) -> float:
         """Give the row of this very thing."""
-        return self._of[at_ms, what]
+        return self._rows[at_ms, event]
 
-    def at(self, at_ms: float) -> float:
+    def y_at(self, at_ms: float) -> float:
         """Give the height of any time; before the first row and after the last, the edge."""
         after = bisect_right(self._times, at_ms)
         if after == 0:
@@ -45,8 +45,10 @@ class Rows:
         if after == len(self._times):
             return self.bottom if at_ms > self._times[-1] else self._heights[-1]
         began, ended = self._times[after - 1], self._times[after]
-        share = (at_ms - began) / (ended - began)
-        return self._heights[after - 1] + share * (self._heights[after] - self._heights[after - 1])
+        fraction = (at_ms - began) / (ended - began)
+        return self._heights[after - 1] + fraction * (
+            self._heights[after] - self._heights[after - 1]
+        )
 
     def times(self) -> Iterator[tuple[float, float]]:
         """Give some times and their heights, not too close to each other."""
@@ -57,23 +59,25 @@ class Rows:
                 yield at_ms, y
 
 
-def instants_of(scene: Scene) -> Iterator[tuple[float, object]]:
+def instants_of(timeline: Timeline) -> Iterator[tuple[float, object]]:
     """All that needs a row; of what happens at one instant, causes first.
 
     What a node says to several at once begins in one row.
     """
-    over = [arrow for arrow in scene.arrows if arrow.ended_ms <= scene.ended_ms]
-    yield from ((arrow.ended_ms, id(arrow)) for arrow in over if arrow.ended_ms > arrow.sent_ms)
-    yield from ((remark.at_ms, id(remark)) for remark in scene.remarks)
-    yield from ((arrow.sent_ms, arrow.message.sender) for arrow in scene.arrows)
-    yield from ((arrow.ended_ms, id(arrow)) for arrow in over if arrow.ended_ms == arrow.sent_ms)
-    for operation in scene.operations:
-        yield end_of(operation, scene), id(operation)
+    finished = [arrow for arrow in timeline.arrows if arrow.ended_ms <= timeline.ended_ms]
+    yield from ((arrow.ended_ms, id(arrow)) for arrow in finished if arrow.ended_ms > arrow.sent_ms)
+    yield from ((annotation.at_ms, id(annotation)) for annotation in timeline.notes)
+    yield from ((arrow.sent_ms, arrow.message.sender) for arrow in timeline.arrows)
+    yield from (
+        (arrow.ended_ms, id(arrow)) for arrow in finished if arrow.ended_ms == arrow.sent_ms
+    )
+    for operation in timeline.operations:
+        yield end_of(operation, timeline), id(operation)
 
 
-def end_of(operation: Operation, scene: Scene) -> float:
+def end_of(operation: Operation, timeline: Timeline) -> float:
     """When it ended, as far as the scene goes."""
-    return min(operation.ended, scene.ended_ms)
+    return min(operation.ended, timeline.ended_ms)
 
 
 class Labels:
@@ -82,11 +86,11 @@ class Labels:
     def __init__(self) -> None:
         self._taken: list[tuple[float, float, float]] = []  # the middle, and half the width
 
-    def place(self, says: str, places: Iterable[tuple[float, float]]) -> tuple[float, float]:
+    def place(self, text: str, positions: Iterable[tuple[float, float]]) -> tuple[float, float]:
         """Give the first of these places that is free, else the last one."""
-        half = CHARACTER * len(says) / 2 + 2
+        half = CHARACTER_WIDTH * len(text) / 2 + 2
         x = y = 0.0
-        for x, y in places:
+        for x, y in positions:
             if not any(
                 abs(x - other_x) < half + other_half and abs(y - other_y) < ROW - 3
                 for other_x, other_y, other_half in self._taken

@@ -18,7 +18,7 @@ from anchor.client.core.retry import Calls
 from anchor.client.endpoints import Endpoints
 from anchor.client.errors import ClientError, Locked
 from tests.raft.invariants import require
-from tests.simulation.exchanges import Exchanges
+from tests.simulation.exchanges import SimulatedConnections
 from tests.simulation.plan import DRIFT
 from tests.simulation.process import Process, Signal
 
@@ -26,84 +26,95 @@ if TYPE_CHECKING:
     import random
 
     from anchor.client.connections import Connections
-    from tests.simulation.chronicle import Chronicle
+    from tests.simulation.chronicle import Reference
     from tests.simulation.cluster import Cluster
     from tests.simulation.plan import Plan
 
-NAME = b"l"
-CALL_SECONDS = 3.0
+LOCK_NAME = b"l"
+CALL_TIMEOUT_SECONDS = 3.0
 
 
-class Guarded:
+class FencedResource:
     """Something that takes writes of whoever has the lock, and refuses a lower token than before.
 
     It also sees, as nobody in the world can, who has the lock at one instant.
     """
 
-    def __init__(self, chronicle: Chronicle, plan: Plan) -> None:
-        self.lockers: list[Locker] = []
-        self._chronicle = chronicle
-        self._is_exclusive = plan.lasts_ms(plan.lock_ms) > SAFE_SHARE * plan.lock_ms / (1 - DRIFT)
+    def __init__(self, reference: Reference, plan: Plan) -> None:
+        self.clients: list[LockClient] = []
+        self._reference = reference
+        self._is_exclusive = plan.min_lifetime_ms(
+            plan.lock_ttl_ms
+        ) > SAFE_SHARE * plan.lock_ttl_ms / (1 - DRIFT)
         self._last_token = 0  # that anybody got
-        self._highest = 0  # that came with a write
+        self._highest_token = 0  # that came with a write
 
-    def look_at(self, locker: Locker) -> None:
+    def check(self, client: LockClient) -> None:
         """This one has done something: see whether it has the lock now, and may."""
-        if not locker.seconds_left:
+        if not client.seconds_left:
             return
-        if locker.token != locker.known_token:
-            locker.known_token = locker.token
-            self._see_new_holder(locker)
+        if client.token != client.known_token:
+            client.known_token = client.token
+            self._check_new_holder(client)
         if self._is_exclusive:
-            others = [each.id for each in self.lockers if each is not locker and each.may_write()]
-            require(not others, "two hold a lock", locker.id, *others)
+            others = [each.id for each in self.clients if each is not client and each.may_write()]
+            require(not others, "two hold a lock", client.id, *others)
 
-    def _see_new_holder(self, locker: Locker) -> None:
+    def _check_new_holder(self, client: LockClient) -> None:
         """Whoever comes first is served first, and tokens grow."""
-        model, token, prefix = self._chronicle.model, locker.token, NAME + b"/"
-        made = [
+        model, token, prefix = self._reference.model, client.token, LOCK_NAME + b"/"
+        creators = [
             after.value.decode()
             for revision, key, after, before in reversed(model.changes)
             if revision == token and key.startswith(prefix) and after and not before
         ]
-        require(made == [locker.id], "a token that is not of its place", locker.id, token, made)
-        line = [each.create_revision for key, each in model.keys.items() if key.startswith(prefix)]
-        require(min(line, default=token) >= token, "out of turn", locker.id, token, *line)
+        require(
+            creators == [client.id], "a token that is not of its place", client.id, token, creators
+        )
+        queue = [each.create_revision for key, each in model.keys.items() if key.startswith(prefix)]
+        require(min(queue, default=token) >= token, "out of turn", client.id, token, *queue)
         if self._is_exclusive:
-            require(token > self._last_token, "tokens fall", locker.id, token, self._last_token)
+            require(token > self._last_token, "tokens fall", client.id, token, self._last_token)
         self._last_token = token
 
-    def write(self, locker: Locker, token: int) -> None:
+    def write(self, client: LockClient, token: int) -> None:
         """A write arrives, perhaps long after it was sent."""
-        if token >= self._highest:
-            self._highest = token
+        if token >= self._highest_token:
+            self._highest_token = token
             return
-        locker.refused()
-        has_lock = token == locker.token and locker.seconds_left
-        require(not (has_lock and self._is_exclusive), "a holder is refused", locker.id, token)
+        client.on_write_rejected()
+        has_lock = token == client.token and client.seconds_left
+        require(not (has_lock and self._is_exclusive), "a holder is refused", client.id, token)
 
 
-class Locker(Process):
+class LockClient(Process):
     """One client that takes the lock again and again."""
 
     def __init__(
-        self, number: int, cluster: Cluster, chance: random.Random, plan: Plan, guarded: Guarded
+        self,
+        number: int,
+        cluster: Cluster,
+        chance: random.Random,
+        plan: Plan,
+        resource: FencedResource,
     ) -> None:
         super().__init__(f"locker {number}", cluster.agenda, cluster.trace)
         self.known_token = 0
         self.is_done = False
-        self.rate.usual = 1 + chance.uniform(-DRIFT, DRIFT)
-        grace_ms = GRACE_SHARE * plan.lock_ms / self.rate.usual
-        self._has_grace = plan.lasts_ms(plan.lock_ms) > grace_ms  # else its clock is too slow
+        self.rate.default = 1 + chance.uniform(-DRIFT, DRIFT)
+        grace_ms = GRACE_SHARE * plan.lock_ttl_ms / self.rate.default
+        self._has_grace = (
+            plan.min_lifetime_ms(plan.lock_ttl_ms) > grace_ms
+        )  # else its clock is too slow
         self._cluster = cluster
         self._chance = chance
-        self._ttl_seconds = plan.lock_ms / 1000
-        self._guarded = guarded
+        self._ttl_seconds = plan.lock_ttl_ms / 1000
+        self._resource = resource
         self._is_stopping = False
         self._holding: Holding | None = None
-        guarded.lockers.append(self)
-        cluster.agenda.after(plan.lock_ms * chance.random(), self._start)
-        cluster.later(plan.lock_ms * (1 + 2 * chance.random()), self._get_into_trouble)
+        resource.clients.append(self)
+        cluster.agenda.after(plan.lock_ttl_ms * chance.random(), self._start)
+        cluster.later(plan.lock_ttl_ms * (1 + 2 * chance.random()), self._inject_fault)
 
     @property
     def token(self) -> int:
@@ -115,21 +126,21 @@ class Locker(Process):
         """So long it has the lock for certain, as it would say itself if it were asked now."""
         if self._holding is None or not self.up:
             return 0.0
-        with self.by_its_clock():
+        with self.local_clock():
             return self._holding.seconds_left
 
     def may_write(self) -> bool:
         """Whether it may have the lock, or not have ended yet what it did under it."""
         if self._has_grace and self._holding is not None and self.token:
-            with self.by_its_clock():
+            with self.local_clock():
                 return self._holding.grace_seconds > 0
         return self.seconds_left > 0
 
     def work(self) -> None:
         """It has done something."""
-        self._guarded.look_at(self)
+        self._resource.check(self)
 
-    def refused(self) -> None:
+    def on_write_rejected(self) -> None:
         """What the lock guards did not take its write."""
         self._cluster.trace.count("lock: refused by its token")
 
@@ -138,49 +149,56 @@ class Locker(Process):
     def _start(self) -> None:
         if not self.up:
             self.turn_on()
-            self.do(lambda: self.begin(self._live()))
+            self.do(lambda: self.spawn(self._run()))
 
-    def _get_into_trouble(self) -> None:
+    def _inject_fault(self) -> None:
         """Be stopped for a while, or killed."""
         chance, ttl_ms = self._chance, 1000 * self._ttl_seconds
-        lasts_ms = ttl_ms * chance.choice((0.3, 1.0, 2.5)) * chance.random()
+        duration_ms = ttl_ms * chance.choice((0.3, 1.0, 2.5)) * chance.random()
         if chance.random() < 0.7:
             self.pause()
-            self._cluster.later(lasts_ms, self.resume)
+            self._cluster.later(duration_ms, self.resume)
         elif self.up:
             self.turn_off()
-            self._cluster.later(lasts_ms, self._start)
-        self._cluster.later(lasts_ms + 3 * ttl_ms * chance.random(), self._get_into_trouble)
+            self._cluster.later(duration_ms, self._start)
+        self._cluster.later(duration_ms + 3 * ttl_ms * chance.random(), self._inject_fault)
 
     def stop(self) -> None:
         """All is healed: get the lock, and that is all."""
         self._is_stopping = True
         self._start()
-        self.wake_up()
+        self.resume_all()
 
     # ----------------------------------------------------------------- what it does
 
-    async def _live(self) -> None:
-        exchanges = Exchanges(self, self._cluster, self._chance)
-        connections = cast("Connections", exchanges)
+    async def _run(self) -> None:
+        transport = SimulatedConnections(self, self._cluster, self._chance)
+        connections = cast("Connections", transport)
         endpoints = Endpoints(tuple(self._cluster.nodes))
-        calls = Calls(endpoints, connections, self._chance, self.rest, looks_around=False)
-        lines = Lines(calls, NAME, (CALL_SECONDS, CALL_SECONDS))
+        calls = Calls(endpoints, connections, self._chance, self.sleep_for, looks_around=False)
+        lines = Lines(calls, LOCK_NAME, (CALL_TIMEOUT_SECONDS, CALL_TIMEOUT_SECONDS))
         holding = self._holding = Holding(calls, lines, self.id, self._ttl_seconds)
         while not self.is_done:
-            if await self._acquire(holding, waits=self._is_stopping or self._chance.random() < 0.7):
+            if await self._acquire(
+                holding, blocking=self._is_stopping or self._chance.random() < 0.7
+            ):
                 is_last = self._is_stopping
                 await self._hold(holding)
                 self.is_done = is_last
-            require(not exchanges.left, "a session is left behind", self.id, *exchanges.left)
+            require(
+                not transport.open_sessions,
+                "a session is left behind",
+                self.id,
+                *transport.open_sessions,
+            )
             if self._chance.random() < 0.5:  # else it wants the lock again at once
-                await self.rest(0.2 * self._ttl_seconds * self._chance.random())
+                await self.sleep_for(0.2 * self._ttl_seconds * self._chance.random())
 
-    async def _acquire(self, holding: Holding, *, waits: bool) -> bool:
+    async def _acquire(self, holding: Holding, *, blocking: bool) -> bool:
         """Get it; somebody who does not wait for ever may not."""
         count = self._cluster.trace.count
         try:
-            await holding.acquire(None if waits else self._ttl_seconds * self._chance.random())
+            await holding.acquire(None if blocking else self._ttl_seconds * self._chance.random())
         except Locked:
             count("lock: had by another")
         except ClientError as error:
@@ -195,33 +213,33 @@ class Locker(Process):
         released, lost = Signal[bool](self), Signal[bool](self)
 
         async def is_released(seconds: float) -> bool:
-            return bool(await released.within(seconds))
+            return bool(await released.wait(seconds))
 
         async def keep() -> None:
             if not await holding.keep(is_released):
                 self._cluster.trace.count("lock: lost")
                 lost.send(True)
 
-        self.begin(keep())
-        lasts = 0.0 if self._is_stopping else self._chance.choice((0.0, 0.3, 2.0))
-        ends = clock() + lasts * self._ttl_seconds * self._chance.random()
+        self.spawn(keep())
+        ttl_multiple = 0.0 if self._is_stopping else self._chance.choice((0.0, 0.3, 2.0))
+        release_at = clock() + ttl_multiple * self._ttl_seconds * self._chance.random()
         while True:
-            if await self._is_told(holding, lost):
+            if await self._wait_if_lost(holding, lost):
                 break
-            travels_ms = 1000 * self._ttl_seconds * self._chance.random() ** 4
-            self._agenda.after(travels_ms, self._guarded.write, self, holding.token)
-            if clock() >= ends or self._is_stopping:
+            delay_ms = 1000 * self._ttl_seconds * self._chance.random() ** 4
+            self._agenda.after(delay_ms, self._resource.write, self, holding.token)
+            if clock() >= release_at or self._is_stopping:
                 break
-            await self.rest(0.1 * self._ttl_seconds)
+            await self.sleep_for(0.1 * self._ttl_seconds)
         released.send(True)
         await holding.release()
 
-    async def _is_told(self, holding: Holding, lost: Signal[bool]) -> bool:
+    async def _wait_if_lost(self, holding: Holding, lost: Signal[bool]) -> bool:
         """Wait to hear that the lock is lost, if it is; False if it has it, or was in time."""
         while not holding.seconds_left:
             session = holding._session
             used_at = session and session.used_at
-            if await lost.within(self._ttl_seconds):
+            if await lost.wait(self._ttl_seconds):
                 return True
             was_renewed = session is not None and session.used_at != used_at
             require(was_renewed, "lost, and not told so", self.id)

@@ -6,9 +6,9 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, ClassVar
 
-from anchor.raft import Configuration, Refused
+from anchor.raft import Configuration, RejectedError
 from tests.simulation.faults import Fault
-from tests.simulation.operators import ASK_EVERY_MS, with_learners
+from tests.simulation.operators import RETRY_INTERVAL_MS, with_learners
 
 if TYPE_CHECKING:
     import random
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
     from tests.simulation.node import Node
 
-SETTLED_MS = 500.0  # until others have committed, or not, what it said it has
+SETTLE_MS = 500.0  # until others have committed, or not, what it said it has
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,22 +29,22 @@ class LostDisk(Fault):
 
     name: ClassVar[str] = "lost disk"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Let it die, and look after a while whether anybody needs its disk."""
-        node = self.find(cluster, chance)
-        if cluster.without_disk is None and node.up:
-            cluster.without_disk = node
+        node = self.find_target(cluster, chance)
+        if cluster.node_awaiting_disk is None and node.up:
+            cluster.node_awaiting_disk = node
             node.crash()
-            cluster.agenda.after(SETTLED_MS, self._lose, cluster, node)
+            cluster.agenda.after(SETTLE_MS, self._lose, cluster, node)
 
     def _lose(self, cluster: Cluster, node: Node) -> None:
         if node.up or not is_expendable(cluster, node):
-            cluster.without_disk = None
+            cluster.node_awaiting_disk = None
             node.start()
             return
         node.lose_disk()
         cluster.trace.fault(node.id, "its disk is lost")
-        cluster.agenda.after(self.lasts_ms, replace_disk, cluster, node)
+        cluster.agenda.after(self.duration_ms, replace_disk, cluster, node)
 
 
 def replace_disk(cluster: Cluster, node: Node) -> None:
@@ -55,20 +55,20 @@ def replace_disk(cluster: Cluster, node: Node) -> None:
         committed = leader.raft.committed_configuration
         has_vote = node.identity.is_in(committed) and node.id in committed.voters
         if has_vote or node.id not in leader.raft.configuration.members:
-            cluster.without_disk = None
+            cluster.node_awaiting_disk = None
             cluster.trace.count("disk replaced")
             return
-        leader.do(lambda: propose_in_place(leader, node))
-    cluster.agenda.after(ASK_EVERY_MS, replace_disk, cluster, node)
+        leader.do(lambda: propose_replacement(leader, node))
+    cluster.agenda.after(RETRY_INTERVAL_MS, replace_disk, cluster, node)
 
 
-def propose_in_place(leader: Node, newcomer: Node) -> None:
+def propose_replacement(leader: Node, replacement: Node) -> None:
     """As the product does it: the old one's vote ends, and the new one gets one when it can."""
     configuration = leader.raft.configuration
-    if newcomer.id in configuration.members and not newcomer.identity.is_in(configuration):
-        member = newcomer.identity.member(promote=True)
+    if replacement.id in configuration.members and not replacement.identity.is_in(configuration):
+        member = replacement.identity.member(promote=True)
         without = replace(configuration, voters=configuration.voters - {member.id})
-        with suppress(Refused):  # asked again soon
+        with suppress(RejectedError):  # asked again soon
             leader.raft.propose_configuration(with_learners(without, [member]))
 
 
@@ -92,10 +92,10 @@ def is_a_learner_ahead(cluster: Cluster, node: Node) -> bool:
     can lead then, and without its disk nobody: that is for ``recover``.
     """
     others = [other for other in cluster.nodes.values() if other is not node and other.up]
-    ends = {o.id: (o.raft.log.last_term, o.raft.log.last_index) for o in others}
+    last_entries = {o.id: (o.raft.log.last_term, o.raft.log.last_index) for o in others}
     voters = [o.id for o in others if o.id in o.raft.configuration.voters]
-    newest = max((ends[member_id] for member_id in voters), default=(0, 0))
-    return any(end > newest for end in ends.values())
+    newest = max((last_entries[member_id] for member_id in voters), default=(0, 0))
+    return any(last_entry > newest for last_entry in last_entries.values())
 
 
 def has_spare_vote(configuration: Configuration, member_id: str) -> bool:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
 
 
-class Moment(Enum):
+class Trigger(Enum):
     """What a node has just come to. A fault that waits for it finds nothing done about it yet."""
 
     ANY = "at any time"
@@ -27,9 +27,9 @@ class Moment(Enum):
     INSTALLING = "a member has installed a snapshot that is not durable yet"
 
 
-def test_of(moment: Moment) -> Callable[[Node], bool]:
+def predicate_for(moment: Trigger) -> Callable[[Node], bool]:
     """Give what says whether a node, which has just done something, is in such a moment."""
-    return _TESTS[moment]
+    return _PREDICATES[moment]
 
 
 def _is_changing(node: Node) -> bool:
@@ -44,16 +44,16 @@ def _sends_snapshot(node: Node) -> bool:
     return any(each.state is ProgressState.SNAPSHOT for each in node.raft.progress.values())
 
 
-_TESTS: dict[Moment, Callable[[Node], bool]] = {
-    Moment.ANY: lambda _: True,
-    Moment.CANDIDATE: lambda node: node.raft.role is Role.CANDIDATE,
-    Moment.ELECTED: lambda node: node.is_leader and not _has_committed_in_term(node),
-    Moment.UNCOMMITTED: lambda node: (
+_PREDICATES: dict[Trigger, Callable[[Node], bool]] = {
+    Trigger.ANY: lambda _: True,
+    Trigger.CANDIDATE: lambda node: node.raft.role is Role.CANDIDATE,
+    Trigger.ELECTED: lambda node: node.is_leader and not _has_committed_in_term(node),
+    Trigger.UNCOMMITTED: lambda node: (
         node.is_leader and node.raft.commit_index < node.raft.last_log_index
     ),
-    Moment.CHANGING: lambda node: node.is_leader and _is_changing(node),
-    Moment.JOINT: lambda node: node.is_leader and node.raft.configuration.is_joint,
-    Moment.TRANSFERRING: lambda node: node.raft.transferring_to is not None,
-    Moment.SENDING_SNAPSHOT: _sends_snapshot,
-    Moment.INSTALLING: lambda node: node.disk.is_switching,
+    Trigger.CHANGING: lambda node: node.is_leader and _is_changing(node),
+    Trigger.JOINT: lambda node: node.is_leader and node.raft.configuration.is_joint,
+    Trigger.TRANSFERRING: lambda node: node.raft.transferring_to is not None,
+    Trigger.SENDING_SNAPSHOT: _sends_snapshot,
+    Trigger.INSTALLING: lambda node: node.disk.is_installing,
 }

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.transport import ForwardRequest, ForwardResponse, TransportError
-from tests.simulation.agenda import Passing
+from tests.simulation.agenda import Overridable
 
 if TYPE_CHECKING:
     import random
@@ -18,17 +18,17 @@ if TYPE_CHECKING:
 
     from anchor.raft import Message
     from anchor.transport.codec.header import Envelope
-    from tests.simulation.agenda import Agenda
+    from tests.simulation.agenda import Scheduler
     from tests.simulation.node import Node
     from tests.simulation.trace import Trace
 
-SILENCE_MS = 1000.0  # after which a stream that carries nothing is taken to be broken
-STREAM_DELAY_MS_MAX = 400.0  # more would be silence
+STREAM_TIMEOUT_MS = 1000.0  # after which a stream that carries nothing is taken to be broken
+MAX_STREAM_DELAY_MS = 400.0  # more would be silence
 RESET_MS = 3.0  # until others hear that a process has ended
-CLOSE_MS = 0.2  # between processes of one host: clients and the node they ask
+LOCAL_LATENCY_MS = 0.2  # between processes of one host: clients and the node they ask
 
 
-class Weather(NamedTuple):
+class NetworkConditions(NamedTuple):
     """How bad it is: chances are for each message."""
 
     delay_ms: float = 1.0  # most messages take from half of it to three times as long
@@ -40,27 +40,27 @@ class Weather(NamedTuple):
     def __str__(self) -> str:
         """Say how bad: ``messages take 2 ms, 9% are lost``."""
         parts = {"are lost": self.loss, "come twice": self.duplication, "are late": self.late}
-        bad = [f"{chance:.0%} {what}" for what, chance in parts.items() if chance]
+        bad = [f"{probability:.0%} {label}" for label, probability in parts.items() if probability]
         return ", ".join([f"messages take {self.delay_ms:g} ms", *bad])
 
 
-CALM = Weather()
+RELIABLE = NetworkConditions()
 
 
 class Network:
     """Carries messages between nodes, as the weather and the cuts let it."""
 
     def __init__(
-        self, agenda: Agenda, chance: random.Random, nodes: Mapping[str, Node], trace: Trace
+        self, agenda: Scheduler, chance: random.Random, nodes: Mapping[str, Node], trace: Trace
     ) -> None:
-        self.weather = Passing(CALM)
+        self.conditions = Overridable(RELIABLE)
         self.distance_ms = 0.0  # from any node to any other, whatever the weather
         self._agenda = agenda
         self._chance = chance
         self._nodes = nodes
         self._trace = trace
-        self.has_strangers = False  # who have the id of a member, and are none
-        self._voided: dict[str, int] = {}  # up to this message, by sender or recipient
+        self.checks_incarnations = False  # who have the id of a member, and are none
+        self._dropped_up_to: dict[str, int] = {}  # up to this message, by sender or recipient
         self._cuts: dict[tuple[str, str], int] = {}  # how many, by sender and recipient
         self._streams: dict[Stream, None] = {}  # a set whose order does not depend on the machine
 
@@ -70,7 +70,7 @@ class Network:
         """Let nothing through from one to the other until as many calls of ``mend``."""
         self._cuts[sender, recipient] = self._cuts.get((sender, recipient), 0) + 1
 
-    def mend(self, sender: str, recipient: str) -> None:
+    def restore(self, sender: str, recipient: str) -> None:
         """Take one cut back."""
         self._cuts[sender, recipient] = self._cuts.get((sender, recipient), 0) - 1
 
@@ -82,47 +82,48 @@ class Network:
         """Whether nothing gets through this way."""
         return self._cuts.get((sender, recipient), 0) > 0
 
-    def renew(self, node_id: str) -> None:
+    def drop_in_flight(self, node_id: str) -> None:
         """Somebody else is there under this id from now on; what is on its way arrives no more."""
-        self.has_strangers = True
-        self._voided[node_id] = self._trace.messages
+        self.checks_incarnations = True
+        self._dropped_up_to[node_id] = self._trace.messages
 
     # ----------------------------------------------------------------- messages of members
 
     def delay_ms(self) -> float:
         """How long the next message takes."""
-        weather, draw = self.weather.now, self._chance.random
-        share = draw()
-        delay_ms = self.distance_ms + weather.delay_ms * (0.5 + 2.5 * share * share)
-        if weather.late and draw() < weather.late:
-            delay_ms += weather.late_ms * draw()
+        conditions, draw = self.conditions.current, self._chance.random
+        fraction = draw()
+        delay_ms = self.distance_ms + conditions.delay_ms * (0.5 + 2.5 * fraction * fraction)
+        if conditions.late and draw() < conditions.late:
+            delay_ms += conditions.late_ms * draw()
         return delay_ms
 
     def send(self, message: Message) -> None:
         """Carry a message of the core, if nothing happens to it."""
-        weather = self.weather.now
+        conditions = self.conditions.current
         number = self._trace.sent(message)
         if self._cuts.get((message.sender, message.recipient), 0) > 0 or (
-            weather.loss and self._chance.random() < weather.loss
+            conditions.loss and self._chance.random() < conditions.loss
         ):
             self._trace.lost(number, message)
             return
         sender = self._nodes[message.sender].identity
-        envelope = sender.envelope(message) if self.has_strangers else None
+        envelope = sender.envelope(message) if self.checks_incarnations else None
         self._agenda.after(self.delay_ms(), self._arrive, number, message, envelope)
-        if weather.duplication and self._chance.random() < weather.duplication:
+        if conditions.duplication and self._chance.random() < conditions.duplication:
             self._agenda.after(self.delay_ms(), self._arrive, number, message, envelope)
 
     def _arrive(self, number: int, message: Message, envelope: Envelope | None) -> None:
         recipient = self._nodes.get(message.recipient)
         cut = self._cuts.get((message.sender, message.recipient), 0) > 0
-        is_void = self._voided and number <= max(
-            self._voided.get(message.sender, 0), self._voided.get(message.recipient, 0)
+        is_dropped = self._dropped_up_to and number <= max(
+            self._dropped_up_to.get(message.sender, 0),
+            self._dropped_up_to.get(message.recipient, 0),
         )
-        if recipient is None or not recipient.up or cut or is_void:
+        if recipient is None or not recipient.up or cut or is_dropped:
             self._trace.lost(number, message)
             return
-        if envelope is not None and not recipient.identity.admits(message, envelope):
+        if envelope is not None and not recipient.identity.accepts(message, envelope):
             self._trace.count("stranger refused")
             self._trace.lost(number, message)
             return
@@ -130,20 +131,20 @@ class Network:
 
     # ----------------------------------------------------------------- streams to a leader
 
-    def open_stream(self, asker: Node, leader_id: str) -> Stream:
+    def open_stream(self, follower: Node, leader_id: str) -> Stream:
         """Open a stream of questions to a leader."""
-        stream = Stream(self, asker, self._nodes[leader_id])
+        stream = Stream(self, follower, self._nodes[leader_id])
         self._streams[stream] = None
         return stream
 
-    def carry(
+    def deliver(
         self, stream: Stream, sender: str, recipient: str, action: Callable[[], None]
     ) -> None:
         """Bring one thing along a stream, behind all that went this way before."""
-        if stream.is_silent or self.is_cut(sender, recipient):
-            stream.fall_silent()
+        if stream.is_stalled or self.is_cut(sender, recipient):
+            stream.stall()
             return
-        delay_ms = min(self.delay_ms(), STREAM_DELAY_MS_MAX)
+        delay_ms = min(self.delay_ms(), MAX_STREAM_DELAY_MS)
         arrives_ms = max(self._agenda.now_ms + delay_ms, stream.arrives_ms.get(sender, 0.0))
         stream.arrives_ms[sender] = arrives_ms
         self._agenda.after(arrives_ms - self._agenda.now_ms, action)
@@ -152,78 +153,78 @@ class Network:
         """Let a stream find something out."""
         self._agenda.after(delay_ms, action)
 
-    def forget(self, stream: Stream) -> None:
+    def remove_stream(self, stream: Stream) -> None:
         """It is closed."""
         self._streams.pop(stream, None)
 
     def process_ended(self, node_id: str) -> None:
         """A node's process is gone, and its connections with it."""
         for stream in list(self._streams):
-            if stream.asker.id == node_id:
+            if stream.follower.id == node_id:
                 stream.close()
             elif stream.leader_id == node_id:
-                stream.fall_silent(RESET_MS)
+                stream.stall(RESET_MS)
 
 
 class Stream:
     """One node's questions to its leader: what ``anchor.node.requests.forwarding`` needs of a stream."""
 
-    def __init__(self, network: Network, asker: Node, leader: Node) -> None:
-        self.asker = asker
+    def __init__(self, network: Network, follower: Node, leader: Node) -> None:
+        self.follower = follower
         self.leader_id = leader.id
         self.closed = False
-        self.is_silent = False
+        self.is_stalled = False
         self.arrives_ms: dict[str, float] = {}  # the last thing of each side
         self._network = network
         self._leader = leader
-        self._leader_life = leader.lives
+        self._leader_start_count = leader.start_count
 
     def propose(self, number: int, batches: Sequence[bytes], judged_by: int = 0) -> None:
         """Ask for these to be proposed."""
-        self._ask(ForwardRequest(self.asker.id, number, tuple(batches), judged_by))
+        self._send_request(ForwardRequest(self.follower.id, number, tuple(batches), judged_by))
 
     def read_index(self, number: int, *, lease: bool = False) -> None:
         """Ask for a read index."""
-        self._ask(ForwardRequest(self.asker.id, number, read_index=True, lease=lease))
+        self._send_request(ForwardRequest(self.follower.id, number, read_index=True, lease=lease))
 
     def close(self) -> None:
         """End it; the asker knows."""
         self.closed = True
-        self._network.forget(self)
+        self._network.remove_stream(self)
 
-    def fall_silent(self, after_ms: float = SILENCE_MS) -> None:
+    def stall(self, after_ms: float = STREAM_TIMEOUT_MS) -> None:
         """Carry nothing any more; the asker finds that out later."""
-        if not self.is_silent:
-            self.is_silent = True
+        if not self.is_stalled:
+            self.is_stalled = True
             self._network.later(after_ms, self._break)
 
-    def _ask(self, request: ForwardRequest) -> None:
+    def _send_request(self, request: ForwardRequest) -> None:
         if self.closed:
             raise TransportError(f"the stream to {self.leader_id} is closed")
-        self._network.carry(
-            self, self.asker.id, self.leader_id, lambda: self._arrive_at_leader(request)
+        self._network.deliver(
+            self, self.follower.id, self.leader_id, lambda: self._arrive_at_leader(request)
         )
 
     def _arrive_at_leader(self, request: ForwardRequest) -> None:
         leader = self._leader
-        if self.closed or self.is_silent:
+        if self.closed or self.is_stalled:
             return
-        if not leader.up or leader.lives != self._leader_life:
-            self.fall_silent(RESET_MS)
+        if not leader.up or leader.start_count != self._leader_start_count:
+            self.stall(RESET_MS)
             return
-        leader.do(lambda: leader.asked(request, self._answer))
+        leader.do(lambda: leader.asked(request, self._send_response))
 
-    def _answer(self, response: ForwardResponse) -> None:
+    def _send_response(self, response: ForwardResponse) -> None:
         if not self.closed:
-            self._network.carry(
-                self, self.leader_id, self.asker.id, lambda: self._arrive_at_asker(response)
+            self._network.deliver(
+                self, self.leader_id, self.follower.id, lambda: self._arrive_at_follower(response)
             )
 
-    def _arrive_at_asker(self, response: ForwardResponse) -> None:
-        if not self.closed and not self.is_silent:
-            self.asker.do(lambda: self.asker.forwarding.answered(self.leader_id, response))
+    def _arrive_at_follower(self, response: ForwardResponse) -> None:
+        if not self.closed and not self.is_stalled:
+            self.follower.do(lambda: self.follower.forwarding.on_response(self.leader_id, response))
 
     def _break(self) -> None:
         if not self.closed:
             self.close()
-            self.asker.do(lambda: self.asker.forwarding.broken(self.leader_id))
+            self.follower.do(lambda: self.follower.forwarding.on_stream_broken(self.leader_id))

@@ -12,16 +12,16 @@ from typing import TYPE_CHECKING, cast
 
 from anchor.fsm import StateMachine
 from anchor.fsm.mvcc.recent_changes import RecentChanges
-from anchor.node.batching.wan_pipelining import Distance, Spaced
+from anchor.node.batching.wan_pipelining import IntervalPolicy, WanPipelining
 from anchor.node.bootstrap.single_node import LISTEN_SECONDS, Step
 from anchor.node.consistency import Consistency
 from anchor.node.membership.promotion import promote
 from anchor.node.monitoring.apply_stall import ApplyStall
 from anchor.node.requests.forwarding import Forwarding
-from anchor.node.snapshots.compaction import Thresholds, place_among
+from anchor.node.snapshots.compaction import Thresholds, stagger_of
 from anchor.node.startup import LEASE_SHARE
-from anchor.node.watch.fan_out import Watches
-from anchor.node.watch.leader_loss import OutOfTouch
+from anchor.node.watch.fan_out import WatchHub
+from anchor.node.watch.leader_loss import LeaderLossGuard
 from anchor.raft import (
     Configuration,
     InstallSnapshot,
@@ -30,15 +30,15 @@ from anchor.raft import (
     Role,
     SnapshotMetadata,
 )
-from anchor.replica.batch_policy import AtOnce
+from anchor.replica.batch_policy import ImmediatePolicy
 from anchor.replica.errors import NodeError, Removed
-from anchor.replica.replica import FORGET_NOTHING, Replica
+from anchor.replica.replica import KEEP_ALL_HISTORY, Replica
 from anchor.settings import HISTORY_PROTOCOL
 from tests.raft.invariants import require
-from tests.simulation.agenda import Passing
+from tests.simulation.agenda import Overridable
 from tests.simulation.identity import CLUSTER_ID, Identity
 from tests.simulation.machine import Machine
-from tests.simulation.recalling import Recalling
+from tests.simulation.recalling import RollbackDetector
 from tests.simulation.state import Disk
 
 if TYPE_CHECKING:
@@ -54,14 +54,14 @@ if TYPE_CHECKING:
 TICK_MS = 50.0
 STARTED_AT_SECONDS = 1_800_000_000.0  # the wall clock, with which the world begins
 SWEEP_TICKS = 2
-ASK_TICKS = 10
+ROLLBACK_CHECK_TICKS = 10
 TRANSFER_MS = 60.0
-MOST_RECENT = 20  # changes
-A_LOOK_MS = 0.3  # at a clock, in the midst of something
-SURVEYED_MS = 500.0  # after a start it knows how far the others are
+MAX_RECENT_CHANGES = 20  # changes
+CLOCK_READ_MS = 0.3  # at a clock, in the midst of something
+LATENCY_KNOWN_MS = 500.0  # after a start it knows how far the others are
 
 
-def options(election_ticks: int) -> Options:
+def raft_options(election_ticks: int) -> Options:
     """Heartbeats every 100 ms; small windows and caches, so that they matter."""
     return Options(
         election_timeout_ticks=election_ticks,
@@ -76,32 +76,32 @@ def options(election_ticks: int) -> Options:
     )
 
 
-class WatchedCore(Raft):
+class ObservedRaft(Raft):
     """The core, and somebody who looks at all it hands out."""
 
-    watch: Callable[[Ready], None]
+    observer: Callable[[Ready], None]
 
     def ready(self) -> Ready:
         """Show it before anything is done about it."""
-        found = super().ready()
-        self.watch(found)
-        return found
+        ready = super().ready()
+        self.observer(ready)
+        return ready
 
 
-class WatchedMachine(StateMachine):
+class ObservedStateMachine(StateMachine):
     """The state machine, and somebody who looks at all it does. It has little in memory."""
 
-    watch: Callable[[Sequence[AppliedEntry], Sequence[BatchOutcome | None]], None]
+    observer: Callable[[Sequence[AppliedEntry], Sequence[BatchOutcome | None]], None]
 
     def load(self, store: StateStore) -> None:
         """What is not in memory any more is looked for in the store."""
         super().load(store)
-        self.recent = RecentChanges(self.revision, MOST_RECENT)
+        self.recent = RecentChanges(self.revision, MAX_RECENT_CHANGES)
 
     def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
         """Show what was done before anybody is told."""
         outcomes = super().apply(entries)
-        self.watch(entries, outcomes)
+        self.observer(entries, outcomes)
         return outcomes
 
 
@@ -109,28 +109,28 @@ class Node(Machine):
     """One member's process, started and ended many times."""
 
     disk: Disk
-    raft: WatchedCore  # these are of its present life
+    raft: ObservedRaft  # these are of its present life
     replica: Replica
     forwarding: Forwarding
-    recalling: Recalling
-    watches: Watches
+    rollback_detector: RollbackDetector
+    watches: WatchHub
 
     def __init__(
-        self, node_id: str, cluster: Cluster, chance: random.Random, for_leases: random.Random
+        self, node_id: str, cluster: Cluster, chance: random.Random, lease_rng: random.Random
     ) -> None:
         super().__init__(node_id, cluster.agenda, cluster.trace)
         self.disk = Disk()
         self.identity = Identity(node_id)
-        self.sync_ms = Passing(2.0)
+        self.sync_ms = Overridable(2.0)
         self.snapshot_entries = 1000
-        self.history = FORGET_NOTHING
+        self.history = KEEP_ALL_HISTORY
         self._cluster = cluster
         self._chance = chance
-        self.random_bytes = for_leases.randbytes
-        self._knows_others = True
+        self.random_bytes = lease_rng.randbytes
+        self._has_peers = True
         self._received: dict[int, dict[bytes, bytes]] = {}  # files of snapshots
-        self._clients: dict[Pending, None] = {}
-        self._looks = 0
+        self._pending: dict[Pending, None] = {}
+        self._clock_reads = 0
 
     # ----------------------------------------------------------------- life and death
 
@@ -139,17 +139,21 @@ class Node(Machine):
         if self.up:
             return
         self.turn_on()
-        self._ticks_done = self._sweep_at = self._ask_at = 0
-        self.has_news = True
+        self._ticks_done = self._sweep_at = self._rollback_check_at = 0
+        self.has_changed = True
         self._committed, self._role = 0, (Role.FOLLOWER, 0)  # as the trace has them
-        machine = WatchedMachine(self.disk.state, entries_a_write=1 + self.lives % 6)
-        machine.watch = self._see_applied
-        self.watches = Watches(machine, self._look_at_clock)
-        self._is_telling = False
+        machine = ObservedStateMachine(self.disk.state, entries_per_write=1 + self.start_count % 6)
+        machine.observer = self._on_applied
+        self.watches = WatchHub(machine, self._read_clock)
+        self._is_notify_scheduled = False
         first, last = self.disk.first_index(), self.disk.last_index()
-        meet = first - 1 <= machine.applied_index <= last  # else the product does not start
-        require(meet, "state and log do not meet", self.id, first, machine.applied_index, last)
-        self.raft = WatchedCore(
+        is_contiguous = (
+            first - 1 <= machine.applied_index <= last
+        )  # else the product does not start
+        require(
+            is_contiguous, "state and log do not meet", self.id, first, machine.applied_index, last
+        )
+        self.raft = ObservedRaft(
             self.id,
             self.disk,
             self._cluster.options,
@@ -157,15 +161,16 @@ class Node(Machine):
             applied_index=machine.applied_index,
             incarnation=self.identity.incarnation,
         )
-        self.raft.watch = self._see_ready
+        self.raft.observer = self._on_ready
         self.raft.set_sparing(self._cluster.is_on_one_machine)
         election_timeout_ms = self._cluster.options.election_timeout_ticks * TICK_MS
-        self._out_of_touch = OutOfTouch(
+        self._watch_liveness = LeaderLossGuard(
             self.watches, self.raft, election_timeout_ms / 1000, lambda: self.clock_ms() / 1000
         )
         origin = 1 + self._chance.getrandbits(63)
         writes, reads, lease_reads = (
-            Spaced(AtOnce(), self._ask_again, lambda: self.clock_ms() / 1000) for _ in range(3)
+            IntervalPolicy(ImmediatePolicy(), self._schedule_wakeup, lambda: self.clock_ms() / 1000)
+            for _ in range(3)
         )
         self.replica = Replica(
             self.raft,
@@ -175,11 +180,11 @@ class Node(Machine):
             origin=origin,
             tick_ms=TICK_MS,
             wall_clock=lambda: STARTED_AT_SECONDS + self._agenda.now_ms / 1000,
-            paces=(writes, reads, lease_reads),
+            policies=(writes, reads, lease_reads),
             history=self.history,
         )
         transport = cast("Transport", self)
-        self._distance = Distance(self.replica, transport, (writes, reads, lease_reads))
+        self._distance = WanPipelining(self.replica, transport, (writes, reads, lease_reads))
         self.forwarding = Forwarding(self.replica, transport)
         self._apply_stall = ApplyStall(
             self.replica,
@@ -187,10 +192,10 @@ class Node(Machine):
             lambda reason: self._trace.count("stalled" if reason else "stall ended"),
             lambda: self.clock_ms() / 1000,
         )
-        self.recalling = Recalling(self, self._cluster.nodes)
-        if not self.recalling.ask_first():
+        self.rollback_detector = RollbackDetector(self, self._cluster.nodes)
+        if not self.rollback_detector.check_at_startup():
             return
-        self._plan_tick(self.lives)
+        self._schedule_tick(self.start_count)
         configuration = self.raft.configuration
         if configuration.voters == {self.id} and not configuration.voters_outgoing:
             self.raft.campaign()
@@ -203,47 +208,47 @@ class Node(Machine):
         self.turn_off()
         self.disk.crash(keep)
         self._cluster.process_ended(self)
-        clients, self._clients = self._clients, {}
+        clients, self._pending = self._pending, {}
         for client in clients:
             client.resolve(None)
 
-    def lose_disk(self, *, knows_others: bool = True) -> None:
+    def lose_disk(self, *, has_peers: bool = True) -> None:
         """Go on without anything that was on it; only while the process is down.
 
         Who is told of no others (no ``--peers``) may found a cluster of its own.
         """
         assert not self.up
         self.disk = Disk()
-        self.identity.renew(CLUSTER_ID if knows_others else "")
-        self._knows_others = knows_others
-        self._cluster.forget(self)
+        self.identity.renew(CLUSTER_ID if has_peers else "")
+        self._has_peers = has_peers
+        self._cluster.reset_node(self)
 
-    def put_back(self, copy: Disk) -> None:
+    def restore_disk(self, copy: Disk) -> None:
         """Let an older copy of its disk take its place; only while the process is down."""
         assert not self.up
         self.disk = copy
-        self._cluster.forget(self)
+        self._cluster.reset_node(self)
 
-    def disown_disk(self) -> None:
+    def on_rollback_detected(self) -> None:
         """Stop: its disk has forgotten something, and is nobody's from now on."""
         self._trace.count("old copy noticed")
         self.crash()
         self.disk.is_copy = False
         self.identity.renew()
-        self._cluster.forget(self)
+        self._cluster.reset_node(self)
 
     def is_linked_to(self, other: Node) -> bool:
         """Whether it could ask the other one something, and hear the answer."""
         is_cut = self._cluster.network.is_cut
         return not is_cut(self.id, other.id) and not is_cut(other.id, self.id)
 
-    def _found_if_alone(self) -> None:
+    def _bootstrap_if_alone(self) -> None:
         has_listened = self.clock_ms() >= LISTEN_SECONDS * 1000
         step = self.identity.next_step(has_listened=has_listened)
-        self._knows_others = step is not Step.LISTEN
-        if step is Step.FOUND:
-            itself = self.identity.member()
-            self.raft.found(Configuration({self.id: itself}, frozenset({self.id})))
+        self._has_peers = step is not Step.LISTEN
+        if step is Step.BOOTSTRAP:
+            member = self.identity.member()
+            self.raft.bootstrap(Configuration({self.id: member}, frozenset({self.id})))
             self.raft.campaign()
 
     @property
@@ -255,26 +260,26 @@ class Node(Machine):
         """Let the replica do all it can, and let the invariants be checked if that was anything."""
         while self.replica.work():
             pass
-        if self.replica.machine.revision != self.watches.revision and not self._is_telling:
-            self._is_telling = True
-            self.after(0.0, self._tell)
+        if self.replica.machine.revision != self.watches.revision and not self._is_notify_scheduled:
+            self._is_notify_scheduled = True
+            self.after(0.0, self._notify_watchers)
         # What is committed may be known before it is handed out, which waits for the own disk.
         if self.raft.log.commit_index != self._committed:
-            self._committed, self.has_news = self.raft.log.commit_index, True
+            self._committed, self.has_changed = self.raft.log.commit_index, True
             self._trace.committed(self.id, self._committed)
-        if self.has_news:
-            self.has_news = False
+        if self.has_changed:
+            self.has_changed = False
             self._cluster.changed(self)
             role = (self.raft.role, self.raft.term)
             if role != self._role:
                 self._role = role
-                self._trace.became(self.id, *role)
+                self._trace.role_changed(self.id, *role)
 
     def receive(self, number: int, message: Message) -> None:
         """A member's message arrived."""
-        self.do(self._hear, number, message)
+        self.do(self._on_message, number, message)
 
-    def _hear(self, number: int, message: Message) -> None:
+    def _on_message(self, number: int, message: Message) -> None:
         self._trace.received(number, message)
         self.catch_up_with_time()
         self.replica.receive(message)
@@ -288,17 +293,17 @@ class Node(Machine):
 
     # ----------------------------------------------------------------- time
 
-    def _plan_tick(self, life: int) -> None:
-        self._agenda.after(TICK_MS / self.rate.now, self._tick, life)
+    def _schedule_tick(self, start_count: int) -> None:
+        self._agenda.after(TICK_MS / self.rate.current, self._tick, start_count)
 
-    def _tick(self, life: int) -> None:
-        if not self.up or self.lives != life:
+    def _tick(self, start_count: int) -> None:
+        if not self.up or self.start_count != start_count:
             return
-        self._plan_tick(life)
-        if not self._paused:
+        self._schedule_tick(start_count)
+        if not self._pause_count:
             self.catch_up_with_time()
-            if not self._knows_others:
-                self._found_if_alone()
+            if not self._has_peers:
+                self._bootstrap_if_alone()
             if self._ticks_done >= self._sweep_at:
                 self._sweep_at = self._ticks_done + SWEEP_TICKS
                 self._sweep()
@@ -313,7 +318,7 @@ class Node(Machine):
 
     def has_lease(self) -> bool:
         """Whether it would answer by its lease if it were asked now; who is paused answers none."""
-        if self._paused:
+        if self._pause_count:
             return False
         self.catch_up_with_time()
         return self.raft.lease_valid()
@@ -321,55 +326,55 @@ class Node(Machine):
     def _sweep(self) -> None:
         self.replica.sweep(self._clock_ms / 1000)
         self.watches.sweep()
-        self.raft.set_eager(self.watches.is_any_here)
+        self.raft.set_eager(self.watches.has_subscribers)
         self._apply_stall.update(self.raft.commit_index)
-        self._out_of_touch.look(self._apply_stall.reason)
-        self._distance.look()
+        self._watch_liveness.poll(self._apply_stall.reason)
+        self._distance.update()
         if len(self.replica.writes._batches_in_round) > 1:
             self._trace.count("rounds overlap")
-        if self._ticks_done >= self._ask_at:
-            self._ask_at = self._ticks_done + ASK_TICKS
-            self.recalling.ask_again()
+        if self._ticks_done >= self._rollback_check_at:
+            self._rollback_check_at = self._ticks_done + ROLLBACK_CHECK_TICKS
+            self.rollback_detector.check_periodically()
         if self.raft.role is Role.LEADER and promote(self.raft):
             self._trace.count("promoted")
         if not self.raft.is_removed:
             self._compact_if_due()
 
-    def _ask_again(self) -> None:
+    def _schedule_wakeup(self) -> None:
         self.after(1.0, lambda: None)
 
     # ----------------------------------------------------------------- watches
 
-    def _look_at_clock(self) -> float:
+    def _read_clock(self) -> float:
         """Give the time in seconds; whoever looks again and again in one turn sees it pass."""
-        self._looks += 1
-        return (self.clock_ms() + self._looks * A_LOOK_MS) / 1000
+        self._clock_reads += 1
+        return (self.clock_ms() + self._clock_reads * CLOCK_READ_MS) / 1000
 
-    def _tell(self) -> None:
-        self._is_telling = False
-        self.watches.tell()
+    def _notify_watchers(self) -> None:
+        self._is_notify_scheduled = False
+        self.watches.dispatch()
 
-    def _see_applied(
+    def _on_applied(
         self, entries: Sequence[AppliedEntry], outcomes: Sequence[BatchOutcome | None]
     ) -> None:
-        if not self.identity.is_astray:
-            self._cluster.chronicle.applied(entries, outcomes)
+        if not self.identity.is_in_other_cluster:
+            self._cluster.reference.record_applied(entries, outcomes)
 
     # ----------------------------------------------------------------- snapshots
 
     def _compact_if_due(self) -> None:
         newest = self.disk.snapshot()
         thresholds = Thresholds(self.snapshot_entries, 1 << 30)
-        place = place_among(self.id, self.raft.configuration)
+        rank = stagger_of(self.id, self.raft.configuration)
         index = newest.last_included_index if newest else 0
-        if thresholds.are_passed(place, index, self.replica.machine.applied_index, 0):
+        if thresholds.are_exceeded(rank, index, self.replica.machine.applied_index, 0):
             self.compact(thresholds.tail_entries)
 
     def compact(self, tail: int = 0) -> None:
         """Take a snapshot of the state, and drop the log before it."""
         machine, newest = self.replica.machine, self.disk.snapshot()
         index = newest.last_included_index if newest else 0
-        if self.disk.is_switching:
+        if self.disk.is_installing:
             return
         if machine.applied_index > index and machine.configuration is not None:
             # As applied: what is committed may be newer already.
@@ -379,7 +384,7 @@ class Node(Machine):
                 Configuration.decode(machine.configuration),
                 machine.configuration_index,
             )
-            machine.write_out()
+            machine.flush()
             self.disk.take_snapshot(metadata, tail)
             self._trace.count("snapshot taken")
 
@@ -388,7 +393,7 @@ class Node(Machine):
         records = self.disk.snapshots.get(message.snapshot.last_included_index)
         recipient = self._cluster.nodes[message.recipient]
         number = self._trace.sent(message)
-        life, envelope = self.lives, self.identity.envelope(message)
+        start_count, envelope = self.start_count, self.identity.envelope(message)
 
         def arrive() -> None:
             arrived = (
@@ -396,14 +401,14 @@ class Node(Machine):
                 and recipient.up
                 and not recipient.is_paused
                 and not self._cluster.network.is_cut(self.id, recipient.id)
-                and recipient.identity.admits(message, envelope)
+                and recipient.identity.accepts(message, envelope)
             )
             if arrived and records is not None:
                 self._trace.count("snapshot sent")
                 recipient.receive_snapshot(number, message, records)
             else:
                 self._trace.lost(number, message)
-            if self.up and self.lives == life:
+            if self.up and self.start_count == start_count:
                 self.do(lambda: self.raft.snapshot_sent(recipient.id, success=arrived))
 
         self._agenda.after(TRANSFER_MS * (0.5 + self._chance.random()), arrive)
@@ -412,36 +417,36 @@ class Node(Machine):
 
     def write(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
         """What ``Node.write`` does, without a greenlet that waits."""
-        self._gather(waiter, lambda: self.replica.write(command, key, waiter))
+        self._submit(waiter, lambda: self.replica.write(command, key, waiter))
 
     def transact(self, command: bytes, keys: frozenset[bytes] | None, waiter: Pending) -> None:
         """What ``Node.transact`` does, once all members know what a transaction is."""
 
         def add() -> None:
-            if not self.raft.cluster_speaks(HISTORY_PROTOCOL):
+            if not self.raft.cluster_supports(HISTORY_PROTOCOL):
                 raise NodeError("a member is of a version that does not know this yet")
             self.replica.writes.add_transaction(command, keys, waiter)
 
-        self._gather(waiter, add)
+        self._submit(waiter, add)
 
-    def _gather(self, waiter: Pending, add: Callable[[], None]) -> None:
-        def gather() -> None:
-            if self._serves(waiter):
-                self._clients[waiter] = None
+    def _submit(self, waiter: Pending, add: Callable[[], None]) -> None:
+        def submit() -> None:
+            if self._accepts(waiter):
+                self._pending[waiter] = None
                 try:
                     add()
                 except NodeError as error:
                     waiter.resolve(error)
 
-        self.do(gather)
+        self.do(submit)
 
     def read(self, consistency: Consistency, waiter: Pending) -> None:
         """What ``Node.read`` does until it looks the key up."""
 
         def read() -> None:
-            if not self._serves(waiter):
+            if not self._accepts(waiter):
                 return
-            self._clients[waiter] = None
+            self._pending[waiter] = None
             lease = consistency is Consistency.LEASE
             if lease and self.raft.role is Role.LEADER:
                 self.catch_up_with_time()
@@ -453,7 +458,7 @@ class Node(Machine):
 
         self.do(read)
 
-    def _serves(self, waiter: Pending) -> bool:
+    def _accepts(self, waiter: Pending) -> bool:
         if self.raft.is_removed:
             waiter.resolve(Removed("this node was removed from its cluster"))
             return False
@@ -469,28 +474,28 @@ class Node(Machine):
         require(is_fresh, "a stale read", self.id, machine.applied_index, committed_index)
         return machine.get(key.encode())
 
-    def served(self, waiter: Pending) -> None:
+    def remove_pending(self, waiter: Pending) -> None:
         """This client has its answer."""
-        self._clients.pop(waiter, None)
+        self._pending.pop(waiter, None)
 
     # ----------------------------------------------------------------- replica.Outside
 
     def written(self, _entries: Sequence[Entry] = ()) -> None:
         """Begin to sync the log, unless that is under way."""
-        self.has_news = True
+        self.has_changed = True
         if self.replica.begin_sync():
-            delay_ms = self.sync_ms.now * (0.5 + self._chance.random())
+            delay_ms = self.sync_ms.current * (0.5 + self._chance.random())
             covered = len(self.disk.queue)
-            self._agenda.after(delay_ms, self._synced, self.lives, covered)
+            self._agenda.after(delay_ms, self._synced, self.start_count, covered)
 
-    def _synced(self, life: int, covered: int) -> None:
+    def _synced(self, start_count: int, covered: int) -> None:
         """The disk does not care whether the process is paused."""
-        if self.up and self.lives == life:
+        if self.up and self.start_count == start_count:
             self.disk.sync(covered)
             self.do(self._end_sync)
 
     def _end_sync(self) -> None:
-        self.has_news = True
+        self.has_changed = True
         self.replica.end_sync()
         self.written()
 
@@ -505,15 +510,15 @@ class Node(Machine):
 
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
         """To the leader."""
-        self.forwarding.writes(leader_id, batches)
+        self.forwarding.forward_writes(leader_id, batches)
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
         """To the leader."""
-        self.forwarding.read(leader_id, number, lease=lease)
+        self.forwarding.forward_read(leader_id, number, lease=lease)
 
     def configuration_changed(self, configuration: Configuration) -> None:
         """Know who may speak."""
-        self.identity.learn(configuration)
+        self.identity.update_members(configuration)
         if configuration.is_joint:
             self._trace.count("joint configuration")
 
@@ -527,13 +532,13 @@ class Node(Machine):
         self.replica.machine.load(self.disk.install(ready, records))
         self._trace.count("snapshot installed")
 
-    def _see_ready(self, ready: Ready) -> None:
-        self.has_news = True
+    def _on_ready(self, ready: Ready) -> None:
+        self.has_changed = True
         self._cluster.ready(self, ready)
         if ready.entries and ready.entries[0].index <= self.disk.last_index():
-            self._see_overwritten(ready.entries[0].index)
+            self._on_overwritten(ready.entries[0].index)
 
-    def _see_overwritten(self, first_index: int) -> None:
+    def _on_overwritten(self, first_index: int) -> None:
         """Another leader overrules the end of this log."""
         self._trace.count("log overwritten")
         configurations = self.disk.written.configurations
@@ -546,20 +551,22 @@ class Node(Machine):
         """Another node takes this one for the leader."""
         if request.lease:
             self.catch_up_with_time()
-        self.forwarding.asked(request, reply)
+        self.forwarding.on_request(request, reply)
 
     def forward(self, leader_id: str) -> Stream:
         """Open a stream to the leader."""
         return self._cluster.network.open_stream(self, leader_id)
 
-    def distance_seconds(self, _member_id: str) -> float:
+    def min_rtt_seconds(self, _member_id: str) -> float:
         """Say how far this member is, once that is known."""
         distance_ms = self._cluster.network.distance_ms
-        return 2 * distance_ms / 1000 if distance_ms and self.clock_ms() >= SURVEYED_MS else 0.0
+        return (
+            2 * distance_ms / 1000 if distance_ms and self.clock_ms() >= LATENCY_KNOWN_MS else 0.0
+        )
 
-    def refuse(self, member_id: str, why: str) -> None:
+    def reject(self, member_id: str, reason: str) -> None:
         """Nobody forwards what cannot be applied."""
-        raise AssertionError(f"{member_id} forwarded what {self.id} refuses: {why}")
+        raise AssertionError(f"{member_id} forwarded what {self.id} refuses: {reason}")
 
     # ----------------------------------------------------------------- views
 
@@ -578,7 +585,7 @@ class Node(Machine):
             return f"{self.id}: down"
         raft = self.raft
         return (
-            f"{self.id}: {'paused ' if self._paused else ''}{raft.role.value} in term {raft.term} "
+            f"{self.id}: {'paused ' if self._pause_count else ''}{raft.role.value} in term {raft.term} "
             f"of {raft.leader_id}, log {self.disk.first_index()}-{raft.last_log_index}, "
             f"committed {raft.commit_index}, applied {self.replica.machine.applied_index}"
         )

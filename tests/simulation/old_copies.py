@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from tests.raft.invariants import require
 from tests.simulation.faults import Fault
-from tests.simulation.lost_disks import SETTLED_MS, is_expendable, replace_disk
+from tests.simulation.lost_disks import SETTLE_MS, is_expendable, replace_disk
 
 if TYPE_CHECKING:
     import random
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(frozen=True, slots=True)
-class OldCopy(Fault):
+class DiskRollback(Fault):
     """A disk is copied, and a while later the copy takes its place.
 
     Only what a cluster survives: the disk is a lost one then, and somebody has to be there who
@@ -27,31 +27,31 @@ class OldCopy(Fault):
 
     name: ClassVar[str] = "old copy"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Copy a disk."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         if node.up:
-            cluster.later(self.lasts_ms, self._stop, cluster, node, node.disk.copy(), node.disk)
+            cluster.later(self.duration_ms, self._stop, cluster, node, node.disk.copy(), node.disk)
 
-    def _stop(self, cluster: Cluster, node: Node, copy: Disk, copied: Disk) -> None:
-        if cluster.without_disk is None and node.up and node.disk is copied:
-            cluster.without_disk = node
+    def _stop(self, cluster: Cluster, node: Node, copy: Disk, original: Disk) -> None:
+        if cluster.node_awaiting_disk is None and node.up and node.disk is original:
+            cluster.node_awaiting_disk = node
             node.crash()
-            cluster.agenda.after(SETTLED_MS, self._put_back, cluster, node, copy)
+            cluster.agenda.after(SETTLE_MS, self._roll_back, cluster, node, copy)
 
-    def _put_back(self, cluster: Cluster, node: Node, copy: Disk) -> None:
+    def _roll_back(self, cluster: Cluster, node: Node, copy: Disk) -> None:
         term, last_index = copy.hard_state().term, copy.last_index()
-        remember = [
+        witnesses = [
             other.id
-            for other in node.recalling.in_touch()
-            if other.recalling.of(node).is_forgotten_by(term, last_index)
+            for other in node.rollback_detector.reachable_peers()
+            if other.rollback_detector.progress_of(node).is_lost_by(term, last_index)
         ]
-        if node.up or not remember or not is_expendable(cluster, node):
-            cluster.without_disk = None
+        if node.up or not witnesses or not is_expendable(cluster, node):
+            cluster.node_awaiting_disk = None
             node.start()
             return
         cluster.trace.fault(node.id, f"a copy of its disk is put back that ends at {last_index}")
-        node.put_back(copy)
+        node.restore_disk(copy)
         node.start()
-        require(not node.up, "an older copy of a disk takes part", node.id, remember)
+        require(not node.up, "an older copy of a disk takes part", node.id, witnesses)
         replace_disk(cluster, node)

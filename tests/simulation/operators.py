@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from anchor.fsm import Compact, encode_command
 from anchor.node.membership.promotion import is_caught_up
-from anchor.raft import Configuration, Member, Refused
+from anchor.raft import Configuration, Member, RejectedError
 from anchor.settings import NEWEST_PROTOCOL
 from tests.simulation.faults import Fault
 
@@ -23,18 +23,18 @@ if TYPE_CHECKING:
     from tests.simulation.cluster import Cluster
     from tests.simulation.node import Node
 
-ASK_EVERY_MS = 50.0
+RETRY_INTERVAL_MS = 50.0
 
 
 @dataclass(frozen=True, slots=True)
-class Transfer(Fault):
+class LeadershipTransfer(Fault):
     """An operator lets another node lead."""
 
     name: ClassVar[str] = "transfer"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Ask the leader for it."""
-        leader, target = cluster.leader(), self.find(cluster, chance).id
+        leader, target = cluster.leader(), self.find_target(cluster, chance).id
         if leader is None:
             return
         if target == leader.id:
@@ -43,8 +43,8 @@ class Transfer(Fault):
         def transfer() -> None:
             try:
                 leader.raft.transfer_leadership(target)
-            except Refused as refused:
-                cluster.trace.count(f"transfer {type(refused).__name__}")
+            except RejectedError as error:
+                cluster.trace.count(f"transfer {type(error).__name__}")
             else:
                 cluster.trace.fault(leader.id, f"hands over to {target}")
 
@@ -58,26 +58,26 @@ class Snapshot(Fault):
     tail: int = 0
     name: ClassVar[str] = "snapshot"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Take it."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         node.do(lambda: node.compact(self.tail))
 
 
 @dataclass(frozen=True, slots=True)
-class Forget(Fault):
+class Compaction(Fault):
     """An operator has the past forgotten up to some revision, or all of it."""
 
     name: ClassVar[str] = "forget"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Ask a node for it."""
-        node = self.find(cluster, chance)
+        node = self.find_target(cluster, chance)
         if node.up and node.replica.machine.revision:
             newest = node.replica.machine.revision
             revision = chance.choice((newest, chance.randint(0, newest)))
             cluster.trace.fault(node.id, f"what was before revision {revision} shall be forgotten")
-            node.write(encode_command(Compact(revision)), None, Nobody())
+            node.write(encode_command(Compact(revision)), None, IgnoredOutcome())
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,9 +85,9 @@ class Upgrade(Fault):
     """The last member of the version before is gone."""
 
     name: ClassVar[str] = "upgrade"
-    is_everywhere: ClassVar[bool] = True
+    is_cluster_wide: ClassVar[bool] = True
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
         """Ask whoever leads, until it is so."""
         upgrade(cluster)
 
@@ -96,22 +96,22 @@ def upgrade(cluster: Cluster) -> None:
     """Have all members speak what they can, as ``anchor.node.membership.protocol_version`` does."""
     leader = cluster.leader()
     if leader is not None:
-        if leader.raft.cluster_speaks(NEWEST_PROTOCOL):
+        if leader.raft.cluster_supports(NEWEST_PROTOCOL):
             return
         leader.do(lambda: propose_newest_protocol(leader))
-    cluster.agenda.after(ASK_EVERY_MS, upgrade, cluster)
+    cluster.agenda.after(RETRY_INTERVAL_MS, upgrade, cluster)
 
 
 def propose_newest_protocol(leader: Node) -> None:
     """Unless something else is changing."""
     configuration = leader.raft.committed_configuration
     if leader.raft.configuration == configuration:
-        with suppress(Refused):
+        with suppress(RejectedError):
             newest = replace(configuration, protocol_version=NEWEST_PROTOCOL)
             leader.raft.propose_configuration(newest)
 
 
-class Nobody:
+class IgnoredOutcome:
     """Asks, and does not care for the answer."""
 
     deadline = inf
@@ -127,53 +127,57 @@ class ChangeMembers(Fault):
     voters: tuple[str, ...] = ()
     learners: tuple[str, ...] = ()
     name: ClassVar[str] = "change of members"
-    is_everywhere: ClassVar[bool] = True
+    is_cluster_wide: ClassVar[bool] = True
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Ask whoever leads, until it is so or the time is up."""
         voters, learners = set(self.voters), set(self.learners)
         if not voters:
             ids = sorted(cluster.nodes)
             voters = set(chance.sample(ids, chance.randint(max(1, len(ids) // 2), len(ids))))
             learners = {i for i in ids if i not in voters and chance.random() < 0.4}
-        wish = f"voters shall be {' '.join(sorted(voters))}"
+        description = f"voters shall be {' '.join(sorted(voters))}"
         if learners:
-            wish += f", learners {' '.join(sorted(learners))}"
-        cluster.trace.fault("", wish)
-        self._ask(cluster, frozenset(voters), frozenset(learners), cluster.agenda.now_ms)
+            description += f", learners {' '.join(sorted(learners))}"
+        cluster.trace.fault("", description)
+        self._attempt(cluster, frozenset(voters), frozenset(learners), cluster.agenda.now_ms)
 
-    def _ask(
+    def _attempt(
         self, cluster: Cluster, voters: frozenset[str], learners: frozenset[str], began_ms: float
     ) -> None:
         leader = cluster.leader()
         if leader is not None and not leader.is_paused:
-            done = leader.raft.committed_configuration
-            if done.voters == voters and done.learners == learners and not done.is_joint:
+            committed = leader.raft.committed_configuration
+            if (
+                committed.voters == voters
+                and committed.learners == learners
+                and not committed.is_joint
+            ):
                 cluster.trace.count("members changed")
                 return
-            if cluster.without_disk is None:  # they see to that first
-                wish = {i: cluster.nodes[i].identity.member() for i in sorted(voters | learners)}
-                leader.do(lambda: self._propose(leader, wish, voters))
-        if cluster.agenda.now_ms - began_ms < self.lasts_ms:
-            cluster.later(ASK_EVERY_MS, self._ask, cluster, voters, learners, began_ms)
+            if cluster.node_awaiting_disk is None:  # they see to that first
+                members = {i: cluster.nodes[i].identity.member() for i in sorted(voters | learners)}
+                leader.do(lambda: self._propose(leader, members, voters))
+        if cluster.agenda.now_ms - began_ms < self.duration_ms:
+            cluster.later(RETRY_INTERVAL_MS, self._attempt, cluster, voters, learners, began_ms)
 
     @staticmethod
-    def _propose(leader: Node, wish: dict[str, Member], voters: frozenset[str]) -> None:
+    def _propose(leader: Node, members: dict[str, Member], voters: frozenset[str]) -> None:
         """As the product does it: who is new is a learner first, and gets all there is."""
         configuration = leader.raft.configuration
-        newcomers = [wish[i] for i in wish if i not in configuration.members]
-        if newcomers:
-            target = with_learners(configuration, newcomers)
+        new_members = [members[i] for i in members if i not in configuration.members]
+        if new_members:
+            target = with_learners(configuration, new_members)
         elif all(is_caught_up(leader.raft, i) for i in voters - configuration.voters):
             target = Configuration(
-                wish,
+                members,
                 voters,
-                learners=frozenset(wish.keys() - voters),
+                learners=frozenset(members.keys() - voters),
                 protocol_version=configuration.protocol_version,
             )
         else:
             return
-        with suppress(Refused):  # asked again soon
+        with suppress(RejectedError):  # asked again soon
             leader.raft.propose_configuration(target)
 
 
@@ -183,43 +187,43 @@ class Join(Fault):
 
     name: ClassVar[str] = "join"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Ask whoever leads, until it is in or the time is up."""
         leader = cluster.leader()
         known = leader.raft.configuration.members if leader else cluster.nodes.keys()
-        strangers = [i for i in cluster.nodes if i not in known]
-        if self.whom in cluster.nodes:
-            strangers = [self.whom]
-        if strangers:
-            joiner = chance.choice(strangers)
+        non_members = [i for i in cluster.nodes if i not in known]
+        if self.target in cluster.nodes:
+            non_members = [self.target]
+        if non_members:
+            joiner = chance.choice(non_members)
             cluster.trace.fault(joiner, "wants to join")
-            self._ask(cluster, cluster.nodes[joiner], cluster.agenda.now_ms)
+            self._attempt(cluster, cluster.nodes[joiner], cluster.agenda.now_ms)
 
-    def _ask(self, cluster: Cluster, joiner: Node, began_ms: float) -> None:
+    def _attempt(self, cluster: Cluster, joiner: Node, began_ms: float) -> None:
         leader = cluster.leader()
         if leader is not None:
             if joiner.id in leader.raft.committed_configuration.members:
                 cluster.trace.count("joined")
                 return
-            if cluster.without_disk is None:
+            if cluster.node_awaiting_disk is None:
                 # As it is by now: a disk lost meanwhile makes somebody else of it.
                 member = joiner.identity.member(promote=True)
                 leader.do(lambda: self._propose(leader, member))
-        if cluster.agenda.now_ms - began_ms < self.lasts_ms:
-            cluster.later(ASK_EVERY_MS, self._ask, cluster, joiner, began_ms)
+        if cluster.agenda.now_ms - began_ms < self.duration_ms:
+            cluster.later(RETRY_INTERVAL_MS, self._attempt, cluster, joiner, began_ms)
 
     @staticmethod
     def _propose(leader: Node, joiner: Member) -> None:
         if joiner.id not in leader.raft.configuration.members:
-            with suppress(Refused):  # asked again soon
+            with suppress(RejectedError):  # asked again soon
                 leader.raft.propose_configuration(
                     with_learners(leader.raft.configuration, [joiner])
                 )
 
 
-def with_learners(configuration: Configuration, newcomers: Iterable[Member]) -> Configuration:
+def with_learners(configuration: Configuration, new_members: Iterable[Member]) -> Configuration:
     """Give the same one with these in it, too; they have no vote yet."""
-    members = {member.id: member for member in newcomers}
+    members = {member.id: member for member in new_members}
     return replace(
         configuration,
         members={**configuration.members, **members},

@@ -7,28 +7,28 @@ from enum import Enum
 from typing import TYPE_CHECKING, ClassVar, NamedTuple, TypeAlias, cast
 
 from anchor.api.http.responses import Problem
-from anchor.api.kv.transactions import results_of
+from anchor.api.kv.transactions import operation_results
 from anchor.fsm import (
-    ByKey,
     Comparison,
     Condition,
     DeleteRange,
-    InSession,
+    IdempotencyKey,
+    Put,
     Range,
     Relation,
     Result,
+    SessionSequence,
     Status,
-    Store,
     Target,
     Transaction,
     Write,
-    digest_of_key,
     encode_command,
     encode_write,
     fingerprint_of,
-    keys_of,
+    idempotency_digest,
     prefix_end,
     session_id,
+    written_keys,
 )
 from anchor.node.consistency import Consistency
 from tests.linearizability import Kind, Operation, Outcome
@@ -43,27 +43,27 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
 
 
-class Once(Enum):
+class Deduplication(Enum):
     """How a client makes sure that its writes happen once."""
 
-    NOT = "plain"
+    NONE = "plain"
     SESSION = "session"
     KEY = "key"
 
 
-Seen: TypeAlias = "tuple[str | None, int]"
+VersionedValue: TypeAlias = "tuple[str | None, int]"
 """A value and its ``mod_index``; None and 0 where there is none."""
 
-ABSENT: Seen = None, 0
+ABSENT: VersionedValue = None, 0
 
-_REMEMBERED = (Status.DONE, Status.CONDITION_FAILED)
+_FINAL_STATUSES = (Status.DONE, Status.CONDITION_FAILED)
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """What a node said: what keys were at a revision, and what became of a write."""
 
     revision: int
-    seen: Mapping[str, Seen]
+    values: Mapping[str, VersionedValue]
     result: Result | None = None
 
 
@@ -71,23 +71,25 @@ class Caller(NamedTuple):
     """Who asks, as far as the state machine knows."""
 
     name: str
-    once: Once
+    deduplication: Deduplication
     session: tuple[int, int] | None
 
-    def conditions(self, number: int, fingerprint: int) -> InSession | ByKey | None:
+    def deduplication_for(
+        self, number: int, fingerprint: int
+    ) -> SessionSequence | IdempotencyKey | None:
         """Have the write of this number happen once, if that is wanted."""
         if self.session is not None:
-            return InSession(session_id(*self.session), number, 1, fingerprint)
-        if self.once is Once.KEY:
-            return ByKey(digest_of_key(f"{self.name}/{number}".encode()), fingerprint)
+            return SessionSequence(session_id(*self.session), number, 1, fingerprint)
+        if self.deduplication is Deduplication.KEY:
+            return IdempotencyKey(idempotency_digest(f"{self.name}/{number}".encode()), fingerprint)
         return None
 
 
-class Asked:
+class PendingRequest:
     """What a client has under way, however often it was sent."""
 
     began_ms: float
-    doubtful: bool  # a copy of it may have been done
+    maybe_applied: bool  # a copy of it may have been done
 
     @property
     def name(self) -> str:
@@ -103,21 +105,21 @@ class Asked:
         """Ask a node."""
         raise NotImplementedError
 
-    def answer(self, node: Node, committed_index: int, outcome: object) -> object:
+    def build_response(self, node: Node, committed_index: int, outcome: object) -> object:
         """Read what the answer needs, at once, when the node has decided."""
         raise NotImplementedError
 
-    def asked(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet."""
         raise NotImplementedError
 
-    def told(self, answer: Answer) -> list[Operation]:
+    def completed_operations(self, response: Response) -> list[Operation]:
         """Write down what it was told, too."""
         raise NotImplementedError
 
 
 @dataclass
-class Request(Asked):
+class KeyRequest(PendingRequest):
     """One operation on one key."""
 
     kind: Kind
@@ -127,7 +129,7 @@ class Request(Asked):
     expected: int | None = None
     lease: bool = False
     number: int = 0  # in the session, or of the idempotency key
-    doubtful: bool = field(default=False, kw_only=True)
+    maybe_applied: bool = field(default=False, kw_only=True)
 
     @property
     def name(self) -> str:
@@ -149,23 +151,23 @@ class Request(Asked):
             condition = Condition((self.expected,)) if self.expected else Condition(absent=True)
         key = self.key.encode()
         write = Write(key, None if self.value is None else self.value.encode(), condition)
-        once = caller.conditions(self.number, fingerprint_of(encode_write(write)))
-        node.write(encode_write(write._replace(once=once)), key, waiter)
+        deduplication = caller.deduplication_for(self.number, fingerprint_of(encode_write(write)))
+        node.write(encode_write(write._replace(dedup=deduplication)), key, waiter)
 
-    def answer(self, node: Node, committed_index: int, outcome: object) -> object:
+    def build_response(self, node: Node, committed_index: int, outcome: object) -> object:
         """Read what the answer needs, at once, when the node has decided."""
         if outcome is None and self.kind is Kind.GET and node.up:
-            found = node.look_up(self.key, committed_index)
-            seen = ABSENT if found is None else (found.value.decode(), found.mod_index)
-            return Answer(node.replica.machine.revision, {self.key: seen})
-        if isinstance(outcome, Result) and outcome.status in _REMEMBERED:
+            stored = node.look_up(self.key, committed_index)
+            values = ABSENT if stored is None else (stored.value.decode(), stored.mod_index)
+            return Response(node.replica.machine.revision, {self.key: values})
+        if isinstance(outcome, Result) and outcome.status in _FINAL_STATUSES:
             etag = outcome.mod_index
             if self.kind is Kind.DELETE and outcome.status is Status.DONE:
                 etag = 0
-            return Answer(outcome.revision, {self.key: (self.value, etag)}, outcome)
+            return Response(outcome.revision, {self.key: (self.value, etag)}, outcome)
         return outcome
 
-    def asked(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet."""
         return [
             Operation(
@@ -178,18 +180,18 @@ class Request(Asked):
             )
         ]
 
-    def told(self, answer: Answer) -> list[Operation]:
+    def completed_operations(self, response: Response) -> list[Operation]:
         """Write down what it was told, too."""
-        value, etag = answer.seen[self.key]
-        is_refused = answer.result is not None and answer.result.status is not Status.DONE
+        value, etag = response.values[self.key]
+        is_rejected = response.result is not None and response.result.status is not Status.DONE
         return [
             operation._replace(
-                outcome=Outcome.REFUSED if is_refused else Outcome.DONE,
+                outcome=Outcome.REFUSED if is_rejected else Outcome.DONE,
                 value=value,
                 etag=etag or None,
-                revision=answer.revision,
+                revision=response.revision,
             )
-            for operation in self.asked()
+            for operation in self.operations()
         ]
 
 
@@ -203,37 +205,37 @@ class Part(NamedTuple):
 
 
 @dataclass
-class Joint(Asked):
+class TransactionRequest(PendingRequest):
     """A transaction: all of its parts, or a look at all keys."""
 
     began_ms: float
     number: int
     parts: tuple[Part, ...]
     transaction: Transaction
-    doubtful: bool = field(default=False, kw_only=True)
+    maybe_applied: bool = field(default=False, kw_only=True)
     name: ClassVar[str] = "transaction"
     is_read: ClassVar[bool] = False
 
     def send(self, node: Node, waiter: Pending, caller: Caller) -> None:
         """Ask a node."""
         fingerprint = fingerprint_of(encode_command(self.transaction))
-        once = caller.conditions(self.number, fingerprint)
-        command = encode_command(self.transaction._replace(once=once))
-        node.transact(command, keys_of(self.transaction), waiter)
+        deduplication = caller.deduplication_for(self.number, fingerprint)
+        command = encode_command(self.transaction._replace(dedup=deduplication))
+        node.transact(command, written_keys(self.transaction), waiter)
 
-    def answer(self, node: Node, _committed_index: int, outcome: object) -> object:
+    def build_response(self, node: Node, _committed_index: int, outcome: object) -> object:
         """Read what it was to read, as the product does: as of the transaction."""
         if not isinstance(outcome, Result) or outcome.status is not Status.DONE:
             return outcome
         try:
             store = cast("ApiStore", node.replica.machine)
-            results = results_of(store, self.transaction, outcome)
+            results = operation_results(store, self.transaction, outcome)
         except Problem:
             # It was done long ago, or so much was done since then.
-            is_old = outcome.replayed or not node.replica.machine.remembers(outcome.revision)
+            is_old = outcome.replayed or not node.replica.machine.can_read(outcome.revision)
             require(is_old, "what was just read is forgotten", node.id, outcome)
             results = []
-        seen = {
+        values = {
             str(each["get"]): (
                 cast("str | None", each["value"]),
                 cast("int", each.get("mod_index", 0)),
@@ -241,26 +243,26 @@ class Joint(Asked):
             for each in results
             if "get" in each
         }
-        return Answer(outcome.revision, seen, outcome)
+        return Response(outcome.revision, values, outcome)
 
-    def asked(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet; what is only read comes with the answer."""
         return [self._operation(*part) for part in self.parts if part.kind is not Kind.GET]
 
-    def told(self, answer: Answer) -> list[Operation]:
+    def completed_operations(self, response: Response) -> list[Operation]:
         """Write down what it was told, too."""
-        result = answer.result
+        result = response.result
         assert result is not None
         outcome = Outcome.DONE if result.existed else Outcome.REFUSED
         etags = {Kind.PUT: result.mod_index if result.existed else None}
         writes = [
-            each._replace(outcome=outcome, etag=etags.get(each.kind)) for each in self.asked()
+            each._replace(outcome=outcome, etag=etags.get(each.kind)) for each in self.operations()
         ]
         reads = [
             self._operation(Kind.GET, key, value)._replace(outcome=Outcome.DONE, etag=etag or None)
-            for key, (value, etag) in answer.seen.items()
+            for key, (value, etag) in response.values.items()
         ]
-        return [each._replace(revision=answer.revision) for each in (*writes, *reads)]
+        return [each._replace(revision=response.revision) for each in (*writes, *reads)]
 
     def _operation(
         self, kind: Kind, key: str, value: str | None = None, expected: int | None = None
@@ -276,12 +278,12 @@ class Joint(Asked):
         )
 
 
-def joint(
+def build_transaction(
     began_ms: float, number: int, parts: Sequence[Part], keys: Sequence[str], chance: random.Random
-) -> Joint:
+) -> TransactionRequest:
     """Make a transaction of these; if anything is not as expected, it looks at all ``keys``."""
     comparisons = [_comparison(part, chance) for part in parts if part.expected is not None]
-    success: list[Store | DeleteRange | Range] = []
+    success: list[Put | DeleteRange | Range] = []
     for part in parts:
         key = part.key.encode()
         if part.kind is Kind.GET:
@@ -289,12 +291,12 @@ def joint(
         elif part.value is None:
             success.append(DeleteRange(key))
         else:
-            success.append(Store(key, part.value.encode()))
+            success.append(Put(key, part.value.encode()))
     if len(parts) == len(keys) and {part.kind for part in parts} == {Kind.DELETE}:
         success = [DeleteRange(b"k", prefix_end(b"k"))]
-    looks = [Range(key.encode()) for key in keys]
-    transaction = Transaction(tuple(comparisons), tuple(success), tuple(looks))
-    return Joint(began_ms, number, tuple(parts), transaction)
+    read_all = [Range(key.encode()) for key in keys]
+    transaction = Transaction(tuple(comparisons), tuple(success), tuple(read_all))
+    return TransactionRequest(began_ms, number, tuple(parts), transaction)
 
 
 def _comparison(part: Part, chance: random.Random) -> Comparison:

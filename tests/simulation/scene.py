@@ -13,8 +13,8 @@ from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.raft import Message, Role
-from tests.simulation.trace import Event, Happening, Life
-from tests.simulation.wording import tells_news, words_for
+from tests.simulation.trace import Event, EventKind, ProcessEvent
+from tests.simulation.wording import is_informative, label_for
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -22,10 +22,10 @@ if TYPE_CHECKING:
     from tests.linearizability import Operation
     from tests.simulation.simulation import Simulation
 
-STEPS_MAX = 60
+MAX_STEPS = 60
 
 
-class Look(Enum):
+class NodeState(Enum):
     """How a node is for a while."""
 
     FOLLOWER = "follower"
@@ -39,66 +39,68 @@ class Arrow(NamedTuple):
     """A message, or several of the same words one after the other."""
 
     message: Message
-    says: str
+    text: str
     sent_ms: float
     ended_ms: float = inf  # it arrived, or was lost; it may be under way still
     is_lost: bool = False
     times: int = 1
 
 
-class Remark(NamedTuple):
+class Annotation(NamedTuple):
     """Something that happened at one instant, at a node or at none in particular."""
 
     at_ms: float
     node_id: str
-    says: str
-    happening: Happening
+    text: str
+    kind: EventKind
 
 
-class Stretch(NamedTuple):
+class Period(NamedTuple):
     """From when on a node is like that, until its next stretch."""
 
     began_ms: float
-    look: Look
+    state: NodeState
     term: int
 
 
-class Scene(NamedTuple):
+class Timeline(NamedTuple):
     """Some moments of a cluster, and why they were its last, if they were."""
 
-    why: str
+    violation: str
     began_ms: float
     ended_ms: float
-    stretches: dict[str, list[Stretch]]  # by node
+    periods: dict[str, list[Period]]  # by node
     arrows: list[Arrow]
-    remarks: list[Remark]
+    notes: list[Annotation]
     operations: list[Operation]  # of clients; those without an answer are not over
     contradicting: tuple[Operation, ...]  # those of them that cannot all be
 
-    def look_of(self, node_id: str, at_ms: float) -> Look:
+    def state_of(self, node_id: str, at_ms: float) -> NodeState:
         """How a node is at that time."""
-        looks = [each.look for each in self.stretches[node_id] if each.began_ms <= at_ms]
-        return looks[-1] if looks else Look.DOWN
+        states = [each.state for each in self.periods[node_id] if each.began_ms <= at_ms]
+        return states[-1] if states else NodeState.DOWN
 
 
-def scene_of(simulation: Simulation, why: str = "", steps_max: int = STEPS_MAX) -> Scene:
+def timeline_of(
+    simulation: Simulation, violation: str = "", max_steps: int = MAX_STEPS
+) -> Timeline:
     """Choose what to show of a run that has just failed, and ``why``, or of its end."""
     began_ms, ended_ms = window_of(simulation)
     events = [event for event in simulation.cluster.trace.events if event.at_ms <= ended_ms]
-    arrows = together(arrows_of(events))
-    remarks = remarks_of(events)
-    under_way = [each for client in simulation.clients for each in client.under_way]
-    operations = simulation.history + under_way
-    instants = [arrow.sent_ms for arrow in arrows] + [remark.at_ms for remark in remarks]
+    arrows = merge_repeats(arrows_of(events))
+    notes = annotations_of(events)
+    pending = [each for client in simulation.clients for each in client.pending_operations]
+    operations = simulation.history + pending
+    instants = [arrow.sent_ms for arrow in arrows] + [annotation.at_ms for annotation in notes]
     instants += [operation.ended for operation in operations if operation.ended <= ended_ms]
-    began_ms = max([began_ms, *sorted(instants)[-steps_max:][:1]])
-    return Scene(
-        why,
+    began_ms = max([began_ms, *sorted(instants)[-max_steps:][:1]])
+    return Timeline(
+        violation,
         began_ms,
         ended_ms,
-        stretches_of(simulation.cluster.nodes, events),
+        periods_of(simulation.cluster.nodes, events),
         [arrow for arrow in arrows if arrow.sent_ms >= began_ms],
-        [remark for remark in remarks if remark.at_ms >= began_ms],
+        [annotation for annotation in notes if annotation.at_ms >= began_ms],
         [
             operation
             for operation in sorted(operations, key=lambda each: each.began)
@@ -124,32 +126,32 @@ def arrows_of(events: Iterable[Event]) -> list[Arrow]:
     """Put both ends of each message that matters together."""
     arrows: dict[tuple[int, int], Arrow] = {}  # by its number, and which copy of it
     copies: Counter[int] = Counter()
-    heard: dict[tuple[int, str], int] = {}
+    match_indexes: dict[tuple[int, str], int] = {}
     for event in events:
         match event:
-            case Event(at_ms, Happening.SENT, _, Message() as message, number):
-                if tells_news(message, heard):
-                    arrows[number, 0] = Arrow(message, words_for(message), at_ms)
-            case Event(at_ms, Happening.RECEIVED | Happening.LOST as end, _, _, number):
+            case Event(at_ms, EventKind.SENT, _, Message() as message, number):
+                if is_informative(message, match_indexes):
+                    arrows[number, 0] = Arrow(message, label_for(message), at_ms)
+            case Event(at_ms, EventKind.RECEIVED | EventKind.LOST as end, _, _, number):
                 sent = arrows.get((number, 0))
                 if sent is not None:
-                    is_lost = end is Happening.LOST
+                    is_lost = end is EventKind.LOST
                     arrows[number, copies[number]] = sent._replace(ended_ms=at_ms, is_lost=is_lost)
                     copies[number] += 1
     return sorted(arrows.values(), key=lambda arrow: arrow.sent_ms)
 
 
-def together(arrows: Iterable[Arrow]) -> list[Arrow]:
+def merge_repeats(arrows: Iterable[Arrow]) -> list[Arrow]:
     """Make one of those in which somebody repeats himself."""
     kept: list[Arrow] = []
     last: dict[tuple[str, str], int] = {}  # where the last one from one to the other is
     for arrow in arrows:
-        way = (arrow.message.sender, arrow.message.recipient)
-        before = kept[last[way]] if way in last else None
-        if before is not None and (before.says, before.is_lost) == (arrow.says, arrow.is_lost):
-            kept[last[way]] = before._replace(times=before.times + 1)
+        link = (arrow.message.sender, arrow.message.recipient)
+        before = kept[last[link]] if link in last else None
+        if before is not None and (before.text, before.is_lost) == (arrow.text, arrow.is_lost):
+            kept[last[link]] = before._replace(times=before.times + 1)
         else:
-            last[way] = len(kept)
+            last[link] = len(kept)
             kept.append(arrow)
     return kept
 
@@ -157,53 +159,53 @@ def together(arrows: Iterable[Arrow]) -> list[Arrow]:
 # --------------------------------------------------------------------- what else happens
 
 
-def remarks_of(events: Iterable[Event]) -> list[Remark]:
+def annotations_of(events: Iterable[Event]) -> list[Annotation]:
     """Put into words what is no message."""
-    remarks = []
+    notes = []
     known = 0  # to be committed
     for event in events:
         match event:
-            case Event(_, Happening.FAULT, _, str() as says):
+            case Event(_, EventKind.FAULT, _, str() as text):
                 pass
-            case Event(_, Happening.LIFE, _, Life() as life):
-                says = life.value
-            case Event(_, Happening.ROLE, _, (Role.LEADER, term)):
-                says = f"leads in term {term}"
-            case Event(_, Happening.COMMITTED, _, int() as index) if index > known:
-                says, known = f"commits {index}", index
+            case Event(_, EventKind.PROCESS, _, ProcessEvent() as process_event):
+                text = process_event.value
+            case Event(_, EventKind.ROLE, _, (Role.LEADER, term)):
+                text = f"leads in term {term}"
+            case Event(_, EventKind.COMMITTED, _, int() as index) if index > known:
+                text, known = f"commits {index}", index
             case _:
                 continue
-        remarks.append(Remark(event.at_ms, event.node_id, says, event.happening))
-    return remarks
+        notes.append(Annotation(event.at_ms, event.node_id, text, event.kind))
+    return notes
 
 
-def stretches_of(nodes: Iterable[str], events: Iterable[Event]) -> dict[str, list[Stretch]]:
+def periods_of(nodes: Iterable[str], events: Iterable[Event]) -> dict[str, list[Period]]:
     """Follow how each node is."""
-    stretches: dict[str, list[Stretch]] = {node_id: [] for node_id in nodes}
-    awake: dict[str, tuple[Look, int]] = dict.fromkeys(stretches, (Look.FOLLOWER, 0))
+    periods: dict[str, list[Period]] = {node_id: [] for node_id in nodes}
+    unpaused: dict[str, tuple[NodeState, int]] = dict.fromkeys(periods, (NodeState.FOLLOWER, 0))
     for event in events:
         node_id = event.node_id
         match event.detail:
             case (Role() as role, int() as term):
-                awake[node_id] = (_ROLES[role], term)
-                look = awake[node_id]
-            case Life.STARTS:
-                awake[node_id] = look = (Look.FOLLOWER, awake[node_id][1])
-            case Life.AWAKE:
-                look = awake[node_id]
-            case Life.PAUSED:
-                look = (Look.PAUSED, awake[node_id][1])
-            case Life.CRASHES:
-                look = (Look.DOWN, awake[node_id][1])
+                unpaused[node_id] = (_ROLES[role], term)
+                state = unpaused[node_id]
+            case ProcessEvent.STARTED:
+                unpaused[node_id] = state = (NodeState.FOLLOWER, unpaused[node_id][1])
+            case ProcessEvent.RESUMED:
+                state = unpaused[node_id]
+            case ProcessEvent.PAUSED:
+                state = (NodeState.PAUSED, unpaused[node_id][1])
+            case ProcessEvent.CRASHED:
+                state = (NodeState.DOWN, unpaused[node_id][1])
             case _:
                 continue
-        stretches[node_id].append(Stretch(event.at_ms, *look))
-    return stretches
+        periods[node_id].append(Period(event.at_ms, *state))
+    return periods
 
 
 _ROLES = {
-    Role.FOLLOWER: Look.FOLLOWER,
-    Role.PRE_CANDIDATE: Look.FOLLOWER,
-    Role.CANDIDATE: Look.CANDIDATE,
-    Role.LEADER: Look.LEADER,
+    Role.FOLLOWER: NodeState.FOLLOWER,
+    Role.PRE_CANDIDATE: NodeState.FOLLOWER,
+    Role.CANDIDATE: NodeState.CANDIDATE,
+    Role.LEADER: NodeState.LEADER,
 }

@@ -11,53 +11,59 @@ from collections import Counter
 from concurrent.futures import ProcessPoolExecutor
 from typing import TYPE_CHECKING, NamedTuple
 
-from tests.simulation.explaining import explain, replay_of, story_of
-from tests.simulation.plan import draw
-from tests.simulation.shrinking import WHOLE, Reduction, failure_of
+from tests.simulation.explaining import explain, replay_command, report_run
+from tests.simulation.plan import generate_plan
+from tests.simulation.shrinking import NO_REDUCTION, Reduction, failure_of
 from tests.simulation.simulation import Simulation
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-SEEDS_AT_ONCE = 20  # of one process
+SEEDS_PER_BATCH = 20  # of one process
 
 
-class Outcome(NamedTuple):
+class BatchResult(NamedTuple):
     """What came of some seeds."""
 
-    seen: Counter[str]
+    counts: Counter[str]
     simulated_ms: float
-    took_seconds: float
+    cpu_seconds: float
     failures: list[str]
     checksums: dict[int, int]
 
 
-def run_seeds(seeds: range, reduction: Reduction = WHOLE, *, brief: bool = True) -> Outcome:
+def run_seeds(
+    seeds: range, reduction: Reduction = NO_REDUCTION, *, brief: bool = True
+) -> BatchResult:
     """Run these, one after the other."""
-    seen: Counter[str] = Counter()
+    counts: Counter[str] = Counter()
     simulated_ms, began = 0.0, time.process_time()
     failures, checksums = [], {}
     for seed in seeds:
-        plan = reduction.of(draw(seed))
+        plan = reduction.apply(generate_plan(seed))
         simulation = Simulation(plan)
         failure = failure_of(simulation)
         if failure is not None and brief:
-            failures.append(f"{failure}\n  replay: {replay_of(seed, reduction)}")
-        elif failure is not None and reduction == WHOLE:
+            failures.append(f"{failure}\n  replay: {replay_command(seed, reduction)}")
+        elif failure is not None and reduction == NO_REDUCTION:
             failures.append(explain(plan, failure))
         elif failure is not None:
-            failures.append(story_of(draw(seed), reduction))
-        seen += simulation.seen
+            failures.append(report_run(generate_plan(seed), reduction))
+        counts += simulation.counts
         simulated_ms += simulation.cluster.agenda.now_ms
         checksums[seed] = simulation.cluster.trace.checksum
-    return Outcome(seen, simulated_ms, time.process_time() - began, failures, checksums)
+    return BatchResult(counts, simulated_ms, time.process_time() - began, failures, checksums)
 
 
-def outcomes_of(run: Callable[[range], Outcome], seeds: range, jobs: int) -> Iterator[Outcome]:
+def run_in_parallel(
+    run: Callable[[range], BatchResult], seeds: range, jobs: int
+) -> Iterator[BatchResult]:
     """Run them on so many processors; gives what came of each part, in order."""
-    parts = [seeds[start : start + SEEDS_AT_ONCE] for start in range(0, len(seeds), SEEDS_AT_ONCE)]
-    with ProcessPoolExecutor(min(jobs, len(parts) or 1)) as pool:
+    batches = [
+        seeds[start : start + SEEDS_PER_BATCH] for start in range(0, len(seeds), SEEDS_PER_BATCH)
+    ]
+    with ProcessPoolExecutor(min(jobs, len(batches) or 1)) as pool:
         try:
-            yield from pool.map(run, parts)
+            yield from pool.map(run, batches)
         finally:
             pool.shutdown(cancel_futures=True)  # whoever stops listening needs no more of them

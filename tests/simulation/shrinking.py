@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from tests.simulation.network import CALM
+from tests.simulation.network import RELIABLE
 from tests.simulation.simulation import Simulation, SimulationFailed
 
 if TYPE_CHECKING:
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
     from tests.simulation.plan import Plan
 
-RUNS_MAX = 120
+MAX_RUNS = 120
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,21 +29,21 @@ class Reduction:
     keys: int | None = None
     calm: bool = False
     steady: bool = False
-    trouble_ms: float | None = None
+    fault_phase_ms: float | None = None
 
-    def of(self, plan: Plan) -> Plan:
+    def apply(self, plan: Plan) -> Plan:
         """Give what is left of this one."""
-        trouble_ms = plan.trouble_ms if self.trouble_ms is None else self.trouble_ms
-        places = range(len(plan.faults)) if self.only is None else self.only
-        faults = (plan.faults[place] for place in places)
+        fault_phase_ms = plan.fault_phase_ms if self.fault_phase_ms is None else self.fault_phase_ms
+        indexes = range(len(plan.faults)) if self.only is None else self.only
+        faults = (plan.faults[index] for index in indexes)
         return replace(
             plan,
-            faults=tuple(fault for fault in faults if fault.at_ms < trouble_ms),
+            faults=tuple(fault for fault in faults if fault.at_ms < fault_phase_ms),
             clients=plan.clients if self.clients is None else self.clients,
             keys=plan.keys if self.keys is None else self.keys,
-            weather=CALM if self.calm else plan.weather,
+            network=RELIABLE if self.calm else plan.network,
             drift=0.0 if self.steady else plan.drift,
-            trouble_ms=trouble_ms,
+            fault_phase_ms=fault_phase_ms,
         )
 
     def __str__(self) -> str:
@@ -55,74 +55,74 @@ class Reduction:
             options.append(f"--clients {self.clients}")
         if self.keys is not None:
             options.append(f"--keys {self.keys}")
-        if self.trouble_ms is not None:
-            options.append(f"--trouble-ms {self.trouble_ms:.0f}")
+        if self.fault_phase_ms is not None:
+            options.append(f"--trouble-ms {self.fault_phase_ms:.0f}")
         options += ["--calm"] * self.calm + ["--steady"] * self.steady
         return " ".join(options)
 
 
-WHOLE = Reduction()  # nothing is taken away
+NO_REDUCTION = Reduction()  # nothing is taken away
 
 
-class Shrinking:
+class Shrinker:
     """Looks for the smallest run of a plan that denies the same ``claim``."""
 
-    def __init__(self, plan: Plan, claim: str, runs_max: int = RUNS_MAX) -> None:
-        self.least = WHOLE
+    def __init__(self, plan: Plan, claim: str, max_runs: int = MAX_RUNS) -> None:
+        self.best = NO_REDUCTION
         self._plan = plan
         self._claim = claim
-        self._runs_left = runs_max
+        self._runs_left = max_runs
 
     def run(self) -> Reduction:
         """Take away all that is not needed, or what it gets to."""
         before = None
-        while before != self.least:
-            before = self.least
-            self._take_faults_away()
-            for simpler in self._simpler():
+        while before != self.best:
+            before = self.best
+            self._remove_faults()
+            for simpler in self._simplifications():
                 self._try(simpler)
-        return self.least
+        return self.best
 
     def _try(self, reduction: Reduction) -> bool:
         """Whether it still fails like that; then go on from there."""
-        if reduction == self.least or not self._runs_left:
+        if reduction == self.best or not self._runs_left:
             return False
         self._runs_left -= 1
-        failure = failure_of(Simulation(reduction.of(self._plan)))
+        failure = failure_of(Simulation(reduction.apply(self._plan)))
         if failure is None or failure.claim != self._claim:
             return False
-        self.least = reduction
+        self.best = reduction
         return True
 
-    def _take_faults_away(self) -> None:
+    def _remove_faults(self) -> None:
         """Delta debugging: all of them, then halves, quarters, ..., then one by one."""
-        places = self.least.only
-        if places is None:
-            places = tuple(range(len(self._plan.faults)))
-        size = len(places)
+        indexes = self.best.only
+        if indexes is None:
+            indexes = tuple(range(len(self._plan.faults)))
+        size = len(indexes)
         while size:
             start = 0
-            while start < len(places):
-                fewer = places[:start] + places[start + size :]
-                if self._try(replace(self.least, only=fewer)):
-                    places = fewer
+            while start < len(indexes):
+                fewer = indexes[:start] + indexes[start + size :]
+                if self._try(replace(self.best, only=fewer)):
+                    indexes = fewer
                 else:
                     start += size
             size //= 2
 
-    def _simpler(self) -> Iterator[Reduction]:
+    def _simplifications(self) -> Iterator[Reduction]:
         """Things to try, each from what was found by then; what is smaller comes first."""
-        yield replace(self.least, calm=True)
-        yield replace(self.least, steady=True)
+        yield replace(self.best, calm=True)
+        yield replace(self.best, steady=True)
         for number in range(1, self._plan.clients):
-            if number < self.least.of(self._plan).clients:
-                yield replace(self.least, clients=number)
+            if number < self.best.apply(self._plan).clients:
+                yield replace(self.best, clients=number)
         for number in range(1, self._plan.keys):
-            if number < self.least.of(self._plan).keys:
-                yield replace(self.least, keys=number)
-        trouble_ms = self.least.of(self._plan).trouble_ms
-        for share in (0.9, 0.75, 0.5, 0.25):
-            yield replace(self.least, trouble_ms=float(round(share * trouble_ms)))
+            if number < self.best.apply(self._plan).keys:
+                yield replace(self.best, keys=number)
+        fault_phase_ms = self.best.apply(self._plan).fault_phase_ms
+        for fraction in (0.9, 0.75, 0.5, 0.25):
+            yield replace(self.best, fault_phase_ms=float(round(fraction * fault_phase_ms)))
 
 
 def failure_of(simulation: Simulation) -> SimulationFailed | None:

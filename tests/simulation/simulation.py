@@ -9,24 +9,24 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.node.consistency import Consistency
-from anchor.raft import Room
+from anchor.raft import FreeSpace
 from tests.linearizability import Kind, Operation, Outcome
 from tests.linearizability.checker import check
 from tests.linearizability.revisions import check_revisions
 from tests.raft.invariants import Violation, require
-from tests.simulation.agenda import Passing
-from tests.simulation.checkers import Leases
+from tests.simulation.agenda import Overridable
+from tests.simulation.checkers import LeaseSafety
 from tests.simulation.clients import REQUEST_TIMEOUT_MS, Client
-from tests.simulation.cluster import Cluster, chance
-from tests.simulation.ending import Tenant
-from tests.simulation.faults import ANY, IT
-from tests.simulation.lessees import Lessee
-from tests.simulation.locking import Guarded, Locker
-from tests.simulation.moments import Moment
-from tests.simulation.network import CALM, CLOSE_MS
-from tests.simulation.node import options
+from tests.simulation.cluster import Cluster, make_rng
+from tests.simulation.ending import TtlHolder
+from tests.simulation.faults import ANY, TRIGGERING
+from tests.simulation.lessees import LeaseHolder
+from tests.simulation.locking import FencedResource, LockClient
+from tests.simulation.moments import Trigger
+from tests.simulation.network import LOCAL_LATENCY_MS, RELIABLE
+from tests.simulation.node import raft_options
 from tests.simulation.operators import upgrade
-from tests.simulation.strangers import Stranger
+from tests.simulation.strangers import EtcdClient
 from tests.simulation.watching import Watcher
 
 if TYPE_CHECKING:
@@ -39,8 +39,8 @@ if TYPE_CHECKING:
     from tests.simulation.plan import Plan
 
 CONVERGENCE_MS = 20_000.0  # ten election timeouts at their longest
-LOOK_MS = 50.0
-LATE_END_MS = 5000.0  # a second of the clock, and an election
+POLL_MS = 50.0
+EXPIRY_SLACK_MS = 5000.0  # a second of the clock, and an election
 
 
 class SimulationFailed(AssertionError):  # noqa: N818 - what it is
@@ -63,72 +63,79 @@ class Simulation:
             plan.seed,
             plan.voters,
             plan.spares,
-            options(plan.election_ticks),
+            raft_options(plan.election_ticks),
             plan.protocol_version,
             is_on_one_machine=plan.is_on_one_machine,
         )
-        if plan.leases:
-            self.cluster.checkers.append(Leases(self.cluster.nodes))
-        self.cluster.network.weather.usual = plan.weather
+        if plan.lease_read_ratio:
+            self.cluster.checkers.append(LeaseSafety(self.cluster.nodes))
+        self.cluster.network.conditions.default = plan.network
         self.cluster.network.distance_ms = plan.distance_ms
-        clocks = chance(plan.seed, "clocks")
+        clocks = make_rng(plan.seed, "clocks")
         for node in self.cluster.nodes.values():
-            node.snapshot_entries, node.sync_ms.usual = plan.snapshot_entries, plan.sync_ms
-            node.rate.usual = 1 + clocks.uniform(-plan.drift, plan.drift)
-            node.history = node.replica.forgetting.limits = plan.history
+            node.snapshot_entries, node.sync_ms.default = plan.snapshot_entries, plan.sync_ms
+            node.rate.default = 1 + clocks.uniform(-plan.drift, plan.drift)
+            node.history = node.replica.auto_compactor.limits = plan.history
         self.clients = [
             Client(
                 f"c{number}",
                 self.cluster,
-                chance(plan.seed, f"client {number}"),
+                make_rng(plan.seed, f"client {number}"),
                 plan,
-                plan.once[number % len(plan.once)],
+                plan.deduplication[number % len(plan.deduplication)],
             )
             for number in range(plan.clients)
         ]
         self.clients += [
-            Stranger(f"e{number}", self.cluster, chance(plan.seed, f"stranger {number}"), plan)
-            for number in range(plan.strangers)
+            EtcdClient(f"e{number}", self.cluster, make_rng(plan.seed, f"stranger {number}"), plan)
+            for number in range(plan.etcd_clients)
         ]
         self.watchers = [
-            Watcher(self.cluster, chance(plan.seed, f"watcher {number}"), plan)
+            Watcher(self.cluster, make_rng(plan.seed, f"watcher {number}"), plan)
             for number in range(plan.watchers)
         ]
-        self.tenants: list[Tenant] = [
-            Tenant(number, self.cluster, chance(plan.seed, f"tenant {number}"), plan)
-            for number in range(plan.tenants)
+        self.ttl_holders: list[TtlHolder] = [
+            TtlHolder(number, self.cluster, make_rng(plan.seed, f"tenant {number}"), plan)
+            for number in range(plan.ttl_holders)
         ]
-        self.tenants += [
-            Lessee(plan.tenants + number, self.cluster, chance(plan.seed, f"lessee {number}"), plan)
-            for number in range(plan.strangers)
+        self.ttl_holders += [
+            LeaseHolder(
+                plan.ttl_holders + number,
+                self.cluster,
+                make_rng(plan.seed, f"lessee {number}"),
+                plan,
+            )
+            for number in range(plan.etcd_clients)
         ]
-        guarded = Guarded(self.cluster.chronicle, plan)
-        self.lockers = [
-            Locker(number, self.cluster, chance(plan.seed, f"locker {number}"), plan, guarded)
-            for number in range(plan.lockers)
+        resource = FencedResource(self.cluster.reference, plan)
+        self.lock_clients = [
+            LockClient(
+                number, self.cluster, make_rng(plan.seed, f"locker {number}"), plan, resource
+            )
+            for number in range(plan.lock_clients)
         ]
-        self.last_reads: list[Operation] = []
+        self.final_reads: list[Operation] = []
         self.violations: list[linearizability.checker.Violation] = []
 
     @property
-    def seen(self) -> Counter[str]:
+    def counts(self) -> Counter[str]:
         """How often things happened."""
-        return self.cluster.trace.seen
+        return self.cluster.trace.counts
 
     @property
     def history(self) -> list[Operation]:
         """All that clients did."""
-        return [each for client in self.clients for each in client.history] + self.last_reads
+        return [each for client in self.clients for each in client.history] + self.final_reads
 
     def run(self) -> Simulation:
         """Run it all."""
-        with self.judged():
-            self.cause_trouble()
-            self.end()
+        with self.reporting_failures():
+            self.run_fault_phase()
+            self.finish()
         return self
 
     @contextmanager
-    def judged(self) -> Iterator[None]:
+    def reporting_failures(self) -> Iterator[None]:
         """Whatever goes wrong in here is a failure of the run."""
         try:
             yield
@@ -145,56 +152,56 @@ class Simulation:
 
     # ----------------------------------------------------------------- trouble
 
-    def cause_trouble(self) -> None:
+    def run_fault_phase(self) -> None:
         """Let the planned faults strike."""
         for fault in self.plan.faults:
-            self.cluster.later(fault.at_ms, self.let, fault)
-        self.cluster.agenda.run_until(self.plan.trouble_ms)
+            self.cluster.later(fault.at_ms, self.inject, fault)
+        self.cluster.agenda.run_until(self.plan.fault_phase_ms)
 
-    def let(self, fault: Fault) -> None:
+    def inject(self, fault: Fault) -> None:
         """Let a fault strike now, or once the moment has come that it waits for."""
-        if fault.moment is Moment.ANY:
-            self._strike(fault, None)
+        if fault.trigger is Trigger.ANY:
+            self._inject_now(fault, None)
         else:
-            self.cluster.wait_for(fault.moment, partial(self._strike, fault))
+            self.cluster.wait_for(fault.trigger, partial(self._inject_now, fault))
 
-    def _strike(self, fault: Fault, node: Node | None) -> None:
-        drawn = chance(self.plan.seed, f"fault {fault.at_ms}")
-        if fault.whom == IT:
-            fault = replace(fault, whom=node.id if node else ANY)
-        self.seen[fault.name] += 1
-        fault.strike(self.cluster, drawn)
+    def _inject_now(self, fault: Fault, node: Node | None) -> None:
+        rng = make_rng(self.plan.seed, f"fault {fault.at_ms}")
+        if fault.target == TRIGGERING:
+            fault = replace(fault, target=node.id if node else ANY)
+        self.counts[fault.name] += 1
+        fault.inject(self.cluster, rng)
 
     def heal(self) -> None:
         """End all faults, whatever they had planned."""
         self.cluster.trace.fault("", "all is healed")
         self.cluster.healed = True
-        self.cluster.network.weather = Passing(CALM)
+        self.cluster.network.conditions = Overridable(RELIABLE)
         self.cluster.network.heal()
         for node in self.cluster.nodes.values():
-            node.sync_ms.heal()
-            node.rate.heal()
+            node.sync_ms.reset()
+            node.rate.reset()
             node.start()
-            node.wake_up()
-            node.do(lambda node=node: node.raft.set_room(Room.PLENTY))
+            node.resume_all()
+            node.do(lambda node=node: node.raft.set_free_space(FreeSpace.PLENTY))
         upgrade(self.cluster)
         for client in self.clients:
             client.stop()
         for watcher in self.watchers:
             watcher.stop()
-        for tenant in self.tenants:
-            tenant.stop()
-        for locker in self.lockers:
-            locker.stop()
+        for holder in self.ttl_holders:
+            holder.stop()
+        for lock_client in self.lock_clients:
+            lock_client.stop()
 
     # ----------------------------------------------------------------- well again
 
-    def end(self) -> None:
+    def finish(self) -> None:
         """Heal everything, and look whether all is as it has to be."""
         self.heal()
         self.converge()
-        if self.tenants or self.lockers:
-            self.see_the_end_of_keys()
+        if self.ttl_holders or self.lock_clients:
+            self.wait_for_expiry()
             self.converge()
         for watcher in self.watchers:
             watcher.check()
@@ -205,26 +212,28 @@ class Simulation:
         """One leader, all clients answered, the same state everywhere; within bounded time."""
         agenda = self.cluster.agenda
         healed_ms = agenda.now_ms
-        while not self._is_well():
-            agenda.run_until(agenda.now_ms + LOOK_MS)
+        while not self._has_converged():
+            agenda.run_until(agenda.now_ms + POLL_MS)
             late = agenda.now_ms - healed_ms > CONVERGENCE_MS
             waiting = [client.name for client in self.clients if client.request is not None]
-            waiting += [locker.id for locker in self.lockers if not locker.is_done]
+            waiting += [
+                lock_client.id for lock_client in self.lock_clients if not lock_client.is_done
+            ]
             require(not late, "not well in time after all was healed", f"waiting: {waiting}")
-        self.seen["ms to converge"] += int(agenda.now_ms - healed_ms)
+        self.counts["ms to converge"] += int(agenda.now_ms - healed_ms)
 
-    def _is_well(self) -> bool:
+    def _has_converged(self) -> bool:
         leader = self.cluster.leader()
         if leader is None or any(client.request is not None for client in self.clients):
             return False
-        if not all(locker.is_done for locker in self.lockers):
+        if not all(lock_client.is_done for lock_client in self.lock_clients):
             return False
-        if self.cluster.without_disk is not None:
+        if self.cluster.node_awaiting_disk is not None:
             return False
         configuration = leader.raft.configuration
         if configuration.is_joint or leader.raft.commit_index != leader.raft.last_log_index:
             return False
-        if not all(watcher.knows_all for watcher in self.watchers):
+        if not all(watcher.is_caught_up for watcher in self.watchers):
             return False
         members = [self.cluster.nodes[i] for i in configuration.members]
         return configuration.has_vote(leader.id) and all(
@@ -234,42 +243,44 @@ class Simulation:
             for node in members
         )
 
-    def see_the_end_of_keys(self) -> None:
+    def wait_for_expiry(self) -> None:
         """Whoever held them does so no more: they end soon."""
         agenda = self.cluster.agenda
         began_ms = agenda.now_ms
-        ttl_ms = max(self.plan.tenancy_ms, self.plan.lock_ms)
-        while left := self.cluster.chronicle.endings.keys():
-            agenda.run_until(agenda.now_ms + LOOK_MS)
-            is_late = agenda.now_ms - began_ms > 2 * ttl_ms + LATE_END_MS
-            require(not is_late, "a key stays for ever", *left)
+        ttl_ms = max(self.plan.key_ttl_ms, self.plan.lock_ttl_ms)
+        while remaining := self.cluster.reference.expiry.keys():
+            agenda.run_until(agenda.now_ms + POLL_MS)
+            is_late = agenda.now_ms - began_ms > 2 * ttl_ms + EXPIRY_SLACK_MS
+            require(not is_late, "a key stays for ever", *remaining)
 
     def read_all(self) -> None:
         """Read each key through each member: what was acknowledged is there."""
         agenda = self.cluster.agenda
         reads = [
-            LastRead(node, key) for node in self.cluster.members() for key in self.plan.key_names
+            FinalRead(node, key) for node in self.cluster.members() for key in self.plan.key_names
         ]
         began_ms = agenda.now_ms
         while any(read.operation is None for read in reads):
-            agenda.run_until(agenda.now_ms + LOOK_MS)
+            agenda.run_until(agenda.now_ms + POLL_MS)
             late = agenda.now_ms - began_ms > REQUEST_TIMEOUT_MS
             require(not late, "a read was not answered", *(read.key for read in reads))
-        self.last_reads += [read.operation for read in reads if read.operation is not None]
+        self.final_reads += [read.operation for read in reads if read.operation is not None]
 
     def check_history(self) -> None:
         """What clients saw is linearizable."""
         self.violations = check(self.history)
-        counted = [operation for operation in self.history if operation.revision != 0]
-        chronicle = self.cluster.chronicle
-        counted += chronicle.endings.operations()
-        together = check_revisions(counted, chronicle.start(), guess=chronicle.values_at)
-        if together is not None:
-            self.violations.append(together)
+        with_revisions = [operation for operation in self.history if operation.revision != 0]
+        reference = self.cluster.reference
+        with_revisions += reference.expiry.operations()
+        violation = check_revisions(
+            with_revisions, reference.initial_state(), guess=reference.values_at
+        )
+        if violation is not None:
+            self.violations.append(violation)
         require(not self.violations, "not linearizable", *self.violations)
 
 
-class LastRead:
+class FinalRead:
     """A linearizable read at the end of a run."""
 
     def __init__(self, node: Node, key: str) -> None:
@@ -284,17 +295,17 @@ class LastRead:
     def resolve(self, outcome: object) -> None:
         """Read, or be told why not."""
         require(outcome is None, "a read failed when all was well", self.node.id, outcome)
-        self.node.served(self)
-        found = self.node.look_up(self.key, self._committed_index)
+        self.node.remove_pending(self)
+        stored = self.node.look_up(self.key, self._committed_index)
         self.operation = Operation(
             f"last/{self.node.id}/{self.key}",
             Kind.GET,
             self.key,
             self._began_ms,
-            self.node.now_ms + CLOSE_MS,
+            self.node.now_ms + LOCAL_LATENCY_MS,
             Outcome.DONE,
-            None if found is None else found.value.decode(),
-            None if found is None else found.mod_index,
+            None if stored is None else stored.value.decode(),
+            None if stored is None else stored.mod_index,
             revision=self.node.replica.machine.revision,
         )
 

@@ -13,10 +13,10 @@ if TYPE_CHECKING:
     from anchor.raft import Entry, HardState, Ready, SnapshotMetadata
 
 SNAPSHOTS_KEPT = 2
-WRITES_A_FLUSH = 5  # an odd number: what takes two writes is cut between them, too
+WRITES_PER_FLUSH = 5  # an odd number: what takes two writes is cut between them, too
 
 
-class State(DictStore):
+class FlushingStore(DictStore):
     """A state that flushes itself whenever its buffers are full, so after any write there is."""
 
     def __init__(self, records: dict[bytes, bytes], flush: Callable[[], None]) -> None:
@@ -26,7 +26,7 @@ class State(DictStore):
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
         """Make all changes, or none."""
         super().write(changes)
-        if self.writes % WRITES_A_FLUSH == 0:
+        if self.writes % WRITES_PER_FLUSH == 0:
             self._flush()
 
 
@@ -39,12 +39,12 @@ class Disk(SimulatedDisk):
 
     def __init__(self) -> None:
         super().__init__()
-        self.state = State({}, self.flush)
+        self.state = FlushingStore({}, self.flush)
         self.snapshots: dict[int, dict[bytes, bytes]] = {}  # by last included index
         self._flushed: dict[bytes, bytes] = {}
         # States that came as snapshots, by last included index, until the write that says so of
         # each is durable; the last one is in use.
-        self._coming: dict[int, dict[bytes, bytes]] = {}
+        self._installing: dict[int, dict[bytes, bytes]] = {}
         self.writes = 0  # handed over to the log
         self.is_copy = False  # of another one, made some time ago
 
@@ -54,7 +54,7 @@ class Disk(SimulatedDisk):
         copy.is_copy = True
         copy.durable, copy.written = self.durable.copy(), self.durable.copy()
         copy.snapshots, copy._flushed = self.snapshots.copy(), self._flushed.copy()
-        copy.state = State(copy._flushed.copy(), copy.flush)
+        copy.state = FlushingStore(copy._flushed.copy(), copy.flush)
         return copy
 
     # ----------------------------------------------------------------- the log
@@ -67,28 +67,28 @@ class Disk(SimulatedDisk):
     def sync(self, count: int | None = None) -> int | None:
         """Make the oldest writes durable."""
         number = super().sync(count)
-        self._settle()
+        self._finish_install()
         return number
 
     def crash(self, keep: int = 0) -> None:
         """Lose power amid the writes that are not durable: the oldest ``keep`` of them are."""
         super().crash(keep)
-        self._settle()
-        self._coming.clear()
-        self.state = State(self._flushed.copy(), self.flush)
+        self._finish_install()
+        self._installing.clear()
+        self.state = FlushingStore(self._flushed.copy(), self.flush)
 
     # ----------------------------------------------------------------- the state
 
     @property
-    def is_switching(self) -> bool:
+    def is_installing(self) -> bool:
         """Whether a snapshot's state is in use that a crash would still take away."""
-        return bool(self._coming)
+        return bool(self._installing)
 
     def flush(self) -> None:
         """Make the state durable as it is now."""
         records = self.state.records.copy()
-        if self._coming:
-            self._coming[max(self._coming)] = records
+        if self._installing:
+            self._installing[max(self._installing)] = records
         else:
             self._flushed = records
 
@@ -106,14 +106,14 @@ class Disk(SimulatedDisk):
         snapshot = ready.snapshot.snapshot
         self.writes += 1
         self.write(Write(self.writes, ready.hard_state, (), snapshot))
-        self._coming[snapshot.last_included_index] = records
+        self._installing[snapshot.last_included_index] = records
         self.snapshots[snapshot.last_included_index] = records
-        self.state = State(records.copy(), self.flush)
+        self.state = FlushingStore(records.copy(), self.flush)
         return self.state
 
-    def _settle(self) -> None:
+    def _finish_install(self) -> None:
         """See whether the state that came as a snapshot is the one to start from by now."""
         snapshot = self.durable.snapshot
         if snapshot is not None:
-            for index in [i for i in self._coming if i <= snapshot.last_included_index]:
-                self._flushed = self._coming.pop(index)
+            for index in [i for i in self._installing if i <= snapshot.last_included_index]:
+                self._flushed = self._installing.pop(index)

@@ -18,8 +18,14 @@ from anchor.replica.errors import CommitUnknown, Overloaded
 from tests.linearizability import Kind, Operation, Outcome
 from tests.raft.invariants import require
 from tests.simulation.clients import Client
-from tests.simulation.foreign import call
-from tests.simulation.requests import Asked, Joint, Once, Part, Request
+from tests.simulation.foreign import call_service
+from tests.simulation.requests import (
+    Deduplication,
+    KeyRequest,
+    Part,
+    PendingRequest,
+    TransactionRequest,
+)
 
 if TYPE_CHECKING:
     import random
@@ -34,11 +40,11 @@ if TYPE_CHECKING:
     from tests.simulation.requests import Caller
 
 FIRST_KEY, END = b"k", b"l"  # all keys that clients write are between
-RANGES_SHARE = 0.3  # of reads: of all keys there are
-STALE_SHARE = 0.3  # of those: as a node has it
+RANGE_RATIO = 0.3  # of reads: of all keys there are
+SERIALIZABLE_RATIO = 0.3  # of those: as a node has it
 
 
-class Numbers:
+class RevisionMap:
     """Which ``mod_index`` goes with which revision."""
 
     def __init__(self, model: Model) -> None:
@@ -65,7 +71,7 @@ class Numbers:
 
 
 @dataclass
-class Call(Asked):
+class EtcdRequest(PendingRequest):
     """One call under way, on some of the ``keys``; without ``parts`` it is a look at all of them.
 
     A transaction whose conditions do not hold looks at all of them, too.
@@ -75,8 +81,8 @@ class Call(Asked):
     message: Message
     parts: tuple[Part, ...]
     keys: list[str]
-    numbers: Numbers = field(repr=False)
-    doubtful: bool = False
+    revisions: RevisionMap = field(repr=False)
+    maybe_applied: bool = False
 
     @property
     def name(self) -> str:
@@ -91,18 +97,18 @@ class Call(Asked):
     def send(self, node: Node, waiter: Pending, _: Caller) -> None:
         """Ask a node."""
         name = _METHODS[type(self.message)]
-        call(node, lambda service: getattr(service, name)(self.message), waiter.resolve)
+        call_service(node, lambda service: getattr(service, name)(self.message), waiter.resolve)
 
-    def answer(self, _node: Node, _committed_index: int, outcome: object) -> object:
+    def build_response(self, _node: Node, _committed_index: int, outcome: object) -> object:
         """Write down what it was told; what an error says is taken at its word."""
         if isinstance(outcome, EtcdError):
             if outcome.code is Code.UNAVAILABLE:
                 return CommitUnknown(outcome.text)
             require(outcome.code is Code.RESOURCE_EXHAUSTED, "refused", self, outcome.text)
             return Overloaded(outcome.text)
-        return self._told(outcome) if isinstance(outcome, Message) else outcome
+        return self._operations_from(outcome) if isinstance(outcome, Message) else outcome
 
-    def asked(self) -> list[Operation]:
+    def operations(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet; what is only read comes with the answer."""
         return [
             self._operation(part.kind, part.key, part.value, part.expected)
@@ -113,65 +119,79 @@ class Call(Asked):
     def _operation(
         self, kind: Kind, key: str, value: str | None, expected: int | None = None
     ) -> Operation:
-        is_alone = len(self.parts) == 1 and not isinstance(self.message, pb.TxnRequest)
-        together = None if is_alone else f"at {self.began_ms}"
+        is_single = len(self.parts) == 1 and not isinstance(self.message, pb.TxnRequest)
+        together = None if is_single else f"at {self.began_ms}"
         return Operation(
             "", kind, key, self.began_ms, value=value, expected=expected, together=together
         )
 
-    def _told(self, answer: Any) -> list[Operation]:  # noqa: ANN401 - any message
-        revision = answer.header.revision
+    def _operations_from(self, response: Any) -> list[Operation]:  # noqa: ANN401 - any message
+        revision = response.header.revision
         if isinstance(self.message, pb.RangeRequest):
-            told = [] if self.message.serializable else self._reads(answer.kvs, self.parts)
-            self._compare(self.message, answer, revision)
-        elif isinstance(answer, pb.TxnResponse):
-            told = self._told_together(answer, revision)
+            operations = [] if self.message.serializable else self._reads(response.kvs, self.parts)
+            self._check_range(self.message, response, revision)
+        elif isinstance(response, pb.TxnResponse):
+            operations = self._txn_operations(response, revision)
         else:
-            told = [self._done(each, revision) for each in self.asked()]
-        return [each._replace(revision=revision) for each in told]
+            operations = [self._completed(each, revision) for each in self.operations()]
+        return [each._replace(revision=revision) for each in operations]
 
-    def _told_together(self, answer: pb.TxnResponse, revision: int) -> list[Operation]:
+    def _txn_operations(self, txn_response: pb.TxnResponse, revision: int) -> list[Operation]:
         assert isinstance(self.message, pb.TxnRequest)
-        done = self.message.success if answer.succeeded else self.message.failure
-        told = []
-        for asked, response in zip(done, answer.responses, strict=True):
+        branch = self.message.success if txn_response.succeeded else self.message.failure
+        operations = []
+        for request, response in zip(branch, txn_response.responses, strict=True):
             if response.HasField("response_range"):
-                looked = response.response_range
-                self._compare(asked.request_range, looked, revision)
-                key = asked.request_range.key.decode()
+                range_response = response.response_range
+                self._check_range(request.request_range, range_response, revision)
+                key = request.request_range.key.decode()
                 parts = [part for part in self.parts if part.key == key]
-                told += self._reads(looked.kvs, parts if answer.succeeded else ())
-        if not answer.succeeded:
-            return [each._replace(outcome=Outcome.REFUSED) for each in self.asked()] + told
-        return [self._done(each, revision) for each in self.asked()] + told
+                operations += self._reads(
+                    range_response.kvs, parts if txn_response.succeeded else ()
+                )
+        if not txn_response.succeeded:
+            return [
+                each._replace(outcome=Outcome.REFUSED) for each in self.operations()
+            ] + operations
+        return [self._completed(each, revision) for each in self.operations()] + operations
 
-    def _done(self, write: Operation, revision: int) -> Operation:
-        etag = self.numbers.index_of(write.key, revision) if write.kind is Kind.PUT else None
+    def _completed(self, write: Operation, revision: int) -> Operation:
+        etag = self.revisions.index_of(write.key, revision) if write.kind is Kind.PUT else None
         return write._replace(outcome=Outcome.DONE, etag=etag)
 
     def _reads(self, kvs: Iterable[pb.KeyValue], parts: Sequence[Part]) -> list[Operation]:
         """Say what these parts have read, or a look at all keys."""
-        found = {each.key.decode(): each for each in kvs}
+        by_key = {each.key.decode(): each for each in kvs}
         reads = []
         for key in [part.key for part in parts] or self.keys:
-            held = found.get(key)
-            read = self._operation(Kind.GET, key, held.value.decode() if held else None)
-            etag = self.numbers.index_of(key, held.mod_revision) if held else None
+            stored = by_key.get(key)
+            read = self._operation(Kind.GET, key, stored.value.decode() if stored else None)
+            etag = self.revisions.index_of(key, stored.mod_revision) if stored else None
             reads.append(read._replace(outcome=Outcome.DONE, etag=etag))
         return reads
 
-    def _compare(self, asked: pb.RangeRequest, told: pb.RangeResponse, revision: int) -> None:
+    def _check_range(
+        self, request: pb.RangeRequest, response: pb.RangeResponse, revision: int
+    ) -> None:
         """A range is what the model was at that revision: all of it, and no more."""
-        state, end = self.numbers.model.states[revision], asked.range_end or asked.key + b"\0"
-        was = [(key, *numbers_of(state[key])) for key in sorted(state) if asked.key <= key < end]
-        found = [(each.key, *numbers_of(each)) for each in told.kvs]
-        require(found == was, "a range is not what it was", revision, found, was)
-        require(told.count == len(was), "a range is counted wrong", revision, told.count, was)
+        state, end = self.revisions.model.states[revision], request.range_end or request.key + b"\0"
+        expected = [
+            (key, *common_fields(state[key])) for key in sorted(state) if request.key <= key < end
+        ]
+        actual = [(each.key, *common_fields(each)) for each in response.kvs]
+        require(actual == expected, "a range is not what it was", revision, actual, expected)
+        require(
+            response.count == len(expected),
+            "a range is counted wrong",
+            revision,
+            response.count,
+            expected,
+        )
 
 
-def numbers_of(held: KeyValue | pb.KeyValue) -> tuple[bytes, int, int, int]:
+def common_fields(stored: KeyValue | pb.KeyValue) -> tuple[bytes, int, int, int]:
     """Give what is the same in both."""
-    return held.value, held.version, held.create_revision, held.mod_revision
+    return stored.value, stored.version, stored.create_revision, stored.mod_revision
 
 
 _METHODS: dict[type[Message], str] = {
@@ -182,23 +202,23 @@ _METHODS: dict[type[Message], str] = {
 }
 
 
-class Stranger(Client):
+class EtcdClient(Client):
     """One client. Nothing numbers its writes, so each is sent once."""
 
     def __init__(self, name: str, cluster: Cluster, chance: random.Random, plan: Plan) -> None:
-        super().__init__(name, cluster, chance, plan, Once.NOT)
-        self._numbers = Numbers(cluster.chronicle.model)
+        super().__init__(name, cluster, chance, plan, Deduplication.NONE)
+        self._revisions = RevisionMap(cluster.reference.model)
 
-    def _draw(self) -> Call:
-        drawn = self._draw_wish()
+    def _draw(self) -> EtcdRequest:
+        drawn = self._draw_native_request()
         keys, chance = self._plan.key_names, self._chance
-        parts = drawn.parts if isinstance(drawn, Joint) else (part_of(drawn),)
-        if drawn.is_read and chance.random() < RANGES_SHARE:
+        parts = drawn.parts if isinstance(drawn, TransactionRequest) else (part_of(drawn),)
+        if drawn.is_read and chance.random() < RANGE_RATIO:
             parts = ()
         message = self._message_of(parts)
         if isinstance(message, pb.RangeRequest):
-            message.serializable = chance.random() < STALE_SHARE
-        return Call(drawn.began_ms, message, parts, keys, self._numbers)
+            message.serializable = chance.random() < SERIALIZABLE_RATIO
+        return EtcdRequest(drawn.began_ms, message, parts, keys, self._revisions)
 
     def _message_of(self, parts: Sequence[Part]) -> Message:
         if not parts:
@@ -213,22 +233,22 @@ class Stranger(Client):
             pb.Compare(
                 key=part.key.encode(),
                 target=pb.Compare.MOD,
-                mod_revision=self._numbers.revision_of(part.key, part.expected),
+                mod_revision=self._revisions.revision_of(part.key, part.expected),
             )
             for part in parts
             if part.expected is not None
         ]
-        look = pb.RequestOp(request_range=pb.RangeRequest(key=FIRST_KEY, range_end=END))
-        return pb.TxnRequest(compare=compare, success=operations, failure=[look])
+        read_all = pb.RequestOp(request_range=pb.RangeRequest(key=FIRST_KEY, range_end=END))
+        return pb.TxnRequest(compare=compare, success=operations, failure=[read_all])
 
-    def _judge(self, request: Asked, outcome: object) -> None:
+    def _handle_outcome(self, request: PendingRequest, outcome: object) -> None:
         if isinstance(outcome, list):
             self._record(request, outcome)
         else:
-            super()._judge(request, outcome)
+            super()._handle_outcome(request, outcome)
 
 
-def part_of(request: Request) -> Part:
+def part_of(request: KeyRequest) -> Part:
     """Say it as a part of a transaction."""
     return Part(request.kind, request.key, request.value, request.expected)
 

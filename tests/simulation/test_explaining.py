@@ -10,15 +10,15 @@ import pytest
 
 from tests.raft.invariants import require
 from tests.simulation import explaining
-from tests.simulation.__main__ import parse, reduction_of
-from tests.simulation.diagram import diagram_of
-from tests.simulation.drawing import drawing_of
+from tests.simulation.__main__ import parse_arguments, reduction_of
+from tests.simulation.diagram import render_text
+from tests.simulation.drawing import render_svg
 from tests.simulation.faults import LEADER, Crash, Fault, Pause
 from tests.simulation.plan import Plan
-from tests.simulation.scene import scene_of
-from tests.simulation.shrinking import Reduction, Shrinking, failure_of
+from tests.simulation.scene import timeline_of
+from tests.simulation.shrinking import Reduction, Shrinker, failure_of
 from tests.simulation.simulation import Simulation
-from tests.simulation.story import told
+from tests.simulation.story import scripted
 
 if TYPE_CHECKING:
     import random
@@ -33,7 +33,7 @@ class Powder(Fault):
 
     name: ClassVar[str] = "powder"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:
         """Lie there."""
 
 
@@ -43,9 +43,9 @@ class Spark(Fault):
 
     name: ClassVar[str] = "spark"
 
-    def strike(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
+    def inject(self, cluster: Cluster, chance: random.Random) -> None:  # noqa: ARG002 - has none
         """Look for powder."""
-        require(not cluster.trace.seen["powder"], "it went up", cluster.agenda.now_ms)
+        require(not cluster.trace.counts["powder"], "it went up", cluster.agenda.now_ms)
 
 
 @pytest.fixture
@@ -59,57 +59,57 @@ def plan() -> Plan:
         Spark(1500.0),
         Pause(1600.0, LEADER, 200.0),
     )
-    return Plan(3, clients=4, keys=3, drift=0.05, trouble_ms=2000.0, faults=faults)
+    return Plan(3, clients=4, keys=3, drift=0.05, fault_phase_ms=2000.0, faults=faults)
 
 
-def test_a_plan_shrinks_to_what_it_takes(plan: Plan) -> None:
+def test_plan_shrinks_to_the_faults_that_cause_the_failure(plan: Plan) -> None:
     """To two faults of six, one client, one key, and right clocks."""
-    least = Shrinking(plan, "it went up").run()
-    assert least.only == (1, 4)
-    assert (least.clients, least.keys, least.steady) == (1, 1, True)
-    failure = failure_of(Simulation(least.of(plan)))
+    best = Shrinker(plan, "it went up").run()
+    assert best.only == (1, 4)
+    assert (best.clients, best.keys, best.steady) == (1, 1, True)
+    failure = failure_of(Simulation(best.apply(plan)))
     assert failure is not None
     assert failure.claim == "it went up"
 
 
-def test_shrinking_ends_when_it_may_run_no_more(plan: Plan) -> None:
+def test_shrinking_returns_a_failing_plan_when_its_budget_runs_out(plan: Plan) -> None:
     """With what it has by then."""
-    least = Shrinking(plan, "it went up", runs_max=2).run()
-    assert failure_of(Simulation(least.of(plan))) is not None
+    best = Shrinker(plan, "it went up", max_runs=2).run()
+    assert failure_of(Simulation(best.apply(plan))) is not None
 
 
 @pytest.mark.parametrize(
     "reduction",
-    [Reduction(), Reduction(only=()), Reduction((3, 5), 1, 2, calm=True, trouble_ms=1200.0)],
+    [Reduction(), Reduction(only=()), Reduction((3, 5), 1, 2, calm=True, fault_phase_ms=1200.0)],
 )
-def test_what_was_taken_away_is_said_by_options(reduction: Reduction) -> None:
+def test_reduction_round_trips_through_command_line_options(reduction: Reduction) -> None:
     """So that anybody can run the same."""
-    assert reduction_of(parse(str(reduction).split())) == reduction
+    assert reduction_of(parse_arguments(str(reduction).split())) == reduction
 
 
-def test_a_failure_tells_its_story(
+def test_report_has_violation_faults_replay_command_and_diagram(
     plan: Plan, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What was violated, the trouble it takes, how to see it again, and where it is drawn."""
-    monkeypatch.setattr(explaining, "DRAWINGS", tmp_path)
+    monkeypatch.setattr(explaining, "DIAGRAM_DIRECTORY", tmp_path)
     failure = failure_of(Simulation(plan))
     assert failure is not None
-    story = explaining.explain(plan, failure)
-    assert "Violation: it went up" in story
-    assert "at 500 ms: powder of any node" in story
-    assert "python -m tests.simulation --seeds 3:4 --only 1,4" in story
-    assert f"drawn in {tmp_path / 'seed-3.svg'}" in story
+    report = explaining.explain(plan, failure)
+    assert "Violation: it went up" in report
+    assert "at 500 ms: powder of any node" in report
+    assert "python -m tests.simulation --seeds 3:4 --only 1,4" in report
+    assert f"drawn in {tmp_path / 'seed-3.svg'}" in report
 
 
-def test_a_diagram_shows_what_matters() -> None:
+def test_diagram_shows_roles_losses_crashes_and_responses_but_no_heartbeats() -> None:
     """Roles, lost messages, crashes and answers; no heartbeats."""
-    with told() as story:
-        leader = story.lead("n1")
+    with scripted() as story:
+        leader = story.establish_leader("n1")
         story.connect("n1 n2")
-        story.asker().put_all(story, "n2", "hello")
+        story.add_client().put_all(story, "n2", "hello")
         leader.crash()
-        scene = scene_of(story, "that is why")
-        text, drawing = diagram_of(scene), drawing_of(scene, "title & more")
+        timeline = timeline_of(story, "that is why")
+        text, drawing = render_text(timeline), render_svg(timeline, "title & more")
     assert "n1 leads in term 2" in text
     assert "●─────▶│─────✗│      append 4" in text
     assert "n1 crashes" in text

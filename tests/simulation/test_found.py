@@ -8,46 +8,46 @@ from __future__ import annotations
 import pytest
 
 from tests.simulation.faults import Partition
-from tests.simulation.lost_disks import LostDisk, propose_in_place
-from tests.simulation.operators import Transfer
+from tests.simulation.lost_disks import LostDisk, propose_replacement
+from tests.simulation.operators import LeadershipTransfer
 from tests.simulation.plan import Plan
-from tests.simulation.requests import Once
+from tests.simulation.requests import Deduplication
 from tests.simulation.simulation import Simulation
-from tests.simulation.story import told
+from tests.simulation.story import scripted
 
 
-def test_two_disks_are_lost_one_after_the_other() -> None:
+def test_two_disks_are_replaced_in_sequence() -> None:
     """The second newcomer refused its leader for ever.
 
     The log that it got spoke of the disk that the leader had before it was replaced itself.
     """
     faults = (
         LostDisk(1000.0, "n1", 200.0),
-        Transfer(3500.0, "n1"),
+        LeadershipTransfer(3500.0, "n1"),
         LostDisk(4000.0, "n2", 200.0),
     )
-    seen = Simulation(Plan(0, trouble_ms=6000.0, faults=faults)).run().seen
-    assert seen["disk replaced"] == 2
+    counts = Simulation(Plan(0, fault_phase_ms=6000.0, faults=faults)).run().counts
+    assert counts["disk replaced"] == 2
 
 
-def test_a_disk_is_lost_while_another_member_is_away() -> None:
+def test_disk_is_replaced_while_another_member_is_partitioned() -> None:
     """When it was back, it refused the leader: it knew that only on its old disk."""
     faults = (
         Partition(500.0, "n5", 5000.0),
         LostDisk(1000.0, "n1", 200.0),
-        Transfer(4000.0, "n1"),
+        LeadershipTransfer(4000.0, "n1"),
     )
-    seen = Simulation(Plan(0, voters=5, trouble_ms=5000.0, faults=faults)).run().seen
-    assert seen["disk replaced"] == 1
+    counts = Simulation(Plan(0, voters=5, fault_phase_ms=5000.0, faults=faults)).run().counts
+    assert counts["disk replaced"] == 1
 
 
-def test_a_newcomer_does_not_vote_for_itself_as_the_disk_before_it() -> None:
+def test_replacement_does_not_vote_as_its_previous_incarnation() -> None:
     """It was elected without what that disk had acknowledged, and committed writes were lost.
 
     The leader had given it a snapshot, whose configuration still names the old disk as a voter.
     """
-    with told() as story:
-        leader, writer = story.lead("n1"), story.asker()
+    with scripted() as story:
+        leader, writer = story.establish_leader("n1"), story.add_client()
         behind, lost = story.node("n3"), story.node("n2")
         behind.crash()
         writer.put_all(story, "n1", "in the snapshot")
@@ -56,29 +56,29 @@ def test_a_newcomer_does_not_vote_for_itself_as_the_disk_before_it() -> None:
         lost.crash()
         lost.lose_disk()
         lost.start()
-        leader.do(lambda: propose_in_place(leader, lost))
+        leader.do(lambda: propose_replacement(leader, lost))
         story.until(lambda: lost.replica.machine.applied_index)
         leader.crash()
         behind.start()
-        story.let_pass(5000.0)
-        assert story.working_leader() is None
+        story.run_for(5000.0)
+        assert story.established_leader() is None
         leader.start()
-        story.until(story.working_leader)
+        story.until(story.established_leader)
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_a_session_is_used_right_after_its_leader_was_paused(seed: int) -> None:
+def test_session_survives_use_right_after_a_leader_pause(seed: int) -> None:
     """It ended: the leader had not looked at its clock yet when it put the time to that use."""
-    with told(seed, session_ttl_ms=1000) as story:
-        leader, writer = story.lead("n1"), story.asker(Once.SESSION)
+    with scripted(seed, session_ttl_ms=1000) as story:
+        leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
         writer.open_session("n1")
         story.until(lambda: writer.session)
         leader.pause()
-        story.let_pass(900.0)
+        story.run_for(900.0)
         writer.put("n1", "first")
-        story.let_pass(10.0)
+        story.run_for(10.0)
         leader.resume()
-        story.until(writer.answer)
-        story.let_pass(200.0)
+        story.until(writer.response)
+        story.run_for(200.0)
         writer.put_all(story, "n1", "second")
-        assert story.seen["session ended"] == 0
+        assert story.counts["session ended"] == 0

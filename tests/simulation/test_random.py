@@ -10,17 +10,17 @@ from collections import Counter
 import pytest
 
 from tests.simulation.explaining import explain
-from tests.simulation.plan import draw
+from tests.simulation.plan import generate_plan
 from tests.simulation.shrinking import failure_of
 from tests.simulation.simulation import Simulation
 
 SEEDS = 400
-SEEDS_A_TEST = 25
-COUNTED = 50  # the first ones; what happens in them is counted
+SEEDS_PER_TEST = 25
+COVERAGE_SEEDS = 50  # the first ones; what happens in them is counted
 
 # A simulation in which nothing goes wrong, or nothing gets done, would prove nothing.
-RUNS_MAX = 300
-HAPPENS = [
+MAX_RUNS = 300
+EXPECTED_EVENTS = [
     "configuration undone",
     "etcd: delete_range done",
     "etcd: put unknown",
@@ -53,35 +53,35 @@ HAPPENS = [
 ]
 
 
-def check_world(seed: int) -> Counter[str]:
+def check_seed(seed: int) -> Counter[str]:
     """Whatever goes wrong, no promise is broken, and it is well soon after; count what happened."""
-    simulation = Simulation(draw(seed))
+    simulation = Simulation(generate_plan(seed))
     failure = failure_of(simulation)
     if failure is not None:
-        pytest.fail(explain(draw(seed), failure), pytrace=False)
-    return simulation.seen
+        pytest.fail(explain(generate_plan(seed), failure), pytrace=False)
+    return simulation.counts
 
 
-@pytest.mark.parametrize("first", range(COUNTED, SEEDS, SEEDS_A_TEST))
-def test_no_random_world_breaks_a_promise(first: int) -> None:
+@pytest.mark.parametrize("first", range(COVERAGE_SEEDS, SEEDS, SEEDS_PER_TEST))
+def test_random_runs_violate_no_invariant(first: int) -> None:
     """Nor do those of the next test."""
-    for seed in range(first, first + SEEDS_A_TEST):
-        check_world(seed)
+    for seed in range(first, first + SEEDS_PER_TEST):
+        check_seed(seed)
 
 
 @pytest.mark.long
-def test_random_worlds_get_into_all_kinds_of_trouble() -> None:
+def test_random_runs_cover_all_expected_events_and_make_progress() -> None:
     """Soon, and get something done in spite of it."""
-    seen: Counter[str] = Counter()
-    for seed in range(RUNS_MAX):
-        seen += check_world(seed)
-        if seed + 1 >= COUNTED and all(seen[what] for what in HAPPENS):
+    counts: Counter[str] = Counter()
+    for seed in range(MAX_RUNS):
+        counts += check_seed(seed)
+        if seed + 1 >= COVERAGE_SEEDS and all(counts[event] for event in EXPECTED_EVENTS):
             break
-    assert [what for what in HAPPENS if not seen[what]] == []
-    assert seen["put done"] > 20 * (seed + 1)
+    assert [event for event in EXPECTED_EVENTS if not counts[event]] == []
+    assert counts["put done"] > 20 * (seed + 1)
 
 
-def test_the_same_seed_is_the_same_run_in_any_process() -> None:
+def test_seed_gives_the_same_run_in_any_process() -> None:
     """Nothing depends on the order of a set, an object's address or the global chance."""
     script = (
         "from tests.simulation.plan import draw\n"
@@ -91,7 +91,7 @@ def test_the_same_seed_is_the_same_run_in_any_process() -> None:
         "    digests = [node.replica.machine.digest for node in cluster.nodes.values()]\n"
         "    print(cluster.trace.checksum, *digests)\n"
     )
-    sums = {
+    checksums = {
         subprocess.run(
             [sys.executable, "-c", script],
             check=True,
@@ -101,4 +101,4 @@ def test_the_same_seed_is_the_same_run_in_any_process() -> None:
         ).stdout
         for hash_seed in ("1", "2")
     }
-    assert len(sums) == 1
+    assert len(checksums) == 1

@@ -9,100 +9,100 @@ from __future__ import annotations
 import pytest
 
 from anchor.raft import TransferInProgress
-from tests.simulation.story import told
+from tests.simulation.story import scripted
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
 @SEEDS
-def test_a_vote_that_a_crash_takes_back_was_never_given(seed: int) -> None:
+def test_vote_is_not_sent_before_it_is_durable(seed: int) -> None:
     """Paper, Figure 2: answered before it is durable, one vote elects two leaders of one term."""
-    with told(seed) as story:
-        old, voter = story.lead("n3"), story.node("n2")
+    with scripted(seed) as story:
+        old, voter = story.establish_leader("n3"), story.node("n2")
         old.crash()
-        voter.sync_ms.change(500.0)
+        voter.sync_ms.override(500.0)
         story.connect("n1 n2")
         first = story.node("n1")
         story.campaign(first, until=lambda: voter.raft.voted_for == "n1")
         term = first.raft.term
         voter.crash()
         assert voter.disk.hard_state().term < term  # it will not remember
-        voter.sync_ms.heal()
+        voter.sync_ms.reset()
         voter.start()
         old.start()
         story.connect("n2 n3")
         story.elect("n3")
         assert old.raft.term == term
         story.connect_all()
-        story.let_pass(500.0)
+        story.run_for(500.0)
         assert old.is_leader
         assert not first.is_leader
 
 
 @SEEDS
-def test_a_member_that_comes_back_does_not_unseat_the_leader(seed: int) -> None:
+def test_returning_member_does_not_depose_the_leader(seed: int) -> None:
     """Without pre-votes its term is ahead by then, and all others stop (etcd-io/etcd #8499)."""
-    with told(seed) as story:  # nobody writes, so its log is as good as any
-        leader, away = story.lead("n1"), story.node("n3")
+    with scripted(seed) as story:  # nobody writes, so its log is as good as any
+        leader, partitioned = story.establish_leader("n1"), story.node("n3")
         term = leader.raft.term
         story.connect("n1 n2")
         story.until(lambda: story.pre_votes_of("n3") > 5)
         story.connect_all()
-        story.until(lambda: away.raft.leader_id == "n1")
-        story.let_pass(1000.0)
+        story.until(lambda: partitioned.raft.leader_id == "n1")
+        story.run_for(1000.0)
         assert leader.is_leader
         assert leader.raft.term == term
 
 
 @SEEDS
-def test_a_member_that_only_another_follower_hears_changes_nothing(seed: int) -> None:
+def test_member_that_reaches_only_a_follower_does_not_disrupt(seed: int) -> None:
     """A switch did that to an etcd cluster of Cloudflare's in 2020, and nobody was elected."""
-    with told(seed) as story:
-        leader = story.lead("n3")
+    with scripted(seed) as story:
+        leader = story.establish_leader("n3")
         term = leader.raft.term
         story.connect("n1 n2", "n2 n3")
         before = story.pre_votes_of("n1")
-        story.let_pass(5000.0)
-        story.asker().put_all(story, "n2", "written")
+        story.run_for(5000.0)
+        story.add_client().put_all(story, "n2", "written")
         assert story.pre_votes_of("n1") > before + 2
         assert leader.is_leader
         assert leader.raft.term == term
 
 
 @SEEDS
-def test_a_leader_that_one_member_still_hears_does_not_keep_the_others_from_electing(
+def test_leader_that_reaches_one_member_does_not_block_an_election(
     seed: int,
 ) -> None:
     """It withheld its vote for ever in openraft, and no other majority was left (#2080 there)."""
-    with told(seed, voters=5) as story:
-        old = story.lead("n1")
+    with scripted(seed, voters=5) as story:
+        old = story.establish_leader("n1")
         story.connect("n1 n3", "n2 n3 n4")
-        writer = story.asker()
+        writer = story.add_client()
         writer.put("n1", "unheard")
         story.until(lambda: old.raft.last_log_index > old.raft.commit_index)
-        story.until(lambda: story.working_leader() not in {None, old})
-        story.asker().put_all(story, "n4", "heard")
+        story.until(lambda: story.established_leader() not in {None, old})
+        story.add_client().put_all(story, "n4", "heard")
 
 
 @SEEDS
-def test_a_leader_that_hears_nobody_steps_down(seed: int) -> None:
+def test_leader_that_receives_nothing_steps_down(seed: int) -> None:
     """Heard by all and hearing none, it would keep them from electing another (thesis §6.2)."""
-    with told(seed) as story:
-        old = story.lead("n1")
+    with scripted(seed) as story:
+        old = story.establish_leader("n1")
         for other in ("n2", "n3"):
             story.cluster.network.cut(other, "n1")
-        story.let_pass(500.0)
+        story.run_for(500.0)
         assert old.is_leader
         assert story.node("n2").raft.leader_id == "n1"
-        story.until(lambda: story.working_leader() not in {None, old})
-        story.asker().put_all(story, "n2", "heard")
+        story.until(lambda: story.established_leader() not in {None, old})
+        story.add_client().put_all(story, "n2", "heard")
 
 
 @SEEDS
-def test_a_leader_that_could_not_hand_over_takes_writes_when_it_leads_again(seed: int) -> None:
+def test_reelected_leader_accepts_writes_after_a_failed_transfer(seed: int) -> None:
     """In hashicorp/raft it refused them all from then on, for it still handed over (#696 there)."""
-    with told(seed) as story:
-        leader = story.lead("n1")
+    with scripted(seed) as story:
+        leader = story.establish_leader("n1")
         story.connect("n1 n2")
         leader.do(lambda: leader.raft.transfer_leadership("n3"))
         with pytest.raises(TransferInProgress):
@@ -110,19 +110,19 @@ def test_a_leader_that_could_not_hand_over_takes_writes_when_it_leads_again(seed
         story.connect("n2 n3")
         second = story.elect("n2")
         story.connect_all()
-        story.until(lambda: story.working_leader() is second and story.knows_all(leader))
+        story.until(lambda: story.established_leader() is second and story.is_caught_up(leader))
         second.crash()
         story.elect("n1")
-        story.asker().put_all(story, "n1", "taken")
+        story.add_client().put_all(story, "n1", "taken")
 
 
 @SEEDS
-def test_handing_over_under_load_gets_the_target_up_to_date_first(seed: int) -> None:
+def test_transfer_under_load_catches_the_target_up_first(seed: int) -> None:
     """Redpanda asked one that lacked entries: it lost, and nobody led meanwhile (#2606 there)."""
-    with told(seed, clients=6, think_ms=5.0, reads=0.0) as story:
-        leader, target = story.lead("n1"), story.node("n2")
+    with scripted(seed, clients=6, think_ms=5.0, reads=0.0) as story:
+        leader, target = story.establish_leader("n1"), story.node("n2")
         story.connect("n1 n3")
-        story.let_pass(300.0)
+        story.run_for(300.0)
         story.connect_all()
         behind = leader.raft.last_log_index - leader.raft.progress["n2"].match_index
         assert behind > 10

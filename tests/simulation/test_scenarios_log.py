@@ -11,22 +11,22 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.linearizability import Outcome
-from tests.simulation.state import WRITES_A_FLUSH
-from tests.simulation.story import told
+from tests.simulation.state import WRITES_PER_FLUSH
+from tests.simulation.story import scripted
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node
-    from tests.simulation.story import Story
+    from tests.simulation.story import Scenario
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
 @SEEDS
-def test_an_old_terms_entry_on_a_majority_is_not_committed_by_that(seed: int) -> None:
+def test_old_term_entry_is_not_committed_by_counting_replicas(seed: int) -> None:
     """Paper, Figure 8; the reason for §5.4.2, and a classic among faults of new implementations."""
-    with told(seed, voters=5) as story:
-        first = story.lead("n1")
-        writer = story.asker()
+    with scripted(seed, voters=5) as story:
+        first = story.establish_leader("n1")
+        writer = story.add_client()
         # (a) An entry gets to n2 only. It is large, so it travels alone.
         story.connect("n1 n2")
         writer.put("n1", "x" * 500)
@@ -59,59 +59,59 @@ def test_an_old_terms_entry_on_a_majority_is_not_committed_by_that(seed: int) ->
 
 
 @SEEDS
-def test_what_a_leader_without_a_majority_takes_in_is_never_acknowledged(seed: int) -> None:
+def test_leader_without_quorum_acknowledges_no_write(seed: int) -> None:
     """Jepsen found acknowledged writes lost that way in Redis with Sentinel, and in MongoDB."""
-    with told(seed) as story:
-        old = story.lead("n1")
+    with scripted(seed) as story:
+        old = story.establish_leader("n1")
         story.connect("n1", "n2 n3")
-        lost, kept = story.asker(), story.asker()
+        lost, kept = story.add_client(), story.add_client()
         lost.put("n1", "lost")
         story.until(lambda: old.raft.last_log_index > old.raft.commit_index)
         index, term = old.raft.last_log_index, old.raft.term
         story.elect("n2")
         kept.put_all(story, "n3", "kept")
         assert old.disk.written.holds(index, term)
-        assert lost.answer() is None
+        assert lost.response() is None
         story.connect_all()
         story.until(lambda: not old.disk.written.holds(index, term))
         story.until(lambda: lost.request is None)  # it was gathered anew, or is not known
 
 
 @SEEDS
-def test_a_single_node_acknowledges_only_what_is_durable(seed: int) -> None:
+def test_single_node_acknowledges_only_durable_writes(seed: int) -> None:
     """Versions of etcd before 3.5.5 answered before the sync then (etcd-io/etcd #14370)."""
-    with told(seed, voters=1, sync_ms=300.0) as story:
-        node = story.lead("n1")
-        writer = story.asker()
+    with scripted(seed, voters=1, sync_ms=300.0) as story:
+        node = story.establish_leader("n1")
+        writer = story.add_client()
         writer.put("n1", "unsynced")
         story.until(lambda: len(node.disk.queue) > 0)
-        story.let_pass(50.0)
-        assert writer.answer() is None
+        story.run_for(50.0)
+        assert writer.response() is None
         node.crash()
         assert node.disk.written.last_index < node.raft.last_log_index  # power took it
         node.start()
-        story.until(writer.answer)
-        answer = writer.answer()
-        assert answer is not None
-        assert answer.outcome is Outcome.UNKNOWN
+        story.until(writer.response)
+        response = writer.response()
+        assert response is not None
+        assert response.outcome is Outcome.UNKNOWN
 
 
 @SEEDS
-def test_the_state_goes_back_as_a_whole_and_is_replayed_from_there(seed: int) -> None:
+def test_state_reverts_atomically_and_is_replayed_after_a_crash(seed: int) -> None:
     """In etcd 3.5.0 to 3.5.2 the applied index was apart from the data (etcd-io/etcd #13766)."""
-    with told(seed, clients=4) as story:
-        story.lead("n1")
+    with scripted(seed, clients=4) as story:
+        story.establish_leader("n1")
         for node in story.cluster.nodes.values():
-            go_back(story, node)
-        story.let_pass(1000.0)
+            lose_unflushed_state(story, node)
+        story.run_for(1000.0)
 
 
-def go_back(story: Story, node: Node) -> None:
+def lose_unflushed_state(story: Scenario, node: Node) -> None:
     """Lose what a node has applied since its last flush, and only that."""
     node.disk.flush()
     flushed, state = node.replica.machine.applied_index, node.disk.state
-    enough = state.writes + WRITES_A_FLUSH
-    story.until(lambda: state.writes > enough and state.writes % WRITES_A_FLUSH == 2)
+    enough = state.writes + WRITES_PER_FLUSH
+    story.until(lambda: state.writes > enough and state.writes % WRITES_PER_FLUSH == 2)
     applied = node.replica.machine.applied_index
     node.crash()
     node.start()
@@ -119,18 +119,18 @@ def go_back(story: Story, node: Node) -> None:
 
 
 @SEEDS
-def test_a_member_that_dies_over_a_snapshot_gets_another_one(seed: int) -> None:
+def test_member_that_crashes_during_snapshot_install_gets_another_snapshot(seed: int) -> None:
     """In Dgraph it stayed behind for ever, its leader waiting for it (etcd-io/etcd #10225)."""
-    with told(seed) as story:
-        leader, behind = story.lead("n1"), story.node("n3")
+    with scripted(seed) as story:
+        leader, behind = story.establish_leader("n1"), story.node("n3")
         behind.crash()
-        story.asker().put_all(story, "n1", *(letter * 400 for letter in "abcdef"))
+        story.add_client().put_all(story, "n1", *(letter * 400 for letter in "abcdef"))
         leader.compact(tail=0)
         behind.start()
-        story.until(lambda: behind.disk.is_switching)
+        story.until(lambda: behind.disk.is_installing)
         behind.crash()
         snapshot = behind.disk.snapshot()
         assert snapshot is None  # the state that it had taken in is gone
         behind.start()  # nobody writes anything that would help it along
-        story.until(lambda: story.knows_all(behind))
+        story.until(lambda: story.is_caught_up(behind))
         assert behind.replica.machine.get(b"k0") is not None

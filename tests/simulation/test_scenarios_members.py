@@ -13,32 +13,32 @@ import pytest
 
 from anchor.node.bootstrap.single_node import LISTEN_SECONDS
 from anchor.raft import Configuration, Member, NotReady
-from tests.simulation.lost_disks import propose_in_place
+from tests.simulation.lost_disks import propose_replacement
 from tests.simulation.operators import ChangeMembers, Join, with_learners
-from tests.simulation.story import told
+from tests.simulation.story import scripted
 
 if TYPE_CHECKING:
-    from tests.simulation.story import Story
+    from tests.simulation.story import Scenario
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
-def with_voter(configuration: Configuration, newcomer: str) -> Configuration:
+def with_voter(configuration: Configuration, node_id: str) -> Configuration:
     """Give the same one with one more voter."""
-    members = {**configuration.members, newcomer: Member(newcomer, f"{newcomer}:1")}
+    members = {**configuration.members, node_id: Member(node_id, f"{node_id}:1")}
     return replace(configuration, members=members, voters=frozenset(members))
 
 
-def change(story: Story, *voters: str) -> None:
+def change_voters(story: Scenario, *voters: str) -> None:
     """Have an operator ask until these are the voters."""
-    story.let(ChangeMembers(0.0, lasts_ms=20_000.0, voters=voters))
+    story.inject(ChangeMembers(0.0, duration_ms=20_000.0, voters=voters))
 
 
 @SEEDS
-def test_a_new_leader_changes_no_members_before_it_knows_what_is_committed(seed: int) -> None:
+def test_new_leader_changes_no_members_before_committing_in_its_term(seed: int) -> None:
     """Ongaro's note of 2015: two majorities without a common member, in the thesis as published."""
-    with told(seed, voters=4, spares=1) as story:
-        first = story.lead("n1")
+    with scripted(seed, voters=4, spares=1) as story:
+        first = story.establish_leader("n1")
         # n1 adds n5, and nobody else gets to know.
         story.connect("n1 n5")
         story.propose_members(first, with_voter(first.raft.configuration, "n5"))
@@ -59,30 +59,30 @@ def test_a_new_leader_changes_no_members_before_it_knows_what_is_committed(seed:
 
 
 @SEEDS
-def test_a_leader_that_removes_itself_leads_until_that_is_committed(seed: int) -> None:
+def test_leader_that_removes_itself_leads_until_the_change_commits(seed: int) -> None:
     """Thesis §4.2.2. Removing its leader left a cluster without any in RedisRaft (#3 there)."""
-    with told(seed, clients=2) as story:
-        leader = story.lead("n1")
-        change(story, "n2", "n3")
+    with scripted(seed, clients=2) as story:
+        leader = story.establish_leader("n1")
+        change_voters(story, "n2", "n3")
         story.until(lambda: "n1" not in leader.raft.configuration.members)
         assert leader.raft.configuration_index > leader.raft.commit_index
-        assert story.working_leader() is leader
+        assert story.established_leader() is leader
         story.until(lambda: leader.raft.is_removed)
         before = story.pre_votes_of("n1")
-        story.until(lambda: story.working_leader() not in {None, leader})
-        story.let_pass(3000.0)
+        story.until(lambda: story.established_leader() not in {None, leader})
+        story.run_for(3000.0)
         assert story.pre_votes_of("n1") == before
 
 
 @SEEDS
-def test_a_member_removed_behind_its_back_disturbs_nobody(seed: int) -> None:
+def test_member_unaware_of_its_removal_does_not_disrupt(seed: int) -> None:
     """Thesis §4.2.3. It unseated leader after leader in Consul (hashicorp/raft #524)."""
-    with told(seed, clients=2) as story:
-        leader, removed = story.lead("n1"), story.node("n3")
+    with scripted(seed, clients=2) as story:
+        leader, removed = story.establish_leader("n1"), story.node("n3")
         story.connect("n1 n2")
-        change(story, "n1", "n2")
+        change_voters(story, "n1", "n2")
         story.until(lambda: leader.raft.committed_configuration.voters == {"n1", "n2"})
-        story.let_pass(2500.0)  # nobody tells it any more
+        story.run_for(2500.0)  # nobody tells it any more
         term = leader.raft.term
         story.connect_all()
         before = story.pre_votes_of("n3")
@@ -93,15 +93,15 @@ def test_a_member_removed_behind_its_back_disturbs_nobody(seed: int) -> None:
 
 
 @SEEDS
-def test_a_promoted_learner_votes_before_it_knows_that_it_may(seed: int) -> None:
+def test_promoted_learner_votes_before_it_learns_of_its_promotion(seed: int) -> None:
     """Else a cluster that has lost its leader cannot get another (etcd-io/etcd #10998)."""
-    with told(seed, voters=2, spares=1) as story:
-        leader, learner = story.lead("n1"), story.node("n3")
+    with scripted(seed, voters=2, spares=1) as story:
+        leader, learner = story.establish_leader("n1"), story.node("n3")
         joiner = learner.identity.member()
         story.propose_members(leader, with_learners(leader.raft.configuration, [joiner]))
-        story.until(lambda: learner.raft.is_learner and story.knows_all(learner))
+        story.until(lambda: learner.raft.is_learner and story.is_caught_up(learner))
         story.connect("n1 n2")
-        change(story, "n1", "n2", "n3")
+        change_voters(story, "n1", "n2", "n3")
         story.until(lambda: "n3" in story.node("n2").raft.committed_configuration.voters)
         leader.crash()
         story.connect("n2 n3")
@@ -110,10 +110,10 @@ def test_a_promoted_learner_votes_before_it_knows_that_it_may(seed: int) -> None
 
 
 @SEEDS
-def test_a_configuration_that_was_never_committed_is_in_no_snapshot(seed: int) -> None:
+def test_snapshot_contains_no_uncommitted_configuration(seed: int) -> None:
     """It was, in the raft of dqlite, and could not be rolled back (canonical/raft #250)."""
-    with told(seed, spares=1) as story:
-        leader = story.lead("n1")
+    with scripted(seed, spares=1) as story:
+        leader = story.establish_leader("n1")
         story.connect("n2 n3")
         story.propose_members(leader, with_voter(leader.raft.configuration, "n4"))
         story.until(lambda: not leader.disk.queue)
@@ -125,25 +125,25 @@ def test_a_configuration_that_was_never_committed_is_in_no_snapshot(seed: int) -
         story.elect("n2")
         story.connect_all()
         story.until(lambda: "n4" not in leader.raft.configuration.members)
-        assert story.seen["configuration undone"] == 1
+        assert story.counts["configuration undone"] == 1
 
 
 @SEEDS
-def test_between_two_configurations_neither_majority_decides_alone(seed: int) -> None:
+def test_joint_configuration_needs_both_majorities(seed: int) -> None:
     """Thesis §4.3. RethinkDB lost writes when members changed amid partitions (Jepsen, 2016)."""
-    with told(seed, spares=2, clients=3) as story:
-        leader = story.lead("n1")
+    with scripted(seed, spares=2, clients=3) as story:
+        leader = story.establish_leader("n1")
         new = [story.node(i) for i in ("n3", "n4", "n5")]
         joiners = [node.identity.member() for node in new[1:]]
         story.propose_members(leader, with_learners(leader.raft.configuration, joiners))
-        story.let_pass(500.0)
+        story.run_for(500.0)
         for node in new:
             story.cluster.network.cut(node.id, "n1")  # it will not know what they have
-        change(story, "n3", "n4", "n5")
+        change_voters(story, "n3", "n4", "n5")
         story.until(lambda: all(node.raft.configuration.is_joint for node in new))
         committed = story.cluster.committed.last_index
         story.connect("n1 n2", "n3 n4 n5")  # a majority of the old ones, and one of the new
-        story.let_pass(5000.0)
+        story.run_for(5000.0)
         assert story.cluster.leader() is None
         assert story.cluster.committed.last_index == committed
         story.connect_all()
@@ -152,13 +152,13 @@ def test_between_two_configurations_neither_majority_decides_alone(seed: int) ->
 
 
 @SEEDS
-def test_a_promotion_survives_snapshots_and_restarts(seed: int) -> None:
+def test_promotion_survives_snapshots_and_restarts(seed: int) -> None:
     """In etcd 3.5 the member was a learner again after an upgrade (etcd-io/etcd #19557)."""
-    with told(seed, spares=1) as story:
-        story.lead("n1")
-        story.let(Join(0.0, lasts_ms=5000.0))
-        story.until(lambda: story.seen["promoted"])
-        story.until(lambda: all(story.knows_all(node) for node in story.cluster.nodes.values()))
+    with scripted(seed, spares=1) as story:
+        story.establish_leader("n1")
+        story.inject(Join(0.0, duration_ms=5000.0))
+        story.until(lambda: story.counts["promoted"])
+        story.until(lambda: all(story.is_caught_up(node) for node in story.cluster.nodes.values()))
         for node in story.cluster.nodes.values():
             node.compact(tail=0)
             node.crash()
@@ -169,47 +169,47 @@ def test_a_promotion_survives_snapshots_and_restarts(seed: int) -> None:
 
 
 @SEEDS
-def test_who_starts_on_an_empty_disk_is_not_the_member_it_was(seed: int) -> None:
+def test_node_with_an_empty_disk_is_not_accepted_as_its_old_incarnation(seed: int) -> None:
     """It might elect who lacks what it had; in etcd, it panics instead (etcd-io/etcd #13509)."""
-    with told(seed) as story:
-        story.lead("n1")
+    with scripted(seed) as story:
+        story.establish_leader("n1")
         behind, wiped = story.node("n2"), story.node("n3")
         story.connect("n1 n3")
-        story.asker().put_all(story, "n1", "on n1 and n3")
+        story.add_client().put_all(story, "n1", "on n1 and n3")
         wiped.crash()
         wiped.lose_disk()
         wiped.start()
         story.connect("n2 n3")  # a majority of the members, by their names
-        story.until(lambda: story.seen["stranger refused"] > 3)
+        story.until(lambda: story.counts["stranger refused"] > 3)
         assert behind.raft.last_log_index < story.cluster.committed.last_index
         assert not behind.is_leader
         story.connect_all()
-        story.until(story.working_leader)
+        story.until(story.established_leader)
         leader = story.cluster.leader()
         assert leader is not None
-        propose_in_place(leader, wiped)
+        propose_replacement(leader, wiped)
         story.until(lambda: wiped.identity.is_in(behind.raft.committed_configuration))
         story.until(lambda: "n3" in leader.raft.committed_configuration.voters)
 
 
 @SEEDS
-def test_a_founder_without_its_disk_founds_no_second_cluster(seed: int) -> None:
+def test_bootstrap_node_with_an_empty_disk_does_not_bootstrap_again(seed: int) -> None:
     """It knows nobody, and is missed: its clients would read of nothing that was written before."""
-    with told(seed) as story:
-        writer = story.asker()
-        story.lead("n1")
+    with scripted(seed) as story:
+        writer = story.add_client()
+        story.establish_leader("n1")
         writer.put_all(story, "n1", "acknowledged")
-        founder = story.node("n1")
-        founder.crash()
-        founder.lose_disk(knows_others=False)
-        founder.start()
-        story.let_pass(1000 * LISTEN_SECONDS + 1000)
+        first_node = story.node("n1")
+        first_node.crash()
+        first_node.lose_disk(has_peers=False)
+        first_node.start()
+        story.run_for(1000 * LISTEN_SECONDS + 1000)
         writer.get("n1")
-        story.let_pass(3000)
-        assert writer.answer() is None
+        story.run_for(3000)
+        assert writer.response() is None
         leader = story.cluster.leader()
         assert leader is not None
-        propose_in_place(leader, founder)
+        propose_replacement(leader, first_node)
         story.until(lambda: "n1" in leader.raft.committed_configuration.voters)
         writer.get("n1")
-        story.until(writer.answer)
+        story.until(writer.response)

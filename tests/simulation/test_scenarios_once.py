@@ -13,59 +13,65 @@ import pytest
 from anchor.fsm.encoding.commands import decode_batch
 from anchor.raft import EntryKind
 from tests.linearizability import Outcome
-from tests.simulation.requests import Once
-from tests.simulation.story import told
+from tests.simulation.requests import Deduplication
+from tests.simulation.story import scripted
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node
-    from tests.simulation.story import Asker, Story
+    from tests.simulation.story import Scenario, ScriptedClient
 
 SEEDS = pytest.mark.parametrize("seed", range(3))
 
 
-def lose_the_answer(story: Story, leader: Node, writer: Asker) -> None:
+def lose_the_response(story: Scenario, leader: Node, writer: ScriptedClient) -> None:
     """Let a write be done, and the node that the client has asked crash before it can say so."""
     writer.put("n3", "first")
     index = leader.raft.last_log_index + 1
     story.until(lambda: leader.raft.commit_index == index)
-    writer.wait()
-    asked = story.node("n3")
-    asked.crash()
-    asked.start()
+    writer.suspend_retries()
+    contacted = story.node("n3")
+    contacted.crash()
+    contacted.start()
 
 
 @SEEDS
-@pytest.mark.parametrize("once", [Once.SESSION, Once.KEY])
-def test_a_write_sent_again_does_not_undo_what_came_after_it(seed: int, once: Once) -> None:
+@pytest.mark.parametrize("deduplication", [Deduplication.SESSION, Deduplication.KEY])
+def test_retried_write_does_not_overwrite_a_later_one(
+    seed: int, deduplication: Deduplication
+) -> None:
     """Clients of etcd send writes again by themselves: lost updates (etcd-io/jetcd #1444)."""
-    with told(seed) as story:
-        leader, writer = story.lead("n1"), story.asker(once)
-        if once is Once.SESSION:
+    with scripted(seed) as story:
+        leader, writer = story.establish_leader("n1"), story.add_client(deduplication)
+        if deduplication is Deduplication.SESSION:
             writer.open_session("n1")
             story.until(lambda: writer.session)
-        lose_the_answer(story, leader, writer)
+        lose_the_response(story, leader, writer)
         leader.crash()
         story.elect("n2")
-        story.asker().put_all(story, "n2", "second")
-        writer.go_on("n3")
-        story.until(writer.answer)
-        assert story.seen["replayed"] == 1
-        found = story.node("n3").replica.machine.get(b"k0")
-        assert found is not None
-        assert found.value == b"second"
+        story.add_client().put_all(story, "n2", "second")
+        writer.retry_on("n3")
+        story.until(writer.response)
+        assert story.counts["replayed"] == 1
+        stored = story.node("n3").replica.machine.get(b"k0")
+        assert stored is not None
+        assert stored.value == b"second"
 
 
 @SEEDS
-def test_a_batch_in_the_log_twice_is_done_once(seed: int) -> None:
+def test_batch_that_is_in_the_log_twice_is_applied_once(seed: int) -> None:
     """What is proposed again after a leader was lost may be there already (thesis §6.3)."""
-    with told(seed) as story:
-        leader, follower, writer = story.lead("n1"), story.node("n3"), story.asker()
+    with scripted(seed) as story:
+        leader, follower, writer = (
+            story.establish_leader("n1"),
+            story.node("n3"),
+            story.add_client(),
+        )
         writer.put("n3", "forwarded")
         story.until(lambda: story.node("n2").disk.durable.last_index > follower.raft.commit_index)
         leader.crash()
         story.connect("n2 n3")
         story.elect("n2")
-        story.until(writer.answer)
+        story.until(writer.response)
         assert len(batches_in(follower)) == 2
         assert len(set(batches_in(follower))) == 1
 
@@ -78,35 +84,35 @@ def batches_in(node: Node) -> list[tuple[int, int]]:
 
 
 @SEEDS
-def test_a_leader_whose_clock_jumps_ends_no_session(seed: int) -> None:
+def test_leader_clock_jump_expires_no_session(seed: int) -> None:
     """A leader of etcd that had been stuck revoked all leases at once (etcd-io/etcd #15247)."""
-    with told(seed, session_ttl_ms=5000) as story:
-        leader, writer = story.lead("n1"), story.asker(Once.SESSION)
+    with scripted(seed, session_ttl_ms=5000) as story:
+        leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
         writer.open_session("n1")
         story.until(lambda: writer.session)
         for _ in range(3):
             clock_ms = leader.clock_ms()
-            leader.sleep(60_000.0)
+            leader.jump_clock(60_000.0)
             assert leader.clock_ms() > clock_ms + 5000
-            story.let_pass(500.0)
+            story.run_for(500.0)
         writer.put_all(story, "n1", "in time")
-        assert story.seen["session ended"] == 0
+        assert story.counts["session ended"] == 0
 
 
 @SEEDS
-def test_a_write_of_a_session_that_has_ended_is_not_done(seed: int) -> None:
+def test_write_in_an_expired_session_is_rejected(seed: int) -> None:
     """Nobody remembers whether it was done before, so it may not be now (thesis §6.3)."""
-    with told(seed, session_ttl_ms=500) as story:
-        leader, writer = story.lead("n1"), story.asker(Once.SESSION)
+    with scripted(seed, session_ttl_ms=500) as story:
+        leader, writer = story.establish_leader("n1"), story.add_client(Deduplication.SESSION)
         writer.open_session("n1")
         story.until(lambda: writer.session)
-        lose_the_answer(story, leader, writer)
+        lose_the_response(story, leader, writer)
         for _ in range(3):  # time passes for sessions as others write
-            story.let_pass(1000.0)
-            story.asker().put_all(story, "n2", f"at {story.cluster.agenda.now_ms}")
-        writer.go_on("n3")
-        story.until(writer.answer)
-        answer = writer.answer()
-        assert answer is not None
-        assert answer.outcome is Outcome.UNKNOWN
-        assert story.seen["session ended"] == 1
+            story.run_for(1000.0)
+            story.add_client().put_all(story, "n2", f"at {story.cluster.agenda.now_ms}")
+        writer.retry_on("n3")
+        story.until(writer.response)
+        response = writer.response()
+        assert response is not None
+        assert response.outcome is Outcome.UNKNOWN
+        assert story.counts["session ended"] == 1

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.simulation.story import told
+from tests.simulation.story import scripted
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node
@@ -20,88 +20,88 @@ SEEDS = pytest.mark.parametrize("seed", range(3))
 
 def value_at(node: Node) -> str | None:
     """What a node would read if it asked nobody."""
-    found = node.replica.machine.get(b"k0")
-    return None if found is None else found.value.decode()
+    stored = node.replica.machine.get(b"k0")
+    return None if stored is None else stored.value.decode()
 
 
 @SEEDS
-def test_a_deposed_leader_answers_no_read(seed: int) -> None:
+def test_deposed_leader_serves_no_read(seed: int) -> None:
     """Jepsen found such stale reads in etcd and Consul in 2014."""
-    with told(seed, leases=0.0) as story:  # its clock is wrong, and leases trust it
-        old, reader = story.lead("n1"), story.asker()
-        story.asker().put_all(story, "n1", "old")
-        old.rate.change(0.2)  # it is slow to find out that nobody follows it
+    with scripted(seed, leases=0.0) as story:  # its clock is wrong, and leases trust it
+        old, reader = story.establish_leader("n1"), story.add_client()
+        story.add_client().put_all(story, "n1", "old")
+        old.rate.override(0.2)  # it is slow to find out that nobody follows it
         story.connect("n2 n3")
         story.elect("n2")
-        story.asker().put_all(story, "n2", "new")
+        story.add_client().put_all(story, "n2", "new")
         assert old.is_leader
         assert value_at(old) == "old"
         reader.get("n1")
-        story.let_pass(300.0)
-        assert reader.answer() is None
+        story.run_for(300.0)
+        assert reader.response() is None
         assert old.is_leader
 
 
 @SEEDS
-def test_a_new_leader_reads_nothing_before_it_knows_what_is_committed(seed: int) -> None:
+def test_new_leader_serves_no_read_before_committing_in_its_term(seed: int) -> None:
     """Its commit index may be behind what clients were told (etcd-io/etcd #7331)."""
-    with told(seed) as story:
-        old, new, reader = story.lead("n1"), story.node("n2"), story.asker()
-        story.asker().put_all(story, "n1", "old")
-        story.until(lambda: story.knows_all(new))
-        story.asker().put_all(story, "n1", "new")
+    with scripted(seed) as story:
+        old, new, reader = story.establish_leader("n1"), story.node("n2"), story.add_client()
+        story.add_client().put_all(story, "n1", "old")
+        story.until(lambda: story.is_caught_up(new))
+        story.add_client().put_all(story, "n1", "new")
         old.crash()
         assert new.raft.commit_index < story.cluster.committed.last_index
         story.elect("n2")
         story.connect()
         assert value_at(new) == "old"
         reader.get("n2")
-        story.let_pass(300.0)
-        assert reader.answer() is None
+        story.run_for(300.0)
+        assert reader.response() is None
         story.connect("n2 n3")
-        story.until(reader.answer)
+        story.until(reader.response)
 
 
 @SEEDS
-def test_a_lease_does_not_last_while_its_leader_is_paused(seed: int) -> None:
+def test_lease_expires_while_the_leader_is_paused(seed: int) -> None:
     """It does not know that time has passed (Kleppmann, "How to do distributed locking", 2016)."""
-    with told(seed) as story:
-        old, reader = story.lead("n1"), story.asker()
-        story.asker().put_all(story, "n1", "old")
+    with scripted(seed) as story:
+        old, reader = story.establish_leader("n1"), story.add_client()
+        story.add_client().put_all(story, "n1", "old")
         assert old.replica.lease_covers_now()
         old.pause()
         story.connect("n2 n3")
         story.elect("n2")
-        story.asker().put_all(story, "n2", "new")
+        story.add_client().put_all(story, "n2", "new")
         reader.get("n1", lease=True)
-        story.let_pass(10.0)
+        story.run_for(10.0)
         assert old.is_leader
         assert value_at(old) == "old"
         old.resume()  # the first thing it sees is the read
-        story.let_pass(100.0)
-        assert reader.answer() is None
+        story.run_for(100.0)
+        assert reader.response() is None
         story.connect_all()
-        story.until(reader.answer)
+        story.until(reader.response)
 
 
 @SEEDS
-def test_who_was_once_asked_to_take_over_ends_the_lease(seed: int) -> None:
+def test_attempted_transfer_invalidates_the_lease(seed: int) -> None:
     """The others vote for it at once, however late it comes (tikv/raft-rs #234)."""
-    with told(seed) as story:
-        old, new, reader = story.lead("n1"), story.node("n2"), story.asker()
-        story.asker().put_all(story, "n1", "old")
+    with scripted(seed) as story:
+        old, new, reader = story.establish_leader("n1"), story.node("n2"), story.add_client()
+        story.add_client().put_all(story, "n1", "old")
         story.until(lambda: old.raft.progress["n2"].match_index == old.raft.last_log_index)
         new.pause()  # what it is told waits for it
         old.do(lambda: old.raft.transfer_leadership("n2"))
         story.until(lambda: old.raft.transferring_to is None)  # it has given up, and leads on
         story.connect("n2 n3")
         new.resume()
-        story.asker().put_all(story, "n2", "new")
+        story.add_client().put_all(story, "n2", "new")
         assert new.is_leader
-        leadership = old.raft._leadership
+        leadership = old.raft._leader
         assert leadership is not None
         rounds = leadership._rounds
         assert rounds.lease_covers(old.raft.now_ticks, old.raft.options.lease_ticks)
         reader.get("n1", lease=True)
-        story.let_pass(100.0)
-        assert reader.answer() is None
+        story.run_for(100.0)
+        assert reader.response() is None

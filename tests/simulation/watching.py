@@ -11,12 +11,12 @@ import json
 from collections import deque
 from typing import TYPE_CHECKING, Any
 
-from anchor.api.kv.watch_format import ChangeFormat, fields_of
+from anchor.api.kv.watch_format import ChangeFormat, value_fields
 from anchor.fsm import KEY_PREFIX
-from anchor.node.watch.fan_out import Scope
+from anchor.node.watch.fan_out import WatchScope
 from anchor.replica.errors import Compacted, NodeError
 from tests.raft.invariants import require
-from tests.simulation.network import CLOSE_MS
+from tests.simulation.network import LOCAL_LATENCY_MS
 
 if TYPE_CHECKING:
     import random
@@ -26,53 +26,55 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.plan import Plan
 
-STAYS_MS = 1500.0  # with one node, as a rule
-AGAIN_MS = 200.0  # after a node has ended it, at most
-AT_LAST_MS = 400.0  # once all is healed, whoever does not tell everything by then is no help
-PACES_MS = (CLOSE_MS, 30.0, 300.0)
-UNREAD_BYTES = 1000  # more than that, and a node waits until the client has read them
+STAY_MS = 1500.0  # with one node, as a rule
+RECONNECT_MS = 200.0  # after a node has ended it, at most
+FINAL_STAY_MS = 400.0  # once all is healed, whoever does not tell everything by then is no help
+READ_DELAYS_MS = (LOCAL_LATENCY_MS, 30.0, 300.0)
+MAX_UNREAD_BYTES = 1000  # more than that, and a node waits until the client has read them
 
 
-class Telling:
+class WatchStream:
     """What :mod:`anchor.api.kv.watch` does on a greenlet of its own for each client."""
 
-    def __init__(self, node: Node, watcher: Watcher, scope: Scope, form: ChangeFormat) -> None:
+    def __init__(
+        self, node: Node, watcher: Watcher, scope: WatchScope, encoding: ChangeFormat
+    ) -> None:
         self.revision = watcher.revision
         self.unread: deque[bytes] = deque()
         self._node = node
-        self._life = node.lives
+        self._start_count = node.start_count
         self._watcher = watcher
         self._scope = scope
-        self._form = form
-        self._is_told = False
-        self._is_over = False
+        self._encoding = encoding
+        self._is_synced = False
+        self._is_closed = False
         node.do(self._begin)
 
     @property
     def is_connected(self) -> bool:
         """Whether there is anybody at the other end."""
-        return self._node.up and self._node.lives == self._life and not self._is_over
+        return self._node.up and self._node.start_count == self._start_count and not self._is_closed
 
     @property
-    def has_told_all(self) -> bool:
+    def is_drained(self) -> bool:
         """Whether the client has been told all that the node knows."""
-        is_told = self._is_told and self.revision == self._node.replica.machine.revision
-        return self.is_connected and is_told and not self.unread
+        is_synced = self._is_synced and self.revision == self._node.replica.machine.revision
+        return self.is_connected and is_synced and not self.unread
 
-    def hang_up(self) -> None:
+    def close(self) -> None:
         """The client has gone."""
         if self.is_connected:
-            self._is_over = True
+            self._is_closed = True
             self._node.after(0.0, self._leave)
 
     def _leave(self) -> None:
-        self._node.watches.leave(self, self._scope, self._form)
-        self._node.watches.forget(self._rouse)
+        self._node.watches.unsubscribe(self, self._scope, self._encoding)
+        self._node.watches.cancel_call(self._wake)
 
-    def has_read(self) -> None:
+    def on_read(self) -> None:
         """The client has read something: perhaps there is room for more."""
-        if not self._is_told and self.is_connected and not self._is_full:
-            self._node.do(self.go_on)
+        if not self._is_synced and self.is_connected and not self._is_full:
+            self._node.do(self.catch_up)
 
     def _begin(self) -> None:
         """Refuse who asks for what is forgotten, also if it happens to be in memory still."""
@@ -80,63 +82,63 @@ class Telling:
         if self.revision < oldest:
             self._finish(Compacted(oldest))
         else:
-            self.go_on()
+            self.catch_up()
 
-    def _finish(self, why: NodeError) -> None:
-        self._is_told = False
-        self._is_over = True
-        self._send(self._form.ended(why))
+    def _finish(self, error: NodeError) -> None:
+        self._is_synced = False
+        self._is_closed = True
+        self._send(self._encoding.error_event(error))
 
-    def go_on(self) -> None:
+    def catch_up(self) -> None:
         """Tell from the history what is not told yet, as far as the client reads it."""
-        if self._is_told or self._is_over:
+        if self._is_synced or self._is_closed:
             return
         watches, machine = self._node.watches, self._node.replica.machine
         try:
             watches.check()
             if machine.revision < self.revision:  # it was further on another node
-                watches.call_at(self.revision, self._rouse)
+                watches.call_at(self.revision, self._wake)
                 return
             while not self._is_full:
-                if watches.follow(self, self._scope, self._form, self.revision):
-                    self._is_told = True
+                if watches.subscribe(self, self._scope, self._encoding, self.revision):
+                    self._is_synced = True
                     return
                 changes, self.revision = watches.changes_after(self.revision, self._scope)
                 if changes:
-                    self._send(b"".join(self._form.changes(changes)))
+                    self._send(b"".join(self._encoding.changes(changes)))
         except NodeError as error:
             self._finish(error)
 
-    def _rouse(self) -> None:
-        self._node.after(0.0, self.go_on)
+    def _wake(self) -> None:
+        self._node.after(0.0, self.catch_up)
 
     @property
     def _is_full(self) -> bool:
-        return sum(map(len, self.unread)) > UNREAD_BYTES
+        return sum(map(len, self.unread)) > MAX_UNREAD_BYTES
 
     def _send(self, payload: bytes) -> None:
         self.unread.append(payload)
         if len(self.unread) == 1:
-            self._watcher.will_read(self)
+            self._watcher.schedule_read(self)
 
     # ----------------------------------------------------------------- as a Follower
 
-    def take(self, payload: bytes, revision: int) -> bool:
+    def deliver(self, payload: bytes, revision: int) -> bool:
         """Send it; no more until the client has read it if that is too much."""
         self.revision = revision
         self._send(payload)
-        self._is_told = not self._is_full and not self._is_over
-        return self._is_told
+        self._is_synced = not self._is_full and not self._is_closed
+        return self._is_synced
 
     def fall_behind(self, revision: int) -> None:
         """Read on from there."""
         self.revision = revision
-        self._is_told = False
-        self._rouse()
+        self._is_synced = False
+        self._wake()
 
-    def end(self, why: NodeError) -> None:
+    def cancel(self, error: NodeError) -> None:
         """Tell no more."""
-        self._finish(why)
+        self._finish(error)
 
 
 class Watcher:
@@ -146,86 +148,86 @@ class Watcher:
         self.revision = 1  # all changes up to there are known
         self._cluster = cluster
         self._chance = chance
-        self._pace_ms = chance.choice(PACES_MS)  # it takes so long to read something
-        all_keys = "" if plan.tenants else "k"
+        self._read_delay_ms = chance.choice(READ_DELAYS_MS)  # it takes so long to read something
+        all_keys = "" if plan.ttl_holders else "k"
         key = chance.choice([all_keys, *plan.key_names])
         is_prefix = key == all_keys or chance.random() < 0.5
-        self._scope = Scope(KEY_PREFIX + key.encode(), is_prefix=is_prefix)
-        self._form = ChangeFormat(previous=chance.random() < 0.5, chunked=False)
-        self._place = 0  # in the chronicle: what is before it was told
-        self._parts: list[dict[str, Any]] = []  # of a revision, which are not all yet
-        self._telling: Telling | None = None
+        self._scope = WatchScope(KEY_PREFIX + key.encode(), is_prefix=is_prefix)
+        self._encoding = ChangeFormat(previous=chance.random() < 0.5, chunked=False)
+        self._next_change = 0  # in the chronicle: what is before it was told
+        self._partial_events: list[dict[str, Any]] = []  # of a revision, which are not all yet
+        self._stream: WatchStream | None = None
         self._stopping = False
         self._after(0.0)
 
     def _after(self, delay_ms: float) -> None:
-        self._cluster.agenda.after(delay_ms, self._move, self._telling)
+        self._cluster.agenda.after(delay_ms, self._switch_node, self._stream)
 
     def stop(self) -> None:
         """All is healed: get to know everything, and stay."""
         self._stopping = True
-        self._pace_ms = CLOSE_MS
+        self._read_delay_ms = LOCAL_LATENCY_MS
         self._after(0.0)
 
     @property
-    def knows_all(self) -> bool:
+    def is_caught_up(self) -> bool:
         """Whether it has been told all that the leader knows."""
         leader = self._cluster.leader()
         return (
             leader is not None
-            and self._telling is not None
-            and self._telling.has_told_all
-            and self._telling.revision == leader.replica.machine.revision
+            and self._stream is not None
+            and self._stream.is_drained
+            and self._stream.revision == leader.replica.machine.revision
         )
 
     def check(self) -> None:
         """It knows all there is: so there was nothing but what it was told."""
-        if self._telling is not None:
-            self._know(self._telling.revision)
+        if self._stream is not None:
+            self._verify_up_to(self._stream.revision)
 
     # ----------------------------------------------------------------- going elsewhere
 
-    def _move(self, telling: Telling | None) -> None:
+    def _switch_node(self, stream: WatchStream | None) -> None:
         """Follow another node, unless that was done meanwhile."""
-        if telling is not self._telling or (self._stopping and self.knows_all):
+        if stream is not self._stream or (self._stopping and self.is_caught_up):
             return
-        self._hang_up()
+        self._disconnect()
         node = self._chance.choice(list(self._cluster.nodes.values()))
         if node.up:
             self._begin(node)
-        stays_ms = AT_LAST_MS if self._stopping else 2 * STAYS_MS * self._chance.random()
-        self._after(stays_ms)
+        stay_ms = FINAL_STAY_MS if self._stopping else 2 * STAY_MS * self._chance.random()
+        self._after(stay_ms)
 
     def _begin(self, node: Node) -> None:
         self._cluster.trace.count("watch")
-        self._telling = Telling(node, self, self._scope, self._form)
+        self._stream = WatchStream(node, self, self._scope, self._encoding)
 
-    def _hang_up(self) -> None:
+    def _disconnect(self) -> None:
         """Of what is on its way, a part arrives; it may end anywhere."""
-        telling, self._telling = self._telling, None
-        if telling is not None:
-            telling.hang_up()
-            rest = b"".join(telling.unread)
-            self._hear(rest[: self._chance.randint(0, len(rest))])
-        self._parts.clear()
+        stream, self._stream = self._stream, None
+        if stream is not None:
+            stream.close()
+            rest = b"".join(stream.unread)
+            self._receive(rest[: self._chance.randint(0, len(rest))])
+        self._partial_events.clear()
 
     # ----------------------------------------------------------------- being told
 
-    def will_read(self, telling: Telling) -> None:
+    def schedule_read(self, stream: WatchStream) -> None:
         """Something is there to be read."""
-        delay_ms = self._pace_ms * (0.5 + self._chance.random())
-        self._cluster.agenda.after(delay_ms, self._read, telling)
+        delay_ms = self._read_delay_ms * (0.5 + self._chance.random())
+        self._cluster.agenda.after(delay_ms, self._read, stream)
 
-    def _read(self, telling: Telling) -> None:
-        if telling is self._telling and telling.unread:
-            is_over = self._hear(telling.unread.popleft())
-            if telling.unread:
-                self.will_read(telling)
-            elif is_over:
-                self._after(AGAIN_MS * self._chance.random())
-            telling.has_read()
+    def _read(self, stream: WatchStream) -> None:
+        if stream is self._stream and stream.unread:
+            is_closed = self._receive(stream.unread.popleft())
+            if stream.unread:
+                self.schedule_read(stream)
+            elif is_closed:
+                self._after(RECONNECT_MS * self._chance.random())
+            stream.on_read()
 
-    def _hear(self, payload: bytes) -> bool:
+    def _receive(self, payload: bytes) -> bool:
         """Take in what was told; whether that is the end."""
         for line in payload.split(b"\n")[:-1]:
             document = json.loads(line)
@@ -235,45 +237,47 @@ class Watcher:
                     self._skip_to(document["oldest_revision"])
                 return True
             if "key" in document:
-                self._parts.append(document)
+                self._partial_events.append(document)
             if "more" not in document:
-                self._know(document["revision"])
+                self._verify_up_to(document["revision"])
         return False
 
     def _skip_to(self, revision: int) -> None:
         """What was before is forgotten; only who needs that may be told so."""
         require(revision > self.revision, "nothing is forgotten", revision, self.revision)
         self.revision = revision
-        changes = self._cluster.chronicle.model.changes
-        while self._place < len(changes) and changes[self._place][0] <= revision:
-            self._place += 1
+        changes = self._cluster.reference.model.changes
+        while self._next_change < len(changes) and changes[self._next_change][0] <= revision:
+            self._next_change += 1
 
-    def _know(self, revision: int) -> None:
+    def _verify_up_to(self, revision: int) -> None:
         """All up to there has been told: compare it with what has happened."""
-        told, self._parts = self._parts, []
-        happened = []
-        changes = self._cluster.chronicle.model.changes
-        while self._place < len(changes) and changes[self._place][0] <= revision:
-            at, key, after, before = changes[self._place]
-            self._place += 1
-            if self._scope.has(KEY_PREFIX + key):
-                happened.append(self._document(at, key, after, before))
-        for document in happened[:-1]:
+        received, self._partial_events = self._partial_events, []
+        expected = []
+        changes = self._cluster.reference.model.changes
+        while self._next_change < len(changes) and changes[self._next_change][0] <= revision:
+            at, key, after, before = changes[self._next_change]
+            self._next_change += 1
+            if self._scope.contains(KEY_PREFIX + key):
+                expected.append(self._expected_event(at, key, after, before))
+        for document in expected[:-1]:
             document["more"] = True
-        require(told == happened, "a watch is wrong", self.revision, revision, told, happened)
+        require(
+            received == expected, "a watch is wrong", self.revision, revision, received, expected
+        )
         self.revision = revision
 
-    def _document(
+    def _expected_event(
         self, revision: int, key: bytes, after: KeyValue | None, before: KeyValue | None
     ) -> dict[str, Any]:
         """Say of a change what has to be told."""
         kind = "put"
         if after is None:
-            has_ended = revision in self._cluster.chronicle.model.ended
-            kind = "expire" if has_ended else "delete"
+            has_expired = revision in self._cluster.reference.model.ended
+            kind = "expire" if has_expired else "delete"
         document: dict[str, Any] = {"revision": revision, "type": kind, "key": key.decode()}
         if after is not None:
-            document |= fields_of(after)
-        if self._form.previous and before is not None:
-            document["previous"] = fields_of(before)
+            document |= value_fields(after)
+        if self._encoding.previous and before is not None:
+            document["previous"] = value_fields(before)
         return document

@@ -8,12 +8,12 @@ from anchor.raft import (
     AppendEntries,
     AppendEntriesResponse,
     EntryKind,
+    FreeSpace,
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
     RequestVote,
     RequestVoteResponse,
-    Room,
 )
 
 if TYPE_CHECKING:
@@ -21,46 +21,46 @@ if TYPE_CHECKING:
 
     from anchor.raft import Entry
 
-LINE_MAX = 80
+MAX_LINE_LENGTH = 80
 
 
-def words_for(message: Message) -> str:
+def label_for(message: Message) -> str:
     """Say what a message says: ``append 17-19``."""
     match message:
         case AppendEntries(entries=entries):
-            says = f"append {_places(entries)}" if entries else "heartbeat"
-        case AppendEntriesResponse(success=True, room=room):
-            says = f"has {message.match_index}"
-            if room < Room.PLENTY:
-                says += f", room for {room.name.lower()}"
+            label = f"append {_index_range(entries)}" if entries else "heartbeat"
+        case AppendEntriesResponse(success=True, free_space=room):
+            label = f"has {message.match_index}"
+            if room < FreeSpace.PLENTY:
+                label += f", room for {room.name.lower()}"
         case AppendEntriesResponse():
-            says = f"rejects {message.rejected_index}"
+            label = f"rejects {message.rejected_index}"
         case RequestVote():
-            says = f"{_ballot(pre_vote=message.pre_vote)} {message.term}?"
+            label = f"{_vote_kind(pre_vote=message.pre_vote)} {message.term}?"
         case RequestVoteResponse(vote_granted=granted):
-            says = f"{_ballot(pre_vote=message.pre_vote)}: {'yes' if granted else 'no'}"
+            label = f"{_vote_kind(pre_vote=message.pre_vote)}: {'yes' if granted else 'no'}"
         case InstallSnapshot(snapshot=snapshot):
-            says = f"snapshot of {snapshot.last_included_index}"
+            label = f"snapshot of {snapshot.last_included_index}"
         case InstallSnapshotResponse(success=success):
-            says = f"has {message.match_index}" if success else "refuses the snapshot"
+            label = f"has {message.match_index}" if success else "refuses the snapshot"
         case _:
-            says = "take over"
-    return says
+            label = "take over"
+    return label
 
 
-def _ballot(*, pre_vote: bool) -> str:
+def _vote_kind(*, pre_vote: bool) -> str:
     return "pre-vote" if pre_vote else "vote"
 
 
-def _places(entries: Sequence[Entry]) -> str:
+def _index_range(entries: Sequence[Entry]) -> str:
     first, last = entries[0].index, entries[-1].index
-    places = str(first) if first == last else f"{first}-{last}"
+    indexes = str(first) if first == last else f"{first}-{last}"
     if any(entry.kind is EntryKind.CONFIGURATION for entry in entries):
-        places += " (members)"
-    return places
+        indexes += " (members)"
+    return indexes
 
 
-def tells_news(message: Message, heard: dict[tuple[int, str], int]) -> bool:
+def is_informative(message: Message, match_indexes: dict[tuple[int, str], int]) -> bool:
     """Whether a message is more than a heartbeat, or its answer.
 
     ``heard`` remembers, by term, how far each member has said to be.
@@ -68,12 +68,16 @@ def tells_news(message: Message, heard: dict[tuple[int, str], int]) -> bool:
     if isinstance(message, AppendEntries):
         return bool(message.entries)
     if isinstance(message, AppendEntriesResponse) and message.success:
-        before = heard.get((message.term, message.sender), -1)
-        heard[message.term, message.sender] = max(before, message.match_index)
+        before = match_indexes.get((message.term, message.sender), -1)
+        match_indexes[message.term, message.sender] = max(before, message.match_index)
         return message.match_index > before
     return True
 
 
-def brief(line: str) -> str:
+def shorten(line: str) -> str:
     """Cut what is too long to be shown."""
-    return line if len(line) <= LINE_MAX else f"{line[: LINE_MAX // 2]} … {line[-LINE_MAX // 4 :]}"
+    return (
+        line
+        if len(line) <= MAX_LINE_LENGTH
+        else f"{line[: MAX_LINE_LENGTH // 2]} … {line[-MAX_LINE_LENGTH // 4 :]}"
+    )

@@ -75,7 +75,7 @@ class Line:
         code = json.loads(said)["code"] if response.status >= 400 else ""
         return Reply(fate_of(code), response.status, code, etag, revision, said)
 
-    def do(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
+    def run(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
         """Ask for what can say itself how it is sent."""
         return self.ask(*asked.sent, headers)
 

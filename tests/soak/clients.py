@@ -50,10 +50,10 @@ class Write(Protocol):
     def headers(self) -> Mapping[str, str]:
         """What HTTP says beside it."""
 
-    def asked(self) -> list[Operation]:
+    def on_request(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet."""
 
-    def told(self, reply: Reply) -> list[Operation] | None:
+    def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Write down what it was told, too; None if nobody may be told that."""
 
     def seen(self, reply: Reply) -> Mapping[str, Seen]:
@@ -71,7 +71,7 @@ class AnyLine(Protocol):
     def is_open(self) -> bool:
         """Whether it has answered so far."""
 
-    def do(self, asked: Any, headers: Mapping[str, str]) -> Reply:  # noqa: ANN401 - as it likes
+    def run(self, asked: Any, headers: Mapping[str, str]) -> Reply:  # noqa: ANN401 - as it likes
         """Ask for what clients want; without an answer the line is closed."""
 
     def close(self) -> None:
@@ -170,7 +170,7 @@ class Client(threading.Thread):
         headers = {"X-Consistency": self._chance.choice(self._consistencies)}
         began = time.monotonic()
         reply = self._send(read, headers)
-        told = read.told(reply)
+        told = read.on_announcement(reply)
         if told is not None:
             self._known |= read.seen(reply)
             self._record(told, began, time.monotonic())
@@ -247,7 +247,7 @@ class Client(threading.Thread):
 
     def _written(self, write: Write, began: float, reply: Reply, *, in_doubt: bool) -> None:
         """There is an answer that says what became of it."""
-        told = write.told(reply)
+        told = write.on_announcement(reply)
         if told is not None:
             self._known |= write.seen(reply)
             if any(operation.outcome is Outcome.DONE for operation in told):
@@ -277,7 +277,7 @@ class Client(threading.Thread):
             others = [node for node in self._nodes if node is not self._line.node]
             patience_seconds = self._chance.choice(PATIENCE_SECONDS)
             self._line = self._lines(self._chance.choice(others or self._nodes), patience_seconds)
-        reply = self._line.do(asked, headers)
+        reply = self._line.run(asked, headers)
         if reply.fate is not Fate.DECIDED:
             self._line.close()
             time.sleep(self.pause_seconds)  # nobody may listen there: do not spin
@@ -305,7 +305,7 @@ class Client(threading.Thread):
 
     def _doubt(self, write: Write, began: float) -> None:
         """Nobody knows, and so whoever goes on is another client."""
-        self._record(write.asked(), began)
+        self._record(write.on_request(), began)
         self._lives += 1
 
     def _complain(self, what: str, reply: Reply) -> None:

@@ -9,8 +9,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from tests.cluster.network import obstacle as no_rules
-from tests.cluster.power import obstacle as no_disks
+from tests.cluster.network import unavailable_reason as no_rules
+from tests.cluster.power import unavailable_reason as no_disks
 from tests.soak import holder_faults as holder
 from tests.soak import host_faults as host
 from tests.soak import network_faults as network

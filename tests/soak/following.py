@@ -36,7 +36,7 @@ class Scope(NamedTuple):
     key: str
     is_prefix: bool = True
 
-    def has(self, key: str) -> bool:
+    def contains(self, key: str) -> bool:
         """Whether this one is followed."""
         return key.startswith(self.key) if self.is_prefix else key == self.key
 
@@ -106,7 +106,7 @@ class Following:
         parts, self._parts = self._parts, []
         changes = {part["key"]: held_in(part) for part in parts}
         replaced = {part["key"]: held_in(part.get("previous", {})) for part in parts}
-        if len(changes) < len(parts) or not all(map(self.scope.has, changes)):
+        if len(changes) < len(parts) or not all(map(self.scope.contains, changes)):
             self._complain("that of one revision", {"keys": [part["key"] for part in parts]})
         for part in parts:
             self._count(part)
@@ -163,7 +163,7 @@ def wrong_tellings(history: Iterable[Operation], followings: Sequence[Following]
         for revision, changes in sorted(known.items())
         if following.knows(revision)
         for key, (who, held) in changes.items()
-        if following.scope.has(key)
+        if following.scope.contains(key)
         and not agree(what := following.changes_at(revision).get(key, "nothing"), held)
     ]
 

@@ -11,7 +11,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import TYPE_CHECKING
 
-from tests.cluster.clocks import OFF_SECONDS
+from tests.cluster.clocks import MAX_SKEW_SECONDS
 from tests.cluster.power import fill
 from tests.cluster.processes import eventually
 from tests.soak.hosts import PATIENCE_SECONDS
@@ -150,7 +150,7 @@ def full_disk(target: Target) -> Iterator[None]:
 def clock_set(target: Target) -> Iterator[None]:
     """It jumps by minutes, and stays wrong."""
     for host in target.victims:
-        host.clock.set(target.chance.randint(-OFF_SECONDS, OFF_SECONDS))
+        host.clock.set(target.chance.randint(-MAX_SKEW_SECONDS, MAX_SKEW_SECONDS))
     yield
 
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Self
 
 from tests.cluster.clocks import HostClock
 from tests.cluster.network import Network
-from tests.cluster.power import Disk, obstacle
+from tests.cluster.power import Disk, unavailable_reason
 from tests.cluster.processes import Cluster, NodeProcess, eventually
-from tests.cluster.shims import compiled
+from tests.cluster.shims import compile_shim
 from tests.ports import free_ports
 from tests.soak.holders import HOLDERS, Holders
 
@@ -38,7 +38,7 @@ FLAGS = (
 class Host(NodeProcess):
     """One node, and what is its host's."""
 
-    hears_ctrl_c = False  # its round is to be ended first
+    receives_ctrl_c = False  # its round is to be ended first
     disk_mib = DISK_MIB
 
     def __init__(
@@ -54,14 +54,14 @@ class Host(NodeProcess):
         flags = (*flags, "--bootstrap-expect", str(len(peers)), "--workers", str(fronts))
         super().__init__(directory.name, ports, directory, peers, *flags, host=address)
         self.fronts = fronts
-        self.disk = None if obstacle() else Disk(directory, self.disk_mib)
+        self.disk = None if unavailable_reason() else Disk(directory, self.disk_mib)
         self.clock = HostClock(directory.with_suffix(".clock"), 0)
         self._is_new = False  # on its disk, for all that was seen
         self._fsync_fault = directory.with_suffix(".fsync")
 
     def __str__(self) -> str:
         """Say how wrong its clock is: the times in its log are by that."""
-        return f"{self.node_id} {self.clock.off_by_seconds:+d} s"
+        return f"{self.node_id} {self.clock.offset_seconds:+d} s"
 
     def start(self, **environment: str) -> None:
         """Start it on its host."""
@@ -89,12 +89,12 @@ class Host(NodeProcess):
 
     def kill(self) -> None:
         """Kill -9. Not who has ended by itself: that must not be overlooked."""
-        assert not self.has_ended, f"{self.node_id} has ended by itself"
+        assert not self.has_exited, f"{self.node_id} has ended by itself"
         super().kill()
 
     def cut_power(self) -> None:
         """Nothing reaches its disk any more, and then it is gone."""
-        assert not self.has_ended, f"{self.node_id} has ended by itself"
+        assert not self.has_exited, f"{self.node_id} has ended by itself"
         assert self.disk is not None
         self.disk.cut_power()
         super().kill()
@@ -121,7 +121,7 @@ class Host(NodeProcess):
 
     def await_end(self) -> None:
         """Wait until it ends by itself."""
-        eventually(f"{self.node_id} ends", lambda: self.has_ended, PATIENCE_SECONDS)
+        eventually(f"{self.node_id} ends", lambda: self.has_exited, PATIENCE_SECONDS)
         self.process = None
 
     @contextmanager
@@ -152,7 +152,7 @@ class Hosts:
         with ExitStack() as resources:
             resources.enter_context(self.network)
             for name in SHIMS:
-                compiled(name, self.directory)
+                compile_shim(name, self.directory)
             port, http_port = free_ports(2)  # the same for all: their addresses differ
             addresses = [self.network.address(number + 1) for number in range(self._count)]
             peers = [f"{address}:{port}" for address in addresses]

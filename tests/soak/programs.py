@@ -39,7 +39,7 @@ class Program:
         self._loop = asyncio.new_event_loop()
         self._client = Client(endpoints_of(nodes, node), timeout=patience_seconds)
 
-    def do(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
+    def run(self, asked: Sendable, headers: Mapping[str, str]) -> Reply:
         """Have it done, and say what the program is told."""
         method, path, body = asked.sent
         request = Request(method, path, body or None, headers)

@@ -53,14 +53,14 @@ class Request(NamedTuple):
             return {"If-None-Match": "*"}
         return {"If-Match": f'"{self.expected}"'}
 
-    def asked(self) -> list[Operation]:
+    def on_request(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet."""
         kind, key, value, expected, _ = self
         return [Operation("", kind, key, 0.0, value=value, expected=expected)]
 
-    def told(self, reply: Reply) -> list[Operation] | None:
+    def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Write down what it was told, too; None if nobody may be told that."""
-        (asked,) = self.asked()
+        (asked,) = self.on_request()
         answered = asked._replace(etag=reply.etag, revision=reply.revision)
         if reply.status == 200:
             value = self.value if self.kind is not Kind.GET else reply.body.decode().rstrip()

@@ -166,7 +166,7 @@ class Round:
     def _make_peace(self, audience: Audience) -> None:
         """All nodes are there, and all clients have their answers."""
         cluster, healed_at = self._hosts.cluster, time.monotonic()
-        cluster.wait_until_whole(PATIENCE_SECONDS)
+        cluster.wait_until_healthy(PATIENCE_SECONDS)
         eventually(
             "all clients are served",
             lambda: self._serves_everybody_since(healed_at),
@@ -239,7 +239,7 @@ class Round:
 
     def _read_all(self) -> dict[str, Entry]:
         keys = sorted({operation.key for operation in self.history})
-        hosts = [host for host in self._hosts.all if not host.has_ended]
+        hosts = [host for host in self._hosts.all if not host.has_exited]
         shares = [keys[number :: len(hosts)] for number in range(len(hosts))]
         entries: dict[str, Entry] = {}
         with ThreadPoolExecutor(len(hosts)) as pool:
@@ -272,7 +272,7 @@ class Round:
 
 def excesses(host: Host) -> list[str]:
     """What a node holds or says too much of."""
-    if host.has_ended or host.process is None:  # a fault that could not strike has left it so
+    if host.has_exited or host.process is None:  # a fault that could not strike has left it so
         return [f"{host.node_id} has ended by itself"]
     memory_bytes, open_files = host.memory_bytes(), host.open_files()
     excesses = []

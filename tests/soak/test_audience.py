@@ -99,7 +99,7 @@ class Teller(BaseHTTPRequestHandler):
         scope = Scope(asked.get("prefix") or asked["key"], is_prefix="prefix" in asked)
         lines = []
         for documents in self._revisions:
-            wanted = [each for each in documents if scope.has(each["key"])]
+            wanted = [each for each in documents if scope.contains(each["key"])]
             for number, document in enumerate(wanted, 1):
                 if document["revision"] > int(asked["since"]):
                     more = {"more": True} if number < len(wanted) else {}

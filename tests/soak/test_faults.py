@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.network import obstacle as no_rules
-from tests.cluster.power import obstacle as no_disks
+from tests.cluster.network import unavailable_reason as no_rules
+from tests.cluster.power import unavailable_reason as no_disks
 from tests.cluster.processes import POLL_SECONDS, eventually
 from tests.soak import holders
 from tests.soak.agenda import Agenda

@@ -63,8 +63,8 @@ def test_who_follows_changes_by_the_client_is_told_of_each() -> None:
         writes += [Request(Kind.DELETE, "k/1")]
         both = Transaction((Request(Kind.PUT, "k/a", "1"), Request(Kind.PUT, "k/b", "1")), ())
         for write in writes:
-            program.do(write, {})
-        last = program.do(both, {}).revision
+            program.run(write, {})
+        last = program.run(both, {}).revision
         watcher.end(last or 0)
         watcher.join()
         program.close()

@@ -46,7 +46,7 @@ def test_one_order_explains_what_transactions_are_answered() -> None:
     for number in range(300):
         transaction = drawn(number, known, chance)
         reply = sent(client, transaction)
-        told = transaction.told(reply)
+        told = transaction.on_announcement(reply)
         assert told is not None, reply
         history += [
             each._replace(began=number, ended=number + 0.5, together=f"{number}") for each in told
@@ -68,7 +68,7 @@ def test_an_answer_that_contradicts_itself_is_none(wrong: str) -> None:
     """What was put is read by the same transaction."""
     transaction = Transaction((Request(Kind.PUT, "a", "1"),), ())
     reply = sent(TestClient(create_app(FakeStore())), transaction)
-    assert transaction.told(reply) is not None
+    assert transaction.on_announcement(reply) is not None
     answer = json.loads(reply.body)
     answer["results"][1][wrong] = "other"
-    assert transaction.told(reply._replace(body=json.dumps(answer).encode())) is None
+    assert transaction.on_announcement(reply._replace(body=json.dumps(answer).encode())) is None

@@ -48,16 +48,16 @@ class Transaction(NamedTuple):
         """Its conditions are in the body."""
         return {}
 
-    def asked(self) -> list[Operation]:
+    def on_request(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet; what is only read comes with the answer."""
         return [
             operation._replace(together="all")
             for part in self.parts
             if part.kind is not Kind.GET
-            for operation in part.asked()
+            for operation in part.on_request()
         ]
 
-    def told(self, reply: Reply) -> list[Operation] | None:
+    def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Write down what it was told, too; None if nobody may be told that."""
         answer = json.loads(reply.body) if reply.status == 200 else {}
         if answer.get("revision", 0) != reply.revision:
@@ -69,7 +69,7 @@ class Transaction(NamedTuple):
         found = found_in(answer["results"])
         conditions = {part.key: part.expected for part in self.parts if part.kind is Kind.GET}
         operations = []
-        for write in self.asked():
+        for write in self.on_request():
             outcome, etag = Outcome.DONE if is_done else Outcome.REFUSED, None
             if is_done and write.kind is Kind.PUT:
                 read = found.pop(write.key)

@@ -44,7 +44,7 @@ def main(uid: int, gid: int, path: Path, last_index: int) -> None:
     os.umask(0o077)  # as a node has it
     try:
         preflight.check_directory(path)
-        preflight.await_predecessor(path)
+        preflight.wait_for_directory_lock(path)
         with opened(path) as directory:
             grow(directory, last_index)
             directory.create_snapshot().verify()

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.shims import compiled
+from tests.cluster.shims import compile_shim
 from tests.storage.dying import LIVES
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ EVERY = 29
 )
 def test_whatever_is_left_by_a_kill_can_be_opened(tmp_path: Path, life: str, lacks: str) -> None:
     """And has all that was durable. What was interrupted in the making is made anew."""
-    shims = [str(compiled(name, tmp_path)) for name in ("dies_at", "poor_disk")]
+    shims = [str(compile_shim(name, tmp_path)) for name in ("dies_at", "poor_disk")]
     preload = {"LD_PRELOAD": ":".join(shims), "DISK_LACKS": lacks}
     command = [sys.executable, "-m", "tests.storage.dying", life, str(tmp_path), str(EVERY)]
     done = subprocess.run(

@@ -13,7 +13,7 @@ from anchor.raft import Entry, EntryKind, HardState
 from anchor.storage import DataDirectory
 from anchor.storage.errors import StorageError, SyncError
 from anchor.storage.kernel_sync import KernelSync
-from tests.cluster.power import Disk, obstacle
+from tests.cluster.power import Disk, unavailable_reason
 from tests.storage.building import NODE_ID, entry, opened
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ def test_what_is_called_durable_is_in_the_file_that_was_synced(tmp_path: Path) -
         assert by_the_kernel > 450  # all but those after a new log
 
 
-@pytest.mark.skipif(bool(obstacle()), reason=str(obstacle()))
+@pytest.mark.skipif(bool(unavailable_reason()), reason=str(unavailable_reason()))
 def test_what_the_kernel_synced_survives_a_power_cut(tmp_path: Path) -> None:
     """And nobody is told that a sync went well which had no disk to go to."""
     disk = Disk(tmp_path / "disk", 64, commit_seconds=600)

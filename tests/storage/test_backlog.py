@@ -12,7 +12,7 @@ import pytest
 
 from anchor.fsm import encode_delete
 from anchor.node.diskspace.storage_load import DirectoryLoad
-from tests.cluster.shims import compiled
+from tests.cluster.shims import compile_shim
 from tests.storage import hung_syncs
 from tests.storage.building import opened
 
@@ -25,7 +25,7 @@ LARGE = bytes(1 << 20)
 @pytest.mark.parametrize("database", ["log", "state"])
 def test_no_call_of_the_event_loop_waits_for_a_hung_sync(tmp_path: Path, database: str) -> None:
     """The binding holds the GIL, so such a call would stop heartbeats and probes."""
-    environment = os.environ | {"LD_PRELOAD": str(compiled("gated_syncs", tmp_path))}
+    environment = os.environ | {"LD_PRELOAD": str(compile_shim("gated_syncs", tmp_path))}
     command = [sys.executable, "-m", hung_syncs.__name__, str(tmp_path / "data"), database]
     subprocess.run(command, env=environment, check=True, timeout=120)
 

@@ -129,7 +129,7 @@ class RocksLogAgainstList(RuleBasedStateMachine):
         self.mark.close()
 
     @invariant()
-    def agree(self) -> None:
+    def try_upgrade(self) -> None:
         """The log is the list."""
         log = self.log
         assert log.first_index() == self.compacted[0] + 1

@@ -25,7 +25,7 @@ WRITE_AND_WAIT = 7  # SYNC_FILE_RANGE_WAIT_BEFORE, _WRITE and _WAIT_AFTER
 @pytest.fixture
 def disk(tmp_path: Path) -> Iterator[power.Disk]:
     """Mount an ext4 file system that does not commit its journal on a timer during the test."""
-    if (obstacle := power.obstacle()) is not None:
+    if (obstacle := power.unavailable_reason()) is not None:
         pytest.skip(obstacle)
     disk = power.Disk(tmp_path / "disk", 64, commit_seconds=300)
     yield disk

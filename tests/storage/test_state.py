@@ -248,7 +248,7 @@ def test_many_deletions_are_merged_away(
     for entries in (in_turn[:half], in_turn[half:]) if is_queue else (writes, deletions):
         for commands in entries:
             machine.apply([entry_of(machine.applied_index + 1, *commands, has_revisions=True)])
-        machine.write_out()
+        machine.flush()
         state.flush()
 
     def is_merged() -> bool:

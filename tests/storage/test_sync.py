@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 from anchor.raft import HardState
 from anchor.storage.raft_database import RaftDatabase
 from anchor.storage.sync_mark import SyncMark
-from tests.cluster.shims import compiled
+from tests.cluster.shims import compile_shim
 from tests.storage.building import entry, opened
 
 if TYPE_CHECKING:
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 def test_a_sync_asks_the_disk(tmp_path: Path) -> None:
     """What is in the page cache is not durable; so a disk that fails is heard of."""
     faults = {
-        "LD_PRELOAD": str(compiled("fsync_faults", tmp_path)),
+        "LD_PRELOAD": str(compile_shim("fsync_faults", tmp_path)),
         "FSYNC_FAULT": str(tmp_path / "fault"),
     }
     command = [sys.executable, "-m", "tests.storage.syncing", str(tmp_path / "d")]

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from build_zipapp import LOCKS, BuildError, create_environment, install
-from tests.debian import CACHE, alone
+from tests.debian import CACHE, locked
 from tests.tla.lines import Line, Translator
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ def programs() -> tuple[Path, Path]:
     """Java, and the file that TLC is in. Raises NoCheckerError."""
     lock = (LOCKS / "tla.txt").read_bytes()
     directory = CACHE.parent / f"tla-{hashlib.sha256(lock).hexdigest()[:12]}"
-    with alone(CACHE.parent / "tla"):
+    with locked(CACHE.parent / "tla"):
         if not (directory / "finished").exists():
             try:
                 python = create_environment(directory)

@@ -42,7 +42,7 @@ def record(directory: Path, rounds: int, writes: int) -> Lines:
             leader.kill()
             write(others, f"killed{number}", writes)
             leader.start()
-            cluster.wait_until_whole()
+            cluster.wait_until_healthy()
             leader = cluster.leader()
             others = [node for node in cluster.nodes if node is not leader]
             leader.pause()

@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from anchor.fsm import StateMachine
-    from anchor.replica.replica import Log, Outside
+    from anchor.replica.replica import Log, ReplicaHost
 
 ROLES = {Role.PRE_CANDIDATE: Role.FOLLOWER}  # it asks what would be, and changes nothing
 
@@ -221,9 +221,9 @@ class RecordedCore(Raft):
 
     # ----------------------------------------------------------------- the log
 
-    def promise(self, message: Message) -> None:
+    def send_after_persist(self, message: Message) -> None:
         self._accepted(message)
-        super().promise(message)
+        super().send_after_persist(message)
 
     def send(self, message: Message) -> None:
         self._accepted(message)
@@ -271,17 +271,17 @@ class RecordedCore(Raft):
             self._note("commits", index=index)
         super().commit_to(index)
 
-    def install(self, message: InstallSnapshot) -> None:
-        super().install(message)
+    def install_snapshot(self, message: InstallSnapshot) -> None:
+        super().install_snapshot(message)
         self._note_accepted()
         self._note("commits", index=message.snapshot.last_included_index)
 
-    def found(self, configuration: Configuration) -> Proposed:
+    def bootstrap(self, configuration: Configuration) -> Proposed:
         if not self.term and not self.log.last_index:
             first = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
             self._last = (1, 1)
             self._note("founds", entries=self._described([first]))
-        return super().found(configuration)
+        return super().bootstrap(configuration)
 
     # ----------------------------------------------------------------- the disk
 
@@ -333,17 +333,17 @@ class RecordedReplica(Replica):
     """A replica whose messages are seen at the moment when they leave."""
 
     def __init__(
-        self, raft: Raft, log: Log, machine: StateMachine, outside: Outside, **facts: object
+        self, raft: Raft, log: Log, machine: StateMachine, outside: ReplicaHost, **facts: object
     ) -> None:
         assert isinstance(raft, RecordedCore)
-        door = cast("Outside", _Door(raft, outside))
+        door = cast("ReplicaHost", _Door(raft, outside))
         super().__init__(raft, log, machine, door, **facts)  # type: ignore[arg-type]  # as given
 
 
 class _Door:
     """The replica's owner, with somebody who looks at all that goes out."""
 
-    def __init__(self, core: RecordedCore, outside: Outside) -> None:
+    def __init__(self, core: RecordedCore, outside: ReplicaHost) -> None:
         self._core = core
         self._outside = outside
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.simulation.plan import draw
+from tests.simulation.plan import generate_plan
 from tests.tla import clusters, worlds
 from tests.tla.checker import NoCheckerError, explain, programs, strays
 
@@ -26,7 +26,7 @@ def _checker() -> None:
 
 def test_simulated_cores_keep_to_the_rules() -> None:
     """Crashes, partitions, changes of members, snapshots: all of it is Raft."""
-    some = [worlds.record(draw(seed)) for seed in SEEDS]
+    some = [worlds.record(generate_plan(seed)) for seed in SEEDS]
     for number in strays(some):
         pytest.fail(f"seed {SEEDS[number]}:\n{explain(some[number])}", pytrace=False)
 

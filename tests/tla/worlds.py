@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 from unittest import mock
 
 from tests.simulation import node as nodes
-from tests.simulation.old_copies import OldCopy
-from tests.simulation.plan import draw
+from tests.simulation.old_copies import DiskRollback
+from tests.simulation.plan import generate_plan
 from tests.simulation.simulation import Simulation, SimulationFailed
 from tests.tla.lines import Lines, with_beginnings
 from tests.tla.recording import RecordedCore, RecordedReplica
@@ -28,7 +28,7 @@ def watch(plan: Plan) -> tuple[Lines, SimulationFailed | None]:
     """Do the same, also if the simulation itself finds something wrong and ends there."""
     lines = Lines()
 
-    class Core(RecordedCore, nodes.WatchedCore):
+    class Core(RecordedCore, nodes.ObservedRaft):
         journal = lines
 
     failure = None
@@ -42,10 +42,10 @@ def watch(plan: Plan) -> tuple[Lines, SimulationFailed | None]:
 
 def is_within_the_rules(plan: Plan) -> bool:
     """Whether no disk is put back as it was before: Raft rests on disks that never forget."""
-    return not any(isinstance(fault, OldCopy) for fault in plan.faults)
+    return not any(isinstance(fault, DiskRollback) for fault in plan.faults)
 
 
 def drawn(seeds: range) -> dict[int, Plan]:
     """Give the plans of these seeds that the rules speak of."""
-    plans = {seed: draw(seed) for seed in seeds}
+    plans = {seed: generate_plan(seed) for seed in seeds}
     return {seed: plan for seed, plan in plans.items() if is_within_the_rules(plan)}

@@ -30,7 +30,7 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Refuse those that were asked for by name: without gevent they wait for ever."""
     for path in {item.path for item in items}:
         if path.parent == Path(__file__).parent and path.name in collect_ignore:
-            here = path.relative_to(path.parents[2])
+            relative_path = path.relative_to(path.parents[2])
             raise pytest.UsageError(
-                f"runs on gevent only: python -m tests.transport.patched {here}"
+                f"runs on gevent only: python -m tests.transport.patched {relative_path}"
             )

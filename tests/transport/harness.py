@@ -20,8 +20,10 @@ from anchor.raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
-from anchor.raft.peer_acks import Remembered
+from anchor.raft.peer_acks import AckedState
 from anchor.transport import (
+    AdminRequest,
+    AdminResponse,
     CompareDigest,
     ForwardRequest,
     ForwardResponse,
@@ -29,8 +31,6 @@ from anchor.transport import (
     JoinRequest,
     JoinResponse,
     LocalMember,
-    OrderRequest,
-    OrderResponse,
     RemoveRequest,
     RemoveResponse,
     SnapshotReceiver,
@@ -43,11 +43,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.transport.channel import Channel
-    from anchor.transport.mtls import Encryption
+    from anchor.transport.mtls import PeerTls
     from anchor.transport.outbox import Outbox
 
 CLUSTER = "cluster-of-tests"
-PATIENCE_SECONDS = 60.0  # only who hangs takes so long, however busy the machine is
+TIMEOUT_SECONDS = 60.0  # only who hangs takes so long, however busy the machine is
 OPTIONS = TransportOptions(silence_timeout_ms=600, ping_interval_ms=300)
 
 M = TypeVar("M")
@@ -103,50 +103,52 @@ class FakeNode:
         self.transport: Transport
         self.incarnation = incarnation_of(member_id)
         self.cluster_id = CLUSTER
-        self.heard: list[Message] = []
+        self.last_contacts: list[Message] = []
         self.disconnected: list[str] = []
-        self.asked: list[ForwardRequest] = []
-        self.answers: list[ForwardResponse] = []
+        self.forwarded: list[ForwardRequest] = []
+        self.forward_responses: list[ForwardResponse] = []
         self.broken: list[str] = []
         self.joins: list[JoinRequest] = []
         self.removes: list[RemoveRequest] = []
-        self.orders: list[OrderRequest] = []
+        self.admin_requests: list[AdminRequest] = []
         self.compared: list[CompareDigest] = []
-        self.answers_appends = True
-        self.answers_votes = True
-        self.finds_nonsense = False
-        self.before_hearing: Callable[[], object] = lambda: None
+        self.acknowledges_appends = True
+        self.grants_votes = True
+        self.rejects_messages = False
+        self.before_message: Callable[[], object] = lambda: None
         self.before_join: Callable[[], object] = lambda: None
         self._changed = threading.Condition()
 
-    def until(self, what: Callable[[], M], patience_seconds: float = PATIENCE_SECONDS) -> M:
+    def wait_until(self, condition: Callable[[], M], timeout_seconds: float = TIMEOUT_SECONDS) -> M:
         """Wait until something holds; looks again after each thing heard."""
-        deadline = time.monotonic() + patience_seconds
+        deadline = time.monotonic() + timeout_seconds
         with self._changed:
-            while not (result := what()):
-                left = deadline - time.monotonic()
-                assert left > 0, f"{self.member_id} waited in vain; heard {self.heard[-3:]}"
-                self._changed.wait(min(left, 0.02))
+            while not (result := condition()):
+                remaining = deadline - time.monotonic()
+                assert remaining > 0, (
+                    f"{self.member_id} waited in vain; heard {self.last_contacts[-3:]}"
+                )
+                self._changed.wait(min(remaining, 0.02))
         return result
 
-    def _note(self, into: list[M], what: M) -> None:
+    def _record(self, records: list[M], item: M) -> None:
         with self._changed:
-            into.append(what)
+            records.append(item)
             self._changed.notify_all()
 
-    def of_kind(self, kind: type[M]) -> list[M]:
+    def of_type(self, kind: type[M]) -> list[M]:
         """What of this kind was heard, in order."""
-        return [message for message in self.heard if isinstance(message, kind)]
+        return [message for message in self.last_contacts if isinstance(message, kind)]
 
     def on_message(self, message: Message) -> None:
         """Note it, and answer it as a willing follower would."""
-        self.before_hearing()
-        if self.finds_nonsense:
+        self.before_message()
+        if self.rejects_messages:
             raise InvalidMessage("nonsense, says the core")
-        self._note(self.heard, message)
-        if isinstance(message, AppendEntries) and self.answers_appends:
+        self._record(self.last_contacts, message)
+        if isinstance(message, AppendEntries) and self.acknowledges_appends:
             self.transport.send([acknowledge(message)])
-        if isinstance(message, RequestVote) and self.answers_votes:
+        if isinstance(message, RequestVote) and self.grants_votes:
             granted = RequestVoteResponse(
                 message.term,
                 message.recipient,
@@ -158,43 +160,43 @@ class FakeNode:
 
     def on_disconnected(self, member_id: str) -> None:
         """Note it."""
-        self._note(self.disconnected, member_id)
+        self._record(self.disconnected, member_id)
 
     def on_forward(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
         """Answer read questions with 70 and their number, and refuse what asks for it."""
-        self._note(self.asked, request)
+        self._record(self.forwarded, request)
         if request.read_index:
-            reply(ForwardResponse(request.number, term=3, read_index=70 + request.number))
+            reply(ForwardResponse(request.request_id, term=3, read_index=70 + request.request_id))
         elif request.batches == (b"refuse me",):
-            reply(ForwardResponse(request.number, "not_leader", leader_id="somebody", term=3))
+            reply(ForwardResponse(request.request_id, "not_leader", leader_id="somebody", term=3))
 
     def on_forward_response(self, leader_id: str, response: ForwardResponse) -> None:
         """Note it."""
         assert leader_id
-        self._note(self.answers, response)
+        self._record(self.forward_responses, response)
 
     def on_forward_broken(self, leader_id: str) -> None:
         """Note it."""
-        self._note(self.broken, leader_id)
+        self._record(self.broken, leader_id)
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
         """Let everybody in."""
         assert 0 < timeout_seconds <= 60
-        self._note(self.joins, request)
+        self._record(self.joins, request)
         self.before_join()
         return JoinResponse(cluster_id=self.cluster_id, leader_id=self.member_id, promoted=True)
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
         """Let nobody go."""
         assert 0 < timeout_seconds <= 60
-        self._note(self.removes, request)
+        self._record(self.removes, request)
         return RemoveResponse("last_voter", "it is the last voter")
 
-    def on_order(self, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
+    def on_admin_request(self, request: AdminRequest, timeout_seconds: float) -> AdminResponse:
         """Know nobody."""
         assert 0 < timeout_seconds <= 60
-        self._note(self.orders, request)
-        return OrderResponse("not_a_member", "no such member")
+        self._record(self.admin_requests, request)
+        return AdminResponse("not_a_member", "no such member")
 
     def on_identify(self, incarnation: int) -> Identification:
         """Tell the truth, and remember the asker's incarnation as an index."""
@@ -205,50 +207,50 @@ class FakeNode:
             "",
             "",
             "test",
-            remembered=Remembered(7, incarnation, 5),
+            remembered=AckedState(7, incarnation, 5),
             election_timeout_ms=1234,
         )
 
-    def on_compare_digest(self, question: CompareDigest) -> bytes | None:
+    def on_compare_digest(self, request: CompareDigest) -> bytes | None:
         """Know the digest of one index only."""
-        self._note(self.compared, question)
-        return b"digest of 7" if question.applied_index == 7 else None
+        self._record(self.compared, request)
+        return b"digest of 7" if request.applied_index == 7 else None
 
 
-class Answers(Iterator[bytes]):
+class ResponseIterator(Iterator[bytes]):
     """What comes back over a stream, to be waited for; raises CallFailed at a bad end."""
 
     def __init__(self, channel: Channel, path: str, outbox: Outbox[bytes]) -> None:
-        self._heard: Queue[bytes | BaseException] = Queue()
-        self._stream = channel.stream(path, outbox, bytes, self._heard.put)
+        self._responses: Queue[bytes | BaseException] = Queue()
+        self._stream = channel.stream(path, outbox, bytes, self._responses.put)
         threading.Thread(target=self._wait, daemon=True).start()
 
     def _wait(self) -> None:
         try:
             self._stream.wait()
         except CallFailed as error:
-            self._heard.put(error)
+            self._responses.put(error)
         else:
-            self._heard.put(StopIteration())
+            self._responses.put(StopIteration())
 
     def __next__(self) -> bytes:
-        outcome = self._heard.get(timeout=PATIENCE_SECONDS)
-        if isinstance(outcome, BaseException):
-            raise outcome
-        return outcome
+        item = self._responses.get(timeout=TIMEOUT_SECONDS)
+        if isinstance(item, BaseException):
+            raise item
+        return item
 
 
-class Net:
+class Network:
     """Some transports that know each other."""
 
     def __init__(self, options: TransportOptions = OPTIONS) -> None:
         self.options = options
         self.nodes: dict[str, FakeNode] = {}
         self.members: dict[str, Member] = {}
-        self.encryption: dict[str, Encryption] = {}  # of those that have one
+        self.tls: dict[str, PeerTls] = {}  # of those that have one
 
     def add(self, member_id: str, port: int = 0) -> FakeNode:
-        """Start one more; ``acquaint`` makes it known."""
+        """Start one more; ``share_members`` makes it known."""
         return self.add_node(FakeNode(member_id), port)
 
     def add_node(
@@ -256,8 +258,8 @@ class Net:
     ) -> FakeNode:
         """Start one more, which is something special."""
         member_id = node.member_id
-        encryption = self.encryption.get(member_id)
-        local = LocalMember(member_id, node.incarnation, CLUSTER, encryption)
+        tls = self.tls.get(member_id)
+        local = LocalMember(member_id, node.incarnation, CLUSTER, tls)
         node.transport = Transport(
             local, f"127.0.0.1:{port}", node, self.options, snapshot_receiver
         )
@@ -273,15 +275,15 @@ class Net:
             member_id, f"127.0.0.1:{port}", "", incarnation_of(member_id)
         )
 
-    def acquaint(self) -> None:
+    def share_members(self) -> None:
         """Everybody knows everybody."""
         for node in self.nodes.values():
             node.transport.set_members(self.members.values())
 
-    def misremember(self, node: FakeNode, member_id: str, **wrong: object) -> None:
+    def override_member(self, node: FakeNode, member_id: str, **overrides: object) -> None:
         """Let one node know a member wrongly."""
         members = dict(self.members)
-        members[member_id] = replace(members[member_id], **wrong)  # type: ignore[arg-type]
+        members[member_id] = replace(members[member_id], **overrides)  # type: ignore[arg-type]
         node.transport.set_members(members.values())
 
     def stop(self) -> None:
@@ -291,13 +293,13 @@ class Net:
 
 
 @contextmanager
-def net_of(*member_ids: str, options: TransportOptions = OPTIONS) -> Iterator[Net]:
+def running_network(*member_ids: str, options: TransportOptions = OPTIONS) -> Iterator[Network]:
     """Transports by these names that know each other, stopped at the end."""
-    net = Net(options)
+    net = Network(options)
     try:
         for member_id in member_ids:
             net.add(member_id)
-        net.acquaint()
+        net.share_members()
         yield net
     finally:
         net.stop()

@@ -51,16 +51,16 @@ def serve_ours() -> None:
     import gevent  # noqa: PLC0415 - only here
 
     from anchor.raft.configuration import Member  # noqa: PLC0415 - after the patching
-    from tests.transport.harness import Net, acknowledge, incarnation_of  # noqa: PLC0415 - the same
+    from tests.transport.harness import Network, acknowledge, incarnation_of  # noqa: PLC0415 - the same
 
-    net = Net()
+    net = Network()
     node = net.add("b")
     node.transport.set_members([Member("a", "127.0.0.1:1", "", incarnation_of("a"))])
 
-    def hear(message: Message) -> None:
+    def on_message(message: Message) -> None:
         node.transport.send([acknowledge(message)])  # type: ignore[arg-type]
 
-    node.on_message = hear  # type: ignore[method-assign]
+    node.on_message = on_message  # type: ignore[method-assign]
     print(node.transport.port, flush=True)
     gevent.get_hub().threadpool.apply(sys.stdin.read)
 
@@ -69,11 +69,11 @@ def bare(port: int) -> Callable[[], None]:
     """One exchange over a bare stream."""
     requests: queue.SimpleQueue[bytes] = queue.SimpleQueue()
     stream = grpc.insecure_channel(f"127.0.0.1:{port}").stream_stream(METHOD, bytes, bytes)
-    answers: Any = stream(iter(requests.get, None))
+    responses: Any = stream(iter(requests.get, None))
 
     def exchange() -> None:
         requests.put(BODY)
-        next(answers)
+        next(responses)
 
     return exchange
 
@@ -82,31 +82,31 @@ def ours(port: int) -> Callable[[], None]:
     """One append of one entry, and its answer."""
     from gevent.event import Event  # noqa: PLC0415 - only here
 
-    from tests.transport.harness import Net, append  # noqa: PLC0415 - after the patching
+    from tests.transport.harness import Network, append  # noqa: PLC0415 - after the patching
 
-    net = Net()
+    net = Network()
     node = net.add("a")
     net.add_remote("b", port)
-    net.acquaint()
-    answered = Event()
+    net.share_members()
+    responded = Event()
     index = 0
 
-    def hear(_message: Message) -> None:
-        answered.set()
+    def on_message(_message: Message) -> None:
+        responded.set()
 
-    node.on_message = hear  # type: ignore[method-assign,assignment]
+    node.on_message = on_message  # type: ignore[method-assign,assignment]
 
     def exchange() -> None:
         nonlocal index
-        answered.clear()
+        responded.clear()
         node.transport.send([append("a", "b", index, (BODY[:60],))])
         index += 1
-        answered.wait(5)
+        responded.wait(5)
 
     return exchange
 
 
-def ask(exchange: Callable[[], None]) -> None:
+def run_rounds(exchange: Callable[[], None]) -> None:
     """Make a round for each line on stdin; prints its microseconds a message."""
     for _ in sys.stdin:
         started = time.perf_counter()
@@ -138,8 +138,8 @@ class Pair:
         assert self._client.stdin is not None
         self._client.stdin.write("\n")
         self._client.stdin.flush()
-        passed_us = float(self._line(self._client))
-        return passed_us, (self._cpu_seconds() - before) / MESSAGES * 1e6
+        elapsed_us = float(self._line(self._client))
+        return elapsed_us, (self._cpu_seconds() - before) / MESSAGES * 1e6
 
     def _cpu_seconds(self) -> float:
         ticks = 0
@@ -149,7 +149,7 @@ class Pair:
             ticks += int(fields[11]) + int(fields[12])
         return ticks / os.sysconf("SC_CLK_TCK")
 
-    def end(self) -> None:
+    def stop(self) -> None:
         """Stop both."""
         for process in (self._client, self._server):
             process.kill()
@@ -168,22 +168,24 @@ def main() -> None:
                     measured[kind].append(result)
     finally:
         for pair in pairs.values():
-            pair.end()
-    for column, what in enumerate(("round trip", "CPU of both sides")):
-        plain, mine = (median(row[column] for row in measured[k]) for k in ("bare", "ours"))
-        print(f"{what}: bare {plain:.0f} us, transport {mine:.0f} us, ratio {mine / plain:.2f}")
+            pair.stop()
+    for column, metric in enumerate(("round trip", "CPU of both sides")):
+        bare_us, ours_us = (median(row[column] for row in measured[k]) for k in ("bare", "ours"))
+        print(
+            f"{metric}: bare {bare_us:.0f} us, transport {ours_us:.0f} us, ratio {ours_us / bare_us:.2f}"
+        )
 
 
-def start(what: str, kind: str, *port: str) -> None:
+def start(role: str, kind: str, *port: str) -> None:
     """Be one of the processes."""
     if kind == "ours":
         from gevent import monkey  # noqa: PLC0415 - only here
 
         monkey.patch_all()
-    if what == "serve":
+    if role == "serve":
         (serve_ours if kind == "ours" else serve_bare)()
     else:
-        ask((ours if kind == "ours" else bare)(int(port[0])))
+        run_rounds((ours if kind == "ours" else bare)(int(port[0])))
     os._exit(0)  # the streams are still open
 
 

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PACKET_BYTES = 1448
-_TURN_SECONDS = 0.001
+_MIN_SLEEP_SECONDS = 0.001
 _SOCKET_BYTES = 8 << 10  # what the system may keep for us: it is no part of the link
 
 
@@ -37,10 +37,10 @@ class Direction:
         self.passed_bytes = 0
         self._delay_seconds = delay_seconds
         self._waiting: Queue[tuple[socket.socket, bytes]] = Queue(queue_bytes // PACKET_BYTES)
-        self._on_its_way: Queue[tuple[float, socket.socket, bytes]] = Queue()
+        self._in_flight: Queue[tuple[float, socket.socket, bytes]] = Queue()
         self.greenlets = [gevent.spawn(self._transmit), gevent.spawn(self._deliver)]
 
-    def take_all(self, source: socket.socket, target: socket.socket) -> None:
+    def forward_all(self, source: socket.socket, target: socket.socket) -> None:
         """Bring all that one end says to the other, and at last that it has ended."""
         packet = b"first"
         while packet:
@@ -56,14 +56,14 @@ class Direction:
             target, packet = self._waiting.get()
             free_at = max(free_at, time.monotonic()) + len(packet) / self.bytes_per_second
             ahead_seconds = free_at - time.monotonic()
-            if ahead_seconds > _TURN_SECONDS:  # sleeps take no less
+            if ahead_seconds > _MIN_SLEEP_SECONDS:  # sleeps take no less
                 gevent.sleep(ahead_seconds)
             self.passed_bytes += len(packet)
-            self._on_its_way.put((free_at + self._delay_seconds, target, packet))
+            self._in_flight.put((free_at + self._delay_seconds, target, packet))
 
     def _deliver(self) -> None:
         while True:
-            due, target, packet = self._on_its_way.get()
+            due, target, packet = self._in_flight.get()
             if due > time.monotonic():
                 gevent.sleep(due - time.monotonic())
             with suppress(OSError):
@@ -84,9 +84,9 @@ class Relay:
         queue_bytes: int = 8 << 10,
     ) -> None:
         self.target_port = target_port
-        self.there = Direction(bytes_per_second, delay_seconds, queue_bytes)
-        self.back = Direction(bytes_per_second, delay_seconds, queue_bytes)
-        self._taking = Group()
+        self.upstream = Direction(bytes_per_second, delay_seconds, queue_bytes)
+        self.downstream = Direction(bytes_per_second, delay_seconds, queue_bytes)
+        self._readers = Group()
         listener = Socket()
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _SOCKET_BYTES)  # connections too
         listener.bind(("127.0.0.1", 0))
@@ -100,17 +100,17 @@ class Relay:
             far.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _SOCKET_BYTES)
             for sock in (near, far):
                 sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            both = [
-                self._taking.spawn(self.there.take_all, near, far),
-                self._taking.spawn(self.back.take_all, far, near),
+            readers = [
+                self._readers.spawn(self.upstream.forward_all, near, far),
+                self._readers.spawn(self.downstream.forward_all, far, near),
             ]
-            gevent.joinall(both)
+            gevent.joinall(readers)
 
     def stop(self) -> None:
         """Cut the link."""
         self._server.stop(timeout=0)
-        self._taking.kill()
-        gevent.killall([*self.there.greenlets, *self.back.greenlets])
+        self._readers.kill()
+        gevent.killall([*self.upstream.greenlets, *self.downstream.greenlets])
 
 
 @contextmanager

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.transport.appends import Appends, join_appends, overtaking
-from anchor.transport.chunk_size import FIRST_BYTES, LEAST_BYTES, Portions
+from anchor.transport.appends import AppendOutbox, merge_appends, out_of_band_heartbeat
+from anchor.transport.chunk_size import INITIAL_CHUNK_BYTES, MIN_CHUNK_BYTES, ChunkSizer
 from anchor.transport.options import TransportOptions
 from tests.transport.harness import acknowledge, append
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 OPTIONS = TransportOptions()
 
 
-def all_of(appends: Appends) -> Iterator[AppendEntries]:
+def drain(outbox: AppendOutbox) -> Iterator[AppendEntries]:
     """What leaves, as fast as it is taken."""
-    return iter(appends.pop, None)
+    return iter(outbox.pop, None)
 
 
-def said(messages: list[AppendEntries]) -> list[int]:
+def entry_indexes(messages: list[AppendEntries]) -> list[int]:
     """The indexes of all entries, in the order in which they travel."""
     return [entry.index for message in messages for entry in message.entries]
 
@@ -37,15 +37,15 @@ def said(messages: list[AppendEntries]) -> list[int]:
     st.lists(st.integers(min_value=0, max_value=3), min_size=1, max_size=12),
     st.sampled_from([10, 20_000, 70_000]),
 )
-def test_what_leaves_says_the_same_as_what_was_put(sizes: list[int], entry_bytes: int) -> None:
+def test_merging_and_splitting_preserve_the_log(sizes: list[int], entry_bytes: int) -> None:
     """Joined or cut, no entry is lost, none comes twice, and each message fits the log."""
-    appends = Appends(OPTIONS)
+    outbox = AppendOutbox(OPTIONS)
     index = 0
     for number, size in enumerate(sizes):
-        appends.append(append("a", "b", index, (bytes(entry_bytes),) * size, read_round=number))
+        outbox.append(append("a", "b", index, (bytes(entry_bytes),) * size, read_round=number))
         index += size
-    messages = list(all_of(appends))
-    assert said(messages) == list(range(1, index + 1))
+    messages = list(drain(outbox))
+    assert entry_indexes(messages) == list(range(1, index + 1))
     assert messages[-1].read_round == len(sizes) - 1
     known = 0
     for message in messages:
@@ -54,89 +54,99 @@ def test_what_leaves_says_the_same_as_what_was_put(sizes: list[int], entry_bytes
         known += len(message.entries)
 
 
-def test_appends_are_joined_only_where_one_goes_on_from_the_other() -> None:
+def test_only_contiguous_appends_of_one_epoch_and_term_are_merged() -> None:
     """Another epoch, another term, a gap or an overlap stays apart."""
     first = append("a", "b", 3, (b"x", b"y"))
-    joined = join_appends(first, append("a", "b", 5, (b"z",), read_round=7))
-    assert joined is not None
-    assert [entry.payload for entry in joined.entries] == [b"x", b"y", b"z"]
-    assert (joined.prev_log_index, joined.read_round) == (3, 7)
-    assert join_appends(first, append("a", "b", 5, epoch=2)) is None
-    assert join_appends(first, append("a", "b", 5, term=2)) is None
-    assert join_appends(first, append("a", "b", 6)) is None
-    assert join_appends(first, append("a", "b", 4)) is None
+    merged = merge_appends(first, append("a", "b", 5, (b"z",), read_round=7))
+    assert merged is not None
+    assert [entry.payload for entry in merged.entries] == [b"x", b"y", b"z"]
+    assert (merged.prev_log_index, merged.read_round) == (3, 7)
+    assert merge_appends(first, append("a", "b", 5, epoch=2)) is None
+    assert merge_appends(first, append("a", "b", 5, term=2)) is None
+    assert merge_appends(first, append("a", "b", 6)) is None
+    assert merge_appends(first, append("a", "b", 4)) is None
     heartbeat = append("a", "b", 3, ())
-    assert join_appends(heartbeat, heartbeat) == heartbeat
+    assert merge_appends(heartbeat, heartbeat) == heartbeat
 
 
-def test_a_heartbeat_joins_the_probe_that_asks_for_the_same_place() -> None:
+def test_heartbeat_is_merged_into_a_probe_with_the_same_prev_index() -> None:
     """While a probe waits the core asks again with each heartbeat: that need not pile up."""
     probe = append("a", "b", 3, (b"x",))
-    joined = join_appends(probe, append("a", "b", 3, (), read_round=7))
-    assert joined is not None
-    assert (joined.entries, joined.read_round) == (probe.entries, 7)
+    merged = merge_appends(probe, append("a", "b", 3, (), read_round=7))
+    assert merged is not None
+    assert (merged.entries, merged.read_round) == (probe.entries, 7)
 
 
-def test_an_epoch_that_is_over_is_not_sent() -> None:
+def test_messages_of_an_old_epoch_are_dropped() -> None:
     """The core begins anew where it was refused, and what it had sent ahead is of no use."""
-    appends = Appends(OPTIONS)
-    appends.append(append("a", "b", 50, (b"x",) * 3))
-    appends.append(append("a", "b", 53, (b"y",)))
-    news = append("a", "b", 10, (b"z",), epoch=2)
-    appends.append(news)
-    assert list(all_of(appends)) == [news]
+    outbox = AppendOutbox(OPTIONS)
+    outbox.append(append("a", "b", 50, (b"x",) * 3))
+    outbox.append(append("a", "b", 53, (b"y",)))
+    newer = append("a", "b", 10, (b"z",), epoch=2)
+    outbox.append(newer)
+    assert list(drain(outbox)) == [newer]
 
 
-def test_what_an_epoch_has_said_is_not_said_again() -> None:
+def test_entries_are_sent_once_per_epoch() -> None:
     """Once its probe has succeeded the core sends the same entries again, and more."""
-    appends = Appends(OPTIONS)
-    appends.append(append("a", "b", 0, (b"x",) * 5))
-    first = list(all_of(appends))
-    appends.append(append("a", "b", 2, (b"x",) * 3, read_round=1))
-    appends.append(append("a", "b", 2, (b"x",) * 5, read_round=2))
-    later = list(all_of(appends))
-    assert said(first + later) == [1, 2, 3, 4, 5, 6, 7]
+    outbox = AppendOutbox(OPTIONS)
+    outbox.append(append("a", "b", 0, (b"x",) * 5))
+    first = list(drain(outbox))
+    outbox.append(append("a", "b", 2, (b"x",) * 3, read_round=1))
+    outbox.append(append("a", "b", 2, (b"x",) * 5, read_round=2))
+    later = list(drain(outbox))
+    assert entry_indexes(first + later) == [1, 2, 3, 4, 5, 6, 7]
     assert [(m.prev_log_index, m.prev_log_term, m.read_round) for m in later] == [(5, 1, 2)]
 
 
-def test_a_stream_that_begins_with_much_says_first_who_speaks() -> None:
+def test_large_first_append_is_preceded_by_an_empty_one() -> None:
     """The member would otherwise hear nothing for as long as that takes, and hang up."""
-    appends = Appends(OPTIONS)
+    outbox = AppendOutbox(OPTIONS)
     probe = append("a", "b", 7, (bytes(100_000),))
-    appends.append(probe)
-    assert list(all_of(appends)) == [append("a", "b", 7, ()), probe]
-    small = Appends(OPTIONS)
+    outbox.append(probe)
+    assert list(drain(outbox)) == [append("a", "b", 7, ()), probe]
+    small = AppendOutbox(OPTIONS)
     small.append(append("a", "b", 7))
-    assert list(all_of(small)) == [append("a", "b", 7)]
+    assert list(drain(small)) == [append("a", "b", 7)]
 
 
-def test_a_heartbeat_overtakes_once_the_core_knows_where_the_logs_meet() -> None:
+def test_out_of_band_heartbeat_requires_a_success_in_the_same_epoch() -> None:
     """It asks about no entry: those may be on their way. Before, its answer would mislead."""
     heartbeat = append("a", "b", 9, (), epoch=2, read_round=5)
     success = acknowledge(append("a", "b", 3, epoch=2))
-    assert overtaking(heartbeat, success) == append("a", "b", 0, (), epoch=2, read_round=5)
-    assert overtaking(heartbeat, None) is None
-    assert overtaking(heartbeat, replace(success, success=False)) is None
-    assert overtaking(heartbeat, replace(success, epoch=1)) is None
-    assert overtaking(heartbeat, replace(success, term=2)) is None
+    assert out_of_band_heartbeat(heartbeat, success) == append(
+        "a", "b", 0, (), epoch=2, read_round=5
+    )
+    assert out_of_band_heartbeat(heartbeat, None) is None
+    assert out_of_band_heartbeat(heartbeat, replace(success, success=False)) is None
+    assert out_of_band_heartbeat(heartbeat, replace(success, epoch=1)) is None
+    assert out_of_band_heartbeat(heartbeat, replace(success, term=2)) is None
 
 
-def test_a_portion_is_as_large_as_leaves_in_time(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_chunk_size_grows_on_fast_sends_and_shrinks_to_the_target_time(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """They grow while they leave at once, and after one that took too long the next fits."""
     now = 100.0
     monkeypatch.setattr("anchor.transport.chunk_size.time.monotonic", lambda: now)
-    portions = Portions(1 << 20, seconds=0.25)
+    sizer = ChunkSizer(1 << 20, target_seconds=0.25)
 
-    def leaves_in(seconds: float) -> int:
+    def send_taking(seconds: float) -> int:
         nonlocal now
-        portions.begins(portions.size_bytes)
+        sizer.on_send_start(sizer.size_bytes)
         now += seconds
-        portions.ended()
-        return portions.size_bytes
+        sizer.on_send_end()
+        return sizer.size_bytes
 
-    grown = [leaves_in(0.0) for _ in range(5)]
-    assert grown == [2 * FIRST_BYTES, 4 * FIRST_BYTES, 8 * FIRST_BYTES, 1 << 20, 1 << 20]
-    assert leaves_in(2.0) == 128 << 10  # 4 Mbit/s
-    assert leaves_in(0.25) == 128 << 10
-    assert leaves_in(1000.0) == LEAST_BYTES
-    assert leaves_in(0.01) == 2 * LEAST_BYTES
+    grown = [send_taking(0.0) for _ in range(5)]
+    assert grown == [
+        2 * INITIAL_CHUNK_BYTES,
+        4 * INITIAL_CHUNK_BYTES,
+        8 * INITIAL_CHUNK_BYTES,
+        1 << 20,
+        1 << 20,
+    ]
+    assert send_taking(2.0) == 128 << 10  # 4 Mbit/s
+    assert send_taking(0.25) == 128 << 10
+    assert send_taking(1000.0) == MIN_CHUNK_BYTES
+    assert send_taking(0.01) == 2 * MIN_CHUNK_BYTES

@@ -7,102 +7,104 @@ import threading
 import pytest
 
 from anchor.raft.messages import RequestVote, RequestVoteResponse
-from anchor.transport.inbound import Ballots
+from anchor.transport.inbound import PendingVotes
 from anchor.transport.peer_auth import Rejection
 from tests.transport.harness import FakeNode
 
 
-def question(term: int, candidate: str = "a", *, pre_vote: bool = False) -> RequestVote:
+def vote_request(term: int, candidate: str = "a", *, pre_vote: bool = False) -> RequestVote:
     """A candidate's question."""
     return RequestVote(term, candidate, "b", 1, 1, pre_vote)
 
 
-def answer(term: int, candidate: str = "a", *, pre_vote: bool = False) -> RequestVoteResponse:
+def vote_response(
+    term: int, candidate: str = "a", *, pre_vote: bool = False
+) -> RequestVoteResponse:
     """Our core's answer."""
     return RequestVoteResponse(term, "b", candidate, vote_granted=False, pre_vote=pre_vote)
 
 
-class Office:
+class Voter:
     """Ballots with askers that wait in threads."""
 
     def __init__(self) -> None:
         self.node = FakeNode("b")
-        self.node.answers_votes = False
-        self.ballots = Ballots(self.node)
+        self.node.grants_votes = False
+        self.votes = PendingVotes(self.node)
         self.results: dict[RequestVote, RequestVoteResponse | None] = {}
-        self._askers: list[threading.Thread] = []
+        self._callers: list[threading.Thread] = []
 
-    def ask(self, vote: RequestVote, timeout: float = 10.0) -> None:
+    def request(self, vote: RequestVote, timeout: float = 10.0) -> None:
         """Start to wait for an answer."""
-        count = len(self.node.heard)
+        count = len(self.node.last_contacts)
 
         def wait() -> None:
-            self.results[vote] = self.ballots.ask(vote, timeout)
+            self.results[vote] = self.votes.request_vote(vote, timeout)
 
-        asker = threading.Thread(target=wait)
-        self._askers.append(asker)
-        asker.start()
-        self.node.until(lambda: len(self.node.heard) > count)
+        caller = threading.Thread(target=wait)
+        self._callers.append(caller)
+        caller.start()
+        self.node.wait_until(lambda: len(self.node.last_contacts) > count)
 
     def close(self) -> dict[RequestVote, RequestVoteResponse | None]:
         """Let everybody go; who got what."""
-        self.ballots.close()
-        for asker in self._askers:
-            asker.join(60)
-            assert not asker.is_alive()
+        self.votes.close()
+        for caller in self._callers:
+            caller.join(60)
+            assert not caller.is_alive()
         return self.results
 
 
-def test_an_answer_goes_to_the_question_of_its_term() -> None:
+def test_response_goes_to_the_request_of_its_term() -> None:
     """Of two questions of one candidate the one with the answer's term gets it."""
-    office = Office()
-    office.ask(question(5))
-    office.ask(question(6))
-    office.ballots.answer(answer(6))
-    assert office.close() == {question(5): None, question(6): answer(6)}
+    voter = Voter()
+    voter.request(vote_request(5))
+    voter.request(vote_request(6))
+    voter.votes.respond(vote_response(6))
+    assert voter.close() == {vote_request(5): None, vote_request(6): vote_response(6)}
 
 
-def test_a_refusal_with_another_term_goes_to_the_oldest_question() -> None:
+def test_denial_with_another_term_goes_to_the_oldest_request() -> None:
     """A refusal carries the voter's own term, which nobody asked about."""
-    office = Office()
-    office.ask(question(5))
-    office.ask(question(6))
-    office.ballots.answer(answer(9))
-    assert office.close() == {question(5): answer(9), question(6): None}
+    voter = Voter()
+    voter.request(vote_request(5))
+    voter.request(vote_request(6))
+    voter.votes.respond(vote_response(9))
+    assert voter.close() == {vote_request(5): vote_response(9), vote_request(6): None}
 
 
-def test_candidates_and_kinds_are_kept_apart() -> None:
+def test_responses_are_matched_by_candidate_and_kind() -> None:
     """An answer never goes to another candidate, nor a pre-vote's to a vote."""
-    office = Office()
-    office.ask(question(5, "a"))
-    office.ask(question(5, "c"))
-    office.ask(question(5, "a", pre_vote=True))
-    office.ballots.answer(answer(5, "c"))
-    office.ballots.answer(answer(5, "a", pre_vote=True))
-    assert office.close() == {
-        question(5, "a"): None,
-        question(5, "c"): answer(5, "c"),
-        question(5, "a", pre_vote=True): answer(5, "a", pre_vote=True),
+    voter = Voter()
+    voter.request(vote_request(5, "a"))
+    voter.request(vote_request(5, "c"))
+    voter.request(vote_request(5, "a", pre_vote=True))
+    voter.votes.respond(vote_response(5, "c"))
+    voter.votes.respond(vote_response(5, "a", pre_vote=True))
+    assert voter.close() == {
+        vote_request(5, "a"): None,
+        vote_request(5, "c"): vote_response(5, "c"),
+        vote_request(5, "a", pre_vote=True): vote_response(5, "a", pre_vote=True),
     }
 
 
-def test_an_answer_nobody_waits_for_is_dropped() -> None:
+def test_response_after_the_timeout_is_dropped() -> None:
     """The asker's patience may have ended first."""
-    office = Office()
-    office.ask(question(5), timeout=0.0)
-    assert office.close() == {question(5): None}
-    office.ballots.answer(answer(5))
+    voter = Voter()
+    voter.request(vote_request(5), timeout=0.0)
+    assert voter.close() == {vote_request(5): None}
+    voter.votes.respond(vote_response(5))
 
 
-def test_one_candidate_holds_few_ballots_and_few_candidates_hold_any() -> None:
+def test_pending_votes_are_bounded_per_candidate_and_in_total() -> None:
     """The oldest of one candidate is let go; one candidate too many is refused."""
-    office = Office()
+    voter = Voter()
     for term in range(5, 10):
-        office.ask(question(term))
+        voter.request(vote_request(term))
     for number in range(15):
-        office.ask(question(5, f"c{number}"))
+        voter.request(vote_request(5, f"c{number}"))
     with pytest.raises(Rejection):
-        office.ballots.ask(question(5, "one too many"), 0.0)
-    results = office.close()
-    assert results[question(5)] is None
+        voter.votes.request_vote(vote_request(5, "one too many"), 0.0)
+    results = voter.close()
+    assert results[vote_request(5)] is None
     assert len(results) == 20

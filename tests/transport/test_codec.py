@@ -17,7 +17,7 @@ from anchor.raft.messages import (
     RequestVoteResponse,
     TimeoutNow,
 )
-from anchor.transport import OrderRequest, TargetMember, admin_requests, codec, raft_pb2
+from anchor.transport import AdminRequest, TargetMember, admin_requests, codec, raft_pb2
 from anchor.transport.codec import Malformed
 
 if TYPE_CHECKING:
@@ -143,8 +143,8 @@ DECODERS: list[Callable[[bytes], object]] = [
     codec.decode_identify,
     codec.decode_join,
     codec.decode_join_response,
-    codec.decode_order,
-    codec.decode_order_response,
+    codec.decode_admin_request,
+    codec.decode_admin_response,
     codec.decode_remove,
     codec.decode_remove_response,
     codec.decode_timeout_now,
@@ -197,7 +197,7 @@ def test_a_forward_request_must_ask_something() -> None:
         codec.decode_forward(b"")
 
 
-ORDERS: list[admin_requests.Order] = [
+ORDERS: list[admin_requests.AdminOperation] = [
     admin_requests.Promote("n1"),
     admin_requests.Transfer(),
     admin_requests.Replace((TargetMember("n1", "a:1", "h:1", voter=False),), force=True),
@@ -207,19 +207,25 @@ ORDERS: list[admin_requests.Order] = [
 
 @pytest.mark.parametrize("order", [*ORDERS, admin_requests.Move("n1", DISK, "a:1", "h:1")])
 @pytest.mark.parametrize("forwarded", [False, True])
-def test_orders_survive_the_wire(order: admin_requests.Order, *, forwarded: bool) -> None:
+def test_orders_survive_the_wire(order: admin_requests.AdminOperation, *, forwarded: bool) -> None:
     """What the leader reads is what was asked."""
-    request = OrderRequest(order, forwarded)
-    assert codec.decode_order(codec.encode_order(HEADER, request)) == (HEADER, request)
+    request = AdminRequest(order, forwarded)
+    assert codec.decode_admin_request(codec.encode_admin_request(HEADER, request)) == (
+        HEADER,
+        request,
+    )
 
 
 @pytest.mark.parametrize("order", ORDERS)
 def test_the_first_releases_are_understood_when_they_give_orders(
-    order: admin_requests.Order,
+    order: admin_requests.AdminOperation,
 ) -> None:
     """They write them as joins, which are read as what they are."""
-    request = OrderRequest(order, forwarded=True)
-    assert codec.decode_join(codec.encode_order_as_join(HEADER, request)) == (HEADER, request)
+    request = AdminRequest(order, forwarded=True)
+    assert codec.decode_join(codec.encode_admin_request_as_join(HEADER, request)) == (
+        HEADER,
+        request,
+    )
 
 
 @pytest.mark.parametrize(

@@ -15,13 +15,13 @@ from anchor.raft.messages import AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
 from anchor.transport import JoinRequest, RemoveRequest, codec
 from anchor.transport import channel as channels
-from anchor.transport.admin_requests import OrderRequest, Promote
+from anchor.transport.admin_requests import AdminRequest, Promote
 from anchor.transport.channel import Channel
-from anchor.transport.mtls import Encryption
+from anchor.transport.mtls import PeerTls
 from anchor.transport.rpc import CallFailed, Status
 from anchor.transport.rpc.http2 import PREFACE
 from tests.security.folders import files_in, made_in
-from tests.transport.harness import CLUSTER, FakeNode, Net, append, incarnation_of
+from tests.transport.harness import CLUSTER, FakeNode, Network, append, incarnation_of
 from tests.transport.test_hostile import Caller
 from tests.transport.test_snapshots import MESSAGE, Receiver, manifest_of
 
@@ -39,32 +39,34 @@ def made_directory(tmp_path: Path) -> Path:
 
 
 @pytest.fixture(name="net")
-def empty_net() -> Iterator[Net]:
+def empty_net() -> Iterator[Network]:
     """Nobody yet."""
-    net = Net()
+    net = Network()
     yield net
     net.stop()
 
 
-def encryption_of(folder: Path, *, is_permissive: bool = False) -> Encryption:
+def encryption_of(folder: Path, *, is_permissive: bool = False) -> PeerTls:
     """What a node starts with. Whatever it is, its own certificate is fit."""
     credentials = Credentials(files_in(folder), folder.name.removeprefix("user-"))
-    return Encryption(credentials, is_permissive=is_permissive)
+    return PeerTls(credentials, is_permissive=is_permissive)
 
 
-def is_heard(net: Net, sender: str, recipient: str) -> None:
+def is_heard(net: Network, sender: str, recipient: str) -> None:
     """Wait until an append arrives, and its answer."""
-    answers = len(net.nodes[sender].of_kind(AppendEntriesResponse))
+    answers = len(net.nodes[sender].of_type(AppendEntriesResponse))
     net.nodes[sender].transport.send([append(sender, recipient)])
-    net.nodes[sender].until(lambda: len(net.nodes[sender].of_kind(AppendEntriesResponse)) > answers)
+    net.nodes[sender].wait_until(
+        lambda: len(net.nodes[sender].of_type(AppendEntriesResponse)) > answers
+    )
 
 
-def test_nodes_with_certificates_understand_each_other(net: Net, directory: Path) -> None:
+def test_nodes_with_certificates_understand_each_other(net: Network, directory: Path) -> None:
     """Both ways, and also who asks an address of which it knows no name."""
     for name in "ab":
-        net.encryption[name] = encryption_of(directory / name)
+        net.tls[name] = encryption_of(directory / name)
         net.add(name)
-    net.acquaint()
+    net.share_members()
     is_heard(net, "a", "b")
     is_heard(net, "b", "a")
     answer = net.nodes["a"].transport.identify(net.members["b"].address, 5)
@@ -72,30 +74,30 @@ def test_nodes_with_certificates_understand_each_other(net: Net, directory: Path
 
 
 def test_another_node_than_the_one_dialled_is_refused_and_both_say_so(
-    net: Net, directory: Path, caplog: pytest.LogCaptureFixture
+    net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """It is told nothing but that."""
     caplog.set_level(logging.INFO, "anchor.transport")
     for name in "ac":
-        net.encryption[name] = encryption_of(directory / name)
+        net.tls[name] = encryption_of(directory / name)
         net.add(name)
     where = net.members["c"].address
     net.nodes["a"].transport.set_members([Member("b", where, "", B)])
     net.nodes["a"].transport.send([append("a", "b")])
     why = f"b should be at {where}, and the certificate there is c's"
-    net.nodes["a"].until(lambda: caplog.text.count(why) >= 2)
+    net.nodes["a"].wait_until(lambda: caplog.text.count(why) >= 2)
     lines = [record.getMessage() for record in caplog.records if why in record.getMessage()]
     cure = "see the --advertise and --port of both"
     assert set(lines) == {
         f"cannot reach b at {where}: {why}; {cure}",
         f"'127.0.0.1' refuses this node: {why}; {cure}",
     }
-    assert not net.nodes["c"].heard
+    assert not net.nodes["c"].last_contacts
 
 
-def test_nobody_speaks_for_another_by_whatever_call(net: Net, directory: Path) -> None:
+def test_nobody_speaks_for_another_by_whatever_call(net: Network, directory: Path) -> None:
     """A node with a good certificate that says it is somebody else."""
-    net.encryption["b"] = encryption_of(directory / "b")
+    net.tls["b"] = encryption_of(directory / "b")
     b = net.add_node(FakeNode("b"), 0, Receiver())
     b.transport.set_members([Member("a", "127.0.0.1:1", "", A)])
     header = codec.header(CLUSTER, "a", A, "b", B)
@@ -106,7 +108,7 @@ def test_nobody_speaks_for_another_by_whatever_call(net: Net, directory: Path) -
         channels.TIMEOUT_NOW: codec.encode_timeout_now(header, TimeoutNow(1, "a", "b")),
         channels.JOIN: codec.encode_join(header, JoinRequest("x", "h:1", "")),
         channels.REMOVE: codec.encode_remove(header, RemoveRequest("b")),
-        channels.ORDER: codec.encode_order(header, OrderRequest(Promote("x"))),
+        channels.ADMIN: codec.encode_admin_request(header, AdminRequest(Promote("x"))),
         channels.IDENTIFY: codec.encode_identify(CLUSTER, "a", A),
         channels.COMPARE_DIGEST: codec.encode_compare_digest(header, 1, b""),
         channels.FORWARD_STREAM: codec.encode_read_index(header, 1, lease=False),
@@ -120,14 +122,21 @@ def test_nobody_speaks_for_another_by_whatever_call(net: Net, directory: Path) -
     for path, wire in wires.items():
         assert caller.status_of(path, wire) is Status.PERMISSION_DENIED, path
     caller.close()
-    assert not [*b.heard, *b.joins, *b.removes, *b.orders, *b.compared, *b.asked]
+    assert not [
+        *b.last_contacts,
+        *b.joins,
+        *b.removes,
+        *b.admin_requests,
+        *b.compared,
+        *b.forwarded,
+    ]
 
 
 def test_a_users_certificate_is_no_nodes(
-    net: Net, directory: Path, caplog: pytest.LogCaptureFixture
+    net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Though the same authority has made it."""
-    net.encryption["b"] = encryption_of(directory / "b")
+    net.tls["b"] = encryption_of(directory / "b")
     net.add("b")
     impostor = encryption_of(directory / "a")
     pair = directory / "user-bob"
@@ -140,10 +149,10 @@ def test_a_users_certificate_is_no_nodes(
 
 
 def test_whoever_does_not_encrypt_is_refused_and_both_say_so(
-    net: Net, directory: Path, caplog: pytest.LogCaptureFixture
+    net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Whichever of the two dials."""
-    net.encryption["b"] = encryption_of(directory / "b")
+    net.tls["b"] = encryption_of(directory / "b")
     plain, encrypted = net.add("a"), net.add("b")
     with pytest.raises(Exception, match="takes encrypted connections alone"):
         plain.transport.identify(net.members["b"].address, 5)
@@ -152,9 +161,9 @@ def test_whoever_does_not_encrypt_is_refused_and_both_say_so(
         encrypted.transport.identify(net.members["a"].address, 5)
 
 
-def test_who_shows_no_certificate_can_read_that_it_needs_one(net: Net, directory: Path) -> None:
+def test_who_shows_no_certificate_can_read_that_it_needs_one(net: Network, directory: Path) -> None:
     """Though it has said a lot already: it may have taken the port for that of clients."""
-    net.encryption["b"] = encryption_of(directory / "b")
+    net.tls["b"] = encryption_of(directory / "b")
     net.add("b")
     host, port = net.members["b"].address.split(":")
     context = ssl.create_default_context(cafile=directory / "ca.crt")
@@ -168,31 +177,31 @@ def test_who_shows_no_certificate_can_read_that_it_needs_one(net: Net, directory
         assert encrypted.getpeername()  # curl asks that first, and says nothing else if it fails
 
 
-def test_a_cluster_becomes_secure_node_by_node(net: Net, directory: Path) -> None:
+def test_a_cluster_becomes_secure_node_by_node(net: Network, directory: Path) -> None:
     """One that is permissive speaks with those that are not yet, and with those that are."""
-    net.encryption["b"] = encryption_of(directory / "b", is_permissive=True)
-    net.encryption["c"] = encryption_of(directory / "c")
+    net.tls["b"] = encryption_of(directory / "b", is_permissive=True)
+    net.tls["c"] = encryption_of(directory / "c")
     for name in "abc":
         net.add(name)
-    net.acquaint()
+    net.share_members()
     for one, other in ("ab", "ba", "bc", "cb"):
         is_heard(net, one, other)
 
 
 def test_new_certificates_are_taken_while_it_runs(
-    net: Net, directory: Path, tmp_path: Path
+    net: Network, directory: Path, tmp_path: Path
 ) -> None:
     """Connections that there are go on, and new ones are made with the new."""
     for name in "ab":
-        net.encryption[name] = encryption_of(directory / name)
+        net.tls[name] = encryption_of(directory / name)
         net.add(name)
-    net.acquaint()
+    net.share_members()
     is_heard(net, "a", "b")
     other = made_in(tmp_path / "other", "a", "b", "c")
     for name in "ab":
         shutil.copytree(other / name, directory / name, dirs_exist_ok=True)
         for _ in range(2):
-            net.encryption[name]._credentials.look()
+            net.tls[name]._credentials.reload_if_changed()
     is_heard(net, "a", "b")
     late = Channel(net.members["b"].address, 1 << 20, encryption_of(directory / "c"))
     with pytest.raises(CallFailed, match="folders from the same `secure new`"):
@@ -203,12 +212,12 @@ def test_new_certificates_are_taken_while_it_runs(
     channel.close()
 
 
-def test_connections_that_say_nothing_keep_nobody_out(net: Net, directory: Path) -> None:
+def test_connections_that_say_nothing_keep_nobody_out(net: Network, directory: Path) -> None:
     """More of them than there are places."""
     for name in "ab":
-        net.encryption[name] = encryption_of(directory / name)
+        net.tls[name] = encryption_of(directory / name)
         net.add(name)
-    net.acquaint()
+    net.share_members()
     host, port = net.members["b"].address.split(":")
     silent = [socket.create_connection((host, int(port))) for _ in range(400)]
     for each in silent[-100:]:

@@ -17,7 +17,7 @@ import pytest
 from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import CallTimeout, JoinRequest, TransportOptions
 from tests.stopwatch import Stopwatch
-from tests.transport.harness import OPTIONS, FakeNode, Net, append, net_of
+from tests.transport.harness import OPTIONS, FakeNode, Network, append, running_network
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,12 +28,12 @@ SILENCE_SECONDS = OPTIONS.silence_timeout_ms / 1000
 class Remote:
     """Member r, in another process; ``net`` knows it under the same port all the time."""
 
-    def __init__(self, net: Net) -> None:
+    def __init__(self, net: Network) -> None:
         self._others = [f"{m.id}={m.address.rpartition(':')[2]}" for m in net.members.values()]
         self.port = 0
         self.start()
         net.add_remote("r", self.port)
-        net.acquaint()
+        net.share_members()
 
     def start(self) -> None:
         """Start it, again at the same port."""
@@ -67,7 +67,7 @@ def leader_and_remote(
     options: TransportOptions = OPTIONS,
 ) -> Iterator[tuple[FakeNode, Remote]]:
     """Node a here and member r there, connected."""
-    with net_of("a", options=options) as net:
+    with running_network("a", options=options) as net:
         remote = Remote(net)
         try:
             a = net.nodes["a"]
@@ -79,16 +79,16 @@ def leader_and_remote(
 
 def exchange(a: FakeNode) -> float:
     """Send what a leader would, every 20 ms, until it is answered; when that was."""
-    count = len(a.heard)
+    count = len(a.last_contacts)
 
     def answered() -> bool:
         a.transport.send([append("a", "r", count)])
         return any(
             isinstance(m, AppendEntriesResponse) and m.match_index == count + 1
-            for m in a.heard[count:]
+            for m in a.last_contacts[count:]
         )
 
-    a.until(answered)
+    a.wait_until(answered)
     return time.monotonic()
 
 
@@ -104,7 +104,7 @@ def test_a_killed_member_is_noticed_at_once(caplog: pytest.LogCaptureFixture) ->
     with caplog.at_level(logging.INFO, "anchor.transport"), leader_and_remote() as (a, remote):
         remote.signal(signal.SIGKILL)
         with Stopwatch() as watch:
-            a.until(lambda: not a.transport.connected("r") and a.disconnected)
+            a.wait_until(lambda: not a.transport.connected("r") and a.disconnected)
         assert watch.seconds < SILENCE_SECONDS
         heartbeat(a, time.monotonic() + 0.5)
         lines = [r.getMessage() for r in caplog.records if "lost r" in r.getMessage()]
@@ -145,17 +145,17 @@ def test_a_paused_member_is_recognised_and_recovered(caplog: pytest.LogCaptureFi
 
 def test_an_idle_member_that_is_paused_is_lost_too() -> None:
     """Without a stream pings find out; a call to it ends with its own timeout."""
-    with net_of("a") as net:
+    with running_network("a") as net:
         remote = Remote(net)
         try:
             a = net.nodes["a"]
-            a.until(lambda: a.transport.connected("r"))
+            a.wait_until(lambda: a.transport.connected("r"))
             remote.signal(signal.SIGSTOP)
-            a.until(lambda: not a.transport.connected("r"))
+            a.wait_until(lambda: not a.transport.connected("r"))
             with pytest.raises(CallTimeout):
                 a.transport.join(net.members["r"].address, JoinRequest("z", "", ""), 0.2)
             remote.signal(signal.SIGCONT)
-            a.until(lambda: a.transport.connected("r"))
+            a.wait_until(lambda: a.transport.connected("r"))
             assert a.disconnected == []
         finally:
             remote.end()
@@ -163,16 +163,16 @@ def test_an_idle_member_that_is_paused_is_lost_too() -> None:
 
 def test_who_was_paused_itself_blames_nobody() -> None:
     """It heard nothing because it did not listen."""
-    with net_of("a") as net:
+    with running_network("a") as net:
         remote = Remote(net)
         try:
             a = net.nodes["a"]
-            a.until(lambda: a.transport.connected("r"))
+            a.wait_until(lambda: a.transport.connected("r"))
             remote.signal(signal.SIGSTOP)
-            a.until(lambda: not a.transport.connected("r"))
+            a.wait_until(lambda: not a.transport.connected("r"))
             time.sleep(1.0)  # a pause longer than every timeout of the paused one
             remote.signal(signal.SIGCONT)
-            a.until(lambda: a.transport.connected("r"))
+            a.wait_until(lambda: a.transport.connected("r"))
             time.sleep(0.3)  # for its monitor to look round
         finally:
             logged = remote.end()
@@ -182,16 +182,16 @@ def test_who_was_paused_itself_blames_nobody() -> None:
 
 def test_a_lost_leader_breaks_the_forward_stream() -> None:
     """A paused leader cannot say that it is gone; what was asked is in doubt once it is lost."""
-    with net_of("a") as net:
+    with running_network("a") as net:
         remote = Remote(net)
         try:
             a = net.nodes["a"]
             stream = a.transport.forward("r")
             stream.read_index(1)
-            a.until(lambda: a.answers)
+            a.wait_until(lambda: a.forward_responses)
             remote.signal(signal.SIGSTOP)
             stream.read_index(2)
-            a.until(lambda: a.broken)
+            a.wait_until(lambda: a.broken)
             assert a.broken == ["r"]
             assert stream.closed
         finally:
@@ -200,11 +200,11 @@ def test_a_lost_leader_breaks_the_forward_stream() -> None:
 
 def test_a_member_whose_disk_is_slow_is_not_lost() -> None:
     """It acknowledges nothing for a while, but answers pings: the stream stays."""
-    with net_of("a", "b") as net:
+    with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
-        a.until(lambda: a.heard)
-        b.answers_appends = False
+        a.wait_until(lambda: a.last_contacts)
+        b.acknowledges_appends = False
         deadline = time.monotonic() + 3 * SILENCE_SECONDS
         index = 1
         while time.monotonic() < deadline:
@@ -213,15 +213,15 @@ def test_a_member_whose_disk_is_slow_is_not_lost() -> None:
             time.sleep(0.02)  # the disk's time, which is what is tested
         assert a.disconnected == []
         assert a.transport.connected("b")
-        assert b.heard[-1].term == 1
+        assert b.last_contacts[-1].term == 1
 
 
 def test_a_member_that_is_not_there_costs_few_attempts() -> None:
     """The back-off grows: many heartbeats are few attempts."""
     options = TransportOptions(silence_timeout_ms=600, backoff_min_ms=50, backoff_max_ms=400)
-    with net_of("a", options=options) as net:
+    with running_network("a", options=options) as net:
         net.add_remote("r", 1)
-        net.acquaint()
+        net.share_members()
         a = net.nodes["a"]
         heartbeat(a, time.monotonic() + 1.5)
         assert 2 <= len(a.disconnected) <= 30
@@ -230,13 +230,13 @@ def test_a_member_that_is_not_there_costs_few_attempts() -> None:
 def test_a_queue_for_a_member_that_does_not_read_is_bounded() -> None:
     """What cannot be sent is dropped, the oldest first; the newest arrives."""
     options = TransportOptions(silence_timeout_ms=60_000, max_queued_messages=16)
-    with net_of("a", "b", options=options) as net:
+    with running_network("a", "b", options=options) as net:
         a, b = net.nodes["a"], net.nodes["b"]
         reading = threading.Event()
-        b.before_hearing = lambda: reading.wait(60)
+        b.before_message = lambda: reading.wait(60)
         for epoch in range(1, 3000):
             a.transport.send([append("a", "b", 0, (b"x" * 20_000,), epoch=epoch)])
         assert len(a.transport._peers["b"]._outbox) <= 16
         reading.set()
-        b.until(lambda: b.heard and getattr(b.heard[-1], "epoch", 0) == 2999)
-        assert len(b.heard) < 2900
+        b.wait_until(lambda: b.last_contacts and getattr(b.last_contacts[-1], "epoch", 0) == 2999)
+        assert len(b.last_contacts) < 2900

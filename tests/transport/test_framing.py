@@ -10,38 +10,38 @@ from hypothesis import strategies as st
 
 from anchor.transport.rpc import CallFailed, Status
 from anchor.transport.rpc.framing import (
-    Messages,
-    framed,
-    outcome,
-    request,
+    MessageAssembler,
+    parse_trailers,
+    request_headers,
     timeout_seconds,
     trailers,
+    with_prefix,
 )
 
 
 @given(st.lists(st.binary(max_size=300), max_size=6), st.lists(st.integers(0, 400), max_size=12))
 def test_messages_survive_however_they_are_cut_up(messages: list[bytes], cuts: list[int]) -> None:
     """Frames of HTTP/2 end where they like."""
-    stream = b"".join(map(framed, messages))
+    stream = b"".join(map(with_prefix, messages))
     at = sorted({0, len(stream), *(cut for cut in cuts if cut < len(stream))})
-    there = Messages(300)
+    there = MessageAssembler(300)
     heard = [message for start, end in pairwise(at) for message in there.feed(stream[start:end])]
     assert heard == messages
 
 
 def test_a_message_that_is_too_large_is_refused_before_it_came() -> None:
     """Its length is enough to know."""
-    there = Messages(100)
-    assert there.feed(framed(b"x" * 100)) == [b"x" * 100]
+    there = MessageAssembler(100)
+    assert there.feed(with_prefix(b"x" * 100)) == [b"x" * 100]
     with pytest.raises(CallFailed, match="101 bytes; 100 are allowed") as failed:
-        there.feed(framed(b"x" * 101)[:5])
+        there.feed(with_prefix(b"x" * 101)[:5])
     assert failed.value.status is Status.RESOURCE_EXHAUSTED
 
 
 def test_a_compressed_message_is_not_taken_for_a_plain_one() -> None:
     """Nobody was told that it would be understood."""
     with pytest.raises(CallFailed) as failed:
-        Messages(100).feed(b"\1\0\0\0\1x")
+        MessageAssembler(100).feed(b"\1\0\0\0\1x")
     assert failed.value.status is Status.UNIMPLEMENTED
 
 
@@ -70,7 +70,7 @@ def test_a_caller_says_how_long_it_waits(given: bytes, seconds: float | None) ->
 @pytest.mark.parametrize("seconds", [0.0, 0.0001, 1.5, 1e9])
 def test_our_own_deadline_can_be_read_and_is_not_shortened(seconds: float) -> None:
     """Eight digits are all there may be."""
-    said = timeout_seconds(request("/a/b", "host:1", seconds))
+    said = timeout_seconds(request_headers("/a/b", "host:1", seconds))
     assert said is not None
     assert said >= min(seconds, 99_999.0)
 
@@ -78,7 +78,7 @@ def test_our_own_deadline_can_be_read_and_is_not_shortened(seconds: float) -> No
 @given(st.sampled_from(list(Status)), st.text(max_size=50))
 def test_a_status_arrives_as_it_was_sent(status: Status, detail: str) -> None:
     """Whatever the detail holds: percent signs, line ends, any letter."""
-    failure = outcome(trailers(status, detail.encode("utf-8", "replace").decode()))
+    failure = parse_trailers(trailers(status, detail.encode("utf-8", "replace").decode()))
     if status is Status.OK:
         assert failure is None
     else:
@@ -90,6 +90,6 @@ def test_a_status_arrives_as_it_was_sent(status: Status, detail: str) -> None:
 @pytest.mark.parametrize("number", [b"99", b"x", b"", b"9" * 5_000])
 def test_a_status_that_nobody_knows_is_unknown(number: bytes) -> None:
     """And never taken for success."""
-    failure = outcome([(b":status", b"502"), (b"grpc-status", number)])
+    failure = parse_trailers([(b":status", b"502"), (b"grpc-status", number)])
     assert failure is not None
     assert failure.status is Status.UNKNOWN

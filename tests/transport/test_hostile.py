@@ -21,11 +21,11 @@ from anchor.transport.outbox import Outbox
 from anchor.transport.rpc import CallFailed, Status
 from tests.transport.harness import (
     CLUSTER,
-    Answers,
     FakeNode,
+    ResponseIterator,
     append,
     incarnation_of,
-    net_of,
+    running_network,
 )
 
 if TYPE_CHECKING:
@@ -42,12 +42,12 @@ class Caller:
     def __init__(self, address: str) -> None:
         self.channel = Channel(address, 64 << 20)
 
-    def open(self, path: str, *wires: bytes) -> tuple[Answers, Outbox[bytes]]:
+    def open(self, path: str, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
         """Open a stream that says this and stays open."""
         outbox: Outbox[bytes] = Outbox(1000, 1 << 30)
         for wire in wires:
             outbox.put(wire)
-        return Answers(self.channel, path, outbox), outbox
+        return ResponseIterator(self.channel, path, outbox), outbox
 
     def close(self) -> None:
         """Hang up."""
@@ -90,9 +90,11 @@ class Scene:
 @contextmanager
 def scene(options: TransportOptions | None = None) -> Iterator[Scene]:
     """Node b alone, knowing a member a that is not there."""
-    with net_of("b", options=options or TransportOptions(silence_timeout_ms=60_000)) as net:
+    with running_network(
+        "b", options=options or TransportOptions(silence_timeout_ms=60_000)
+    ) as net:
         net.add_remote("a", 1)
-        net.acquaint()
+        net.share_members()
         it = Scene(net.nodes["b"], Caller(net.members["b"].address))
         try:
             yield it
@@ -152,11 +154,11 @@ def test_a_hostile_append_is_refused_and_changes_nothing(
     with scene() as it:
         expected = "INVALID_ARGUMENT" if wire == b"" else status
         assert it.caller.status_of(channels.APPEND_ENTRIES, wire).name == expected
-        assert it.b.heard == []
+        assert it.b.last_contacts == []
         stream, outbox = it.another().open(channels.APPEND_ENTRIES, encoded())
         assert next(iter(stream))
         outbox.close()
-        assert it.b.heard == [append("a", "b", 4, term=3)]
+        assert it.b.last_contacts == [append("a", "b", 4, term=3)]
 
 
 @pytest.mark.parametrize(
@@ -189,8 +191,8 @@ def test_a_hostile_append_is_refused_and_changes_nothing(
         ),
         ("INVALID_ARGUMENT", channels.JOIN, b"\xff\xff"),
         ("INVALID_ARGUMENT", channels.REMOVE, b"\xff\xff"),
-        ("INVALID_ARGUMENT", channels.ORDER, b"\xff\xff"),
-        ("INVALID_ARGUMENT", channels.ORDER, b""),
+        ("INVALID_ARGUMENT", channels.ADMIN, b"\xff\xff"),
+        ("INVALID_ARGUMENT", channels.ADMIN, b""),
         ("INVALID_ARGUMENT", channels.IDENTIFY, b"\xff\xff"),
         ("INVALID_ARGUMENT", channels.COMPARE_DIGEST, b"\xff\xff"),
         ("RESOURCE_EXHAUSTED", channels.JOIN, b"\x0a" + b"x" * (5 << 20)),
@@ -207,7 +209,7 @@ def test_a_hostile_call_is_refused_and_changes_nothing(status: str, path: str, w
     """Votes and handovers could raise our term: they never reach the core."""
     with scene() as it:
         assert it.caller.status_of_call(path, wire).name == status
-        assert (it.b.heard, it.b.joins, it.b.removes) == ([], [], [])
+        assert (it.b.last_contacts, it.b.joins, it.b.removes) == ([], [], [])
 
 
 @pytest.mark.parametrize("wire", [b"\xff\xff", b"", headed(cluster_id="other")])
@@ -215,7 +217,7 @@ def test_a_hostile_forward_is_refused(wire: bytes) -> None:
     """The same checks stand before forwarded questions."""
     with scene() as it:
         assert it.caller.status_of(channels.FORWARD_STREAM, wire) is not Status.OK
-        assert it.b.asked == []
+        assert it.b.forwarded == []
 
 
 def test_a_member_may_not_change_its_name_within_a_stream() -> None:
@@ -225,7 +227,7 @@ def test_a_member_may_not_change_its_name_within_a_stream() -> None:
         second = codec.encode_append(stranger, append("z", "b"))
         status = it.caller.status_of(channels.APPEND_ENTRIES, encoded(), second)
         assert status is Status.INVALID_ARGUMENT
-        assert len(it.b.heard) == 1
+        assert len(it.b.last_contacts) == 1
 
 
 def test_a_member_that_was_replaced_is_cut_off_within_its_stream() -> None:
@@ -238,23 +240,23 @@ def test_a_member_that_was_replaced_is_cut_off_within_its_stream() -> None:
         outbox.put(headed(recipient_incarnation=0))
         with pytest.raises(CallFailed, match="made anew"):
             next(answers)
-        assert len(it.b.heard) == 1
+        assert len(it.b.last_contacts) == 1
 
 
 def test_what_the_core_finds_to_be_nonsense_ends_the_stream() -> None:
     """InvalidMessage at once, or refuse() later: INVALID_ARGUMENT either way."""
     with scene() as it:
-        it.b.finds_nonsense = True
+        it.b.rejects_messages = True
         status = it.caller.status_of(channels.APPEND_ENTRIES, encoded())
         assert status is Status.INVALID_ARGUMENT
         vote = codec.encode_vote(HEADER, RequestVote(9, "a", "b", 1, 1))
         status = it.caller.status_of_call(channels.REQUEST_VOTE, vote)
         assert status is Status.INVALID_ARGUMENT
-        it.b.finds_nonsense = False
+        it.b.rejects_messages = False
         stream, _outbox = it.another().open(channels.APPEND_ENTRIES, encoded())
         answers = iter(stream)
         assert next(answers)
-        it.b.transport.refuse("a", "it contradicts itself")
+        it.b.transport.reject("a", "it contradicts itself")
         with pytest.raises(CallFailed, match="contradicts") as failed:
             next(answers)
         assert failed.value.status is Status.INVALID_ARGUMENT

@@ -21,7 +21,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from anchor.transport.rpc import http2
-from anchor.transport.rpc.framing import RESPONSE, request
+from anchor.transport.rpc.framing import RESPONSE_HEADERS, request_headers
 from anchor.transport.rpc.http2 import PREFACE, Http2, ProtocolError
 
 if TYPE_CHECKING:
@@ -34,37 +34,37 @@ if TYPE_CHECKING:
 
 WINDOW = 100_000
 GREETING = (http2.SETTINGS, 0, 0, b"")
-ASKED = request("/a/b", "host:1", None)
+ASKED = request_headers("/a/b", "host:1", None)
 
 
 class Heard:
     """A stream that writes down what it is told."""
 
     def __init__(self, number: int = 0) -> None:
-        self.number = number
-        self.room = self.allowed = 0
+        self.stream_id = number
+        self.send_window = self.receive_window = 0
         self.said: list[object] = []
 
-    def heard(self, piece: bytes, size_bytes: int) -> None:
+    def on_data(self, data: bytes, size_bytes: int) -> None:
         """Data."""
-        self.said.append((piece, size_bytes))
+        self.said.append((data, size_bytes))
 
-    def heard_headers(self, headers: Headers) -> None:
+    def on_headers(self, headers: Headers) -> None:
         """Headers."""
         self.said.append(dict(headers))
 
-    def heard_all(self) -> None:
+    def on_end_stream(self) -> None:
         """The end."""
         self.said.append("end")
 
-    def was_reset(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         """Another end."""
         self.said.append(code)
 
-    def go_on(self) -> None:
+    def resume_sending(self) -> None:
         """Room."""
 
-    def lost(self, failure: CallFailed) -> None:
+    def on_connection_lost(self, failure: CallFailed) -> None:
         """Nobody closes a connection here."""
 
 
@@ -77,7 +77,7 @@ class Server:
 
     def _begin(self, number: int, headers: Headers) -> None:
         stream = Heard(number)
-        stream.heard_headers(headers)
+        stream.on_headers(headers)
         self.streams.append(stream)
         self.http.adopt(stream)
 
@@ -123,11 +123,11 @@ def test_we_ask_and_hear_the_answer(step: int) -> None:
     events = exchange(ours, other, step)
     kinds = [type(event) for event in events]
     assert kinds.index(RequestReceived) < kinds.index(DataReceived) < kinds.index(StreamEnded)
-    other.send_headers(call.number, RESPONSE)
-    other.send_data(call.number, b"answer", pad_length=3)
-    other.send_headers(call.number, [(b"grpc-status", b"0")], end_stream=True)
+    other.send_headers(call.stream_id, RESPONSE_HEADERS)
+    other.send_data(call.stream_id, b"answer", pad_length=3)
+    other.send_headers(call.stream_id, [(b"grpc-status", b"0")], end_stream=True)
     exchange(ours, other, step)
-    assert call.said == [dict(RESPONSE), (b"answer", 10), {b"grpc-status": b"0"}, "end"]
+    assert call.said == [dict(RESPONSE_HEADERS), (b"answer", 10), {b"grpc-status": b"0"}, "end"]
 
 
 @pytest.mark.parametrize("step", [1, 7, 10**9])
@@ -139,7 +139,7 @@ def test_we_are_asked_and_answer(step: int) -> None:
     exchange(server.http, other, step)
     (call,) = server.streams
     assert call.said[1:] == [(b"question", 8), "end"]
-    server.http.send_headers(call, RESPONSE)
+    server.http.send_headers(call, RESPONSE_HEADERS)
     server.http.send_data(call, b"answer")
     server.http.send_headers(call, [(b"grpc-status", b"0")], ends=True)
     events = exchange(server.http, other, step)
@@ -171,16 +171,16 @@ def test_windows_open_and_close_as_the_other_side_says() -> None:
     ours, other, call = Http2(WINDOW), theirs(client=False), Heard()
     ours.begin(call, ASKED)
     exchange(ours, other)
-    assert (call.room, ours.room) == (65_535, 65_535)
+    assert (call.send_window, ours.room) == (65_535, 65_535)
     ours.send_data(call, b"x" * 10_000)
     other.update_settings({4: 5_000})
     exchange(ours, other)
-    assert call.room == -5_000
-    other.acknowledge_received_data(10_000, call.number)
-    other.increment_flow_control_window(70_000, call.number)
+    assert call.send_window == -5_000
+    other.acknowledge_received_data(10_000, call.stream_id)
+    other.increment_flow_control_window(70_000, call.stream_id)
     other.increment_flow_control_window(1_000)
     exchange(ours, other)
-    assert call.room >= 65_000
+    assert call.send_window >= 65_000
     assert ours.room >= 56_535
 
 

@@ -23,7 +23,7 @@ from anchor.transport import (
     Unreachable,
 )
 from tests.stopwatch import Stopwatch
-from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, net_of
+from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, running_network
 
 
 def transport_at(address: str) -> Transport:
@@ -37,7 +37,7 @@ def test_a_port_in_use_is_said_in_one_line() -> None:
         port = taken.getsockname()[1]
         with pytest.raises(PortInUse, match=f"127.0.0.1:{port}: the port is in use"):
             transport_at(f"127.0.0.1:{port}").start()
-    with net_of("b") as net:
+    with running_network("b") as net:
         address = net.members["b"].address
         with pytest.raises(PortInUse):
             transport_at(address).start()
@@ -54,7 +54,7 @@ def test_an_address_that_is_not_ours_cannot_be_had(address: str) -> None:
 
 def test_a_port_is_free_again_after_stop() -> None:
     """Stop gives the port back; a second stop does nothing."""
-    with net_of("a") as net:
+    with running_network("a") as net:
         port = net.nodes["a"].transport.port
         net.nodes["a"].transport.stop(0.1)
         net.nodes["a"].transport.stop(0.1)
@@ -63,21 +63,21 @@ def test_a_port_is_free_again_after_stop() -> None:
 
 def test_stop_leaves_nothing_running(caplog: pytest.LogCaptureFixture) -> None:
     """After stop no greenlet or thread of the transport is left, and nothing was complained of."""
-    with caplog.at_level(logging.WARNING), net_of("a", "b", "c") as net:
+    with caplog.at_level(logging.WARNING), running_network("a", "b", "c") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b"), append("a", "c"), RequestVote(5, "a", "b", 1, 1)])
         a.transport.forward("b").read_index(1)
         b.transport.send([append("b", "a", term=2)])
-        a.until(lambda: len(a.heard) == 4 and a.answers)
+        a.wait_until(lambda: len(a.last_contacts) == 4 and a.forward_responses)
         a.transport.set_members([])
     assert not [record for record in caplog.records if record.name.startswith("grpc")]
     for node in net.nodes.values():
-        node.until(lambda n=node: not n.transport._greenlets.running)  # type: ignore[misc]
+        node.wait_until(lambda n=node: not n.transport._greenlets.running)  # type: ignore[misc]
 
 
 def test_stop_gives_calls_under_way_their_grace_and_no_more() -> None:
     """A call that takes longer than the grace is cut off; stop returns in time."""
-    with net_of("a", "b") as net:
+    with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         let_go = threading.Event()
 
@@ -92,7 +92,7 @@ def test_stop_gives_calls_under_way_their_grace_and_no_more() -> None:
 
         joiner = threading.Thread(target=join)
         joiner.start()
-        b.until(lambda: b.joins)
+        b.wait_until(lambda: b.joins)
         with Stopwatch() as watch:
             b.transport.stop(0.2)
         assert watch.seconds < 2
@@ -103,7 +103,7 @@ def test_stop_gives_calls_under_way_their_grace_and_no_more() -> None:
 
 def test_a_call_that_takes_too_long_times_out() -> None:
     """The caller's timeout is kept, whatever the other side does."""
-    with net_of("a", "b") as net:
+    with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         let_go = threading.Event()
 
@@ -116,42 +116,42 @@ def test_a_call_that_takes_too_long_times_out() -> None:
 
 def test_a_member_that_moves_is_followed() -> None:
     """A member with a new address is spoken to there."""
-    with net_of("a", "b") as net:
+    with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
-        a.until(lambda: a.heard)
+        a.wait_until(lambda: a.last_contacts)
         b.transport.stop(0)
         moved = net.add("b")
-        net.acquaint()
+        net.share_members()
         a.transport.send([append("a", "b", 5)])
-        moved.until(lambda: moved.heard)
-        assert moved.heard == [append("a", "b", 5)]
+        moved.wait_until(lambda: moved.last_contacts)
+        assert moved.last_contacts == [append("a", "b", 5)]
 
 
 def test_a_member_that_is_not_who_we_mean_is_never_connected(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """Another node at its address, or its disk made anew: not connected, and it is said why."""
-    with caplog.at_level(logging.INFO, "anchor.transport"), net_of("a", "b", "c") as net:
+    with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b", "c") as net:
         a = net.nodes["a"]
-        a.until(lambda: a.transport.connected("b") and a.transport.connected("c"))
-        net.misremember(a, "b", incarnation=incarnation_of("b") + 1)
-        a.until(lambda: "made anew" in caplog.text)
+        a.wait_until(lambda: a.transport.connected("b") and a.transport.connected("c"))
+        net.override_member(a, "b", incarnation=incarnation_of("b") + 1)
+        a.wait_until(lambda: "made anew" in caplog.text)
         assert not a.transport.connected("b")
-        net.misremember(a, "b", address=net.members["c"].address)
-        a.until(lambda: "'c' answers there" in caplog.text)
+        net.override_member(a, "b", address=net.members["c"].address)
+        a.wait_until(lambda: "'c' answers there" in caplog.text)
         assert not a.transport.connected("b")
         assert a.transport.connected("c")
 
 
 def test_a_healthy_idle_cluster_says_nothing(caplog: pytest.LogCaptureFixture) -> None:
     """One line a member when it is found, and not another while all is well."""
-    with caplog.at_level(logging.DEBUG), net_of("a", "b") as net:
+    with caplog.at_level(logging.DEBUG), running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
-        a.until(lambda: a.transport.connected("b") and b.transport.connected("a"))
+        a.wait_until(lambda: a.transport.connected("b") and b.transport.connected("a"))
         for index in range(20):
             a.transport.send([append("a", "b", index)])
-            a.until(lambda n=index: len(a.heard) > n)  # type: ignore[misc]
+            a.wait_until(lambda n=index: len(a.last_contacts) > n)  # type: ignore[misc]
         lines = [r.getMessage() for r in caplog.records if r.name.startswith("anchor")]
     assert sorted(lines) == sorted(
         f"connected to {name} at {net.members[name].address}" for name in "ab"
@@ -160,16 +160,16 @@ def test_a_healthy_idle_cluster_says_nothing(caplog: pytest.LogCaptureFixture) -
 
 def test_changing_members_never_switches_greenlets() -> None:
     """Nobody else runs while members go, come or move."""
-    with net_of("a", "b", "c") as net:
+    with running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.transport.send([append("a", "b"), append("a", "c")])
-        a.until(lambda: len(a.heard) == 2)
+        a.wait_until(lambda: len(a.last_contacts) == 2)
         switches: list[str] = []
         greenlet.settrace(lambda event, _greenlets: switches.append(event))
         try:
             a.transport.set_members([])
             a.transport.set_members(net.members.values())
-            net.misremember(a, "b", incarnation=5)
+            net.override_member(a, "b", incarnation=5)
         finally:
             greenlet.settrace(None)
         assert switches == []
@@ -177,9 +177,9 @@ def test_changing_members_never_switches_greenlets() -> None:
 
 def test_stop_closes_what_was_not_closed_yet() -> None:
     """A member taken off the list right before the stop is closed all the same."""
-    with net_of("a", "b") as net:
+    with running_network("a", "b") as net:
         a = net.nodes["a"]
-        a.until(lambda: a.transport.connected("b"))
+        a.wait_until(lambda: a.transport.connected("b"))
         a.transport.set_members([])
         a.transport.stop(1.0)
         assert a.transport._greenlets.running == []
@@ -187,15 +187,15 @@ def test_stop_closes_what_was_not_closed_yet() -> None:
 
 def test_an_orderly_stop_is_told_as_one(caplog: pytest.LogCaptureFixture) -> None:
     """Who stays says that the other stops, without a warning; who stops says nothing."""
-    with caplog.at_level(logging.INFO, "anchor.transport"), net_of("a", "b") as net:
+    with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
         b.transport.send([append("b", "a", term=2)])
-        a.until(lambda: len(a.heard) == 2)
-        b.until(lambda: len(b.heard) == 2)
+        a.wait_until(lambda: len(a.last_contacts) == 2)
+        b.wait_until(lambda: len(b.last_contacts) == 2)
         caplog.clear()
         b.transport.stop(0.2)
-        a.until(lambda: not a.transport.connected("b"))
+        a.wait_until(lambda: not a.transport.connected("b"))
     assert [(r.levelname, r.getMessage()) for r in caplog.records] == [("INFO", "b is stopping")]
 
 
@@ -203,10 +203,10 @@ def test_a_cluster_that_stops_says_nothing_of_its_members(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     """Whoever is closed while we stop ourselves is no news, however busy all were."""
-    with caplog.at_level(logging.INFO, "anchor.transport"), net_of("a", "b", "c") as net:
+    with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.transport.send([append("a", "b"), append("a", "c")])
-        a.until(lambda: len(a.heard) == 2)
+        a.wait_until(lambda: len(a.last_contacts) == 2)
         caplog.clear()
         a.transport.stop(0.2)
     assert not [r for r in caplog.records if r.levelno >= logging.WARNING]
@@ -214,7 +214,7 @@ def test_a_cluster_that_stops_says_nothing_of_its_members(
 
 def test_a_member_that_is_being_closed_fails_calls_as_any_other() -> None:
     """Each public call raises nothing but a TransportError, also at that moment."""
-    with net_of("a", "b") as net:
+    with running_network("a", "b") as net:
         a = net.nodes["a"]
         stream = a.transport.forward("b")
         a.transport._peers["b"].retire()
@@ -234,13 +234,13 @@ def test_a_member_that_is_being_closed_fails_calls_as_any_other() -> None:
 @pytest.mark.parametrize("address", ["", "\udc80:1", "a\0b:1", "x y:1", "127.0.0.1:1"])
 def test_an_address_that_leads_nowhere_is_a_transport_error(address: str) -> None:
     """Nonsense for an address fails as an address where nobody is."""
-    with net_of("a") as net, pytest.raises(TransportError):
+    with running_network("a") as net, pytest.raises(TransportError):
         net.nodes["a"].transport.identify(address, 1.0)
 
 
 def test_a_port_that_does_not_speak_grpc_is_recognised() -> None:
     """The HTTP port given instead of the node's is the usual mistake, and is named."""
-    with net_of("a") as net, socket.create_server(("127.0.0.1", 0)) as listener:
+    with running_network("a") as net, socket.create_server(("127.0.0.1", 0)) as listener:
 
         def answer() -> None:
             with contextlib.suppress(OSError):  # the listener was closed

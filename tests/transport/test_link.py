@@ -16,7 +16,7 @@ from anchor.transport.rpc import CallFailed, Status
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.transport.dependencies import Parts
+    from anchor.transport.dependencies import TransportDependencies
 
 OPTIONS = TransportOptions(silence_timeout_ms=1000)
 TIMEOUT_SECONDS = 0.6
@@ -32,21 +32,21 @@ class Pinged:
         monkeypatch.setattr("anchor.transport.link.time.monotonic", lambda: self.now)
         admission = SimpleNamespace(cluster_id="c", member_id="me", incarnation=1)
         parts = SimpleNamespace(
-            admission=admission, options=OPTIONS, rng=random.Random(1), encryption=None
+            authenticator=admission, options=OPTIONS, rng=random.Random(1), tls=None
         )
-        self.link = Link(Member("r", "127.0.0.1:1"), cast("Parts", parts))
+        self.link = Link(Member("r", "127.0.0.1:1"), cast("TransportDependencies", parts))
         channel = SimpleNamespace(
             call_later=lambda _path, _wire, _timeout, done: self.asked.append(done)
         )
         monkeypatch.setattr(self.link, "channel", lambda: channel)
-        self.link.answered()
+        self.link.on_response()
         self.link.ping(self.now, TIMEOUT_SECONDS)
 
     def look_round_until(self, end: float) -> None:
         """Look round as often as a transport does."""
         while self.now < end:
-            self.now += OPTIONS.round_seconds
-            self.link.look_round(self.now)
+            self.now += OPTIONS.poll_interval_seconds
+            self.link.poll(self.now)
 
 
 def test_who_does_not_answer_a_ping_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -65,10 +65,10 @@ def test_a_ping_that_ran_out_while_this_process_was_paused_says_nothing(
     pinged = Pinged(monkeypatch)
     pinged.now = 102.0
     if looks_round_first:
-        pinged.link.look_round(pinged.now)
+        pinged.link.poll(pinged.now)
     pinged.asked[0](TOO_LATE)
     assert pinged.link.connected
-    pinged.link.look_round(pinged.now)
+    pinged.link.poll(pinged.now)
     pinged.link.ping(pinged.now, TIMEOUT_SECONDS)
     assert len(pinged.asked) == 2  # it is asked again at once
     pinged.look_round_until(pinged.now + TIMEOUT_SECONDS)
@@ -81,11 +81,11 @@ def test_a_member_is_looked_for_where_it_speaks_from_as_long_as_it_does(
 ) -> None:
     """Now and then by its name alone: there may be something else where it seems to speak from."""
     pinged = Pinged(monkeypatch)
-    pinged.link.spoke("10.0.0.7")
+    pinged.link.on_request("10.0.0.7")
     found = []
     for _ in range(8):
-        found.append(pinged.link._met_at())
-        pinged.link.failed("nobody is there")
+        found.append(pinged.link._last_seen_host())
+        pinged.link.on_failure("nobody is there")
     assert found == 2 * (3 * ["10.0.0.7"] + [""])
     pinged.now += 60
-    assert pinged.link._met_at() == ""
+    assert pinged.link._last_seen_host() == ""

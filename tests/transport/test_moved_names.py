@@ -62,14 +62,16 @@ class Town:
 
     @staticmethod
     def _exchange(node: FakeNode, sender: str, recipient: str) -> None:
-        count = len(node.heard)
+        count = len(node.last_contacts)
 
         def is_answered() -> bool:
             node.transport.send([append(sender, recipient, count)])
-            answers = [m for m in node.heard[count:] if isinstance(m, AppendEntriesResponse)]
+            answers = [
+                m for m in node.last_contacts[count:] if isinstance(m, AppendEntriesResponse)
+            ]
             return any(m.sender == recipient and m.match_index == count + 1 for m in answers)
 
-        node.until(is_answered)
+        node.wait_until(is_answered)
 
 
 @pytest.fixture
@@ -89,7 +91,7 @@ def test_a_member_is_followed_to_where_its_name_leads(town: Town) -> None:
     """Nobody is at its old address, and for a while the resolver does not know the new one."""
     town.stop("b")
     town.start("b", "127.0.1.9")
-    town.nodes["a"].until(lambda: not town.nodes["a"].transport.connected("b"))
+    town.nodes["a"].wait_until(lambda: not town.nodes["a"].transport.connected("b"))
     town.hosts["b.example"] = "127.0.1.9"
     town.exchange()
 
@@ -112,7 +114,7 @@ def test_a_member_is_reached_while_no_resolver_answers(
     """Who begins to lead needs a connection more to each of the others, at once."""
     town.stop("b")
     town.start("b", "127.0.0.1")
-    town.nodes["b"].until(lambda: town.nodes["b"].transport.connected("a"))
+    town.nodes["b"].wait_until(lambda: town.nodes["b"].transport.connected("a"))
     answers = Event()
 
     def look_up(host: str, port: int, **_: object) -> list[tuple[Any, ...]]:
@@ -121,7 +123,7 @@ def test_a_member_is_reached_while_no_resolver_answers(
 
     monkeypatch.setattr(connecting, "getaddrinfo", look_up)
     town.nodes["a"].transport.forward("b").read_index(1)
-    town.nodes["b"].until(lambda: town.nodes["b"].asked)
+    town.nodes["b"].wait_until(lambda: town.nodes["b"].forwarded)
     answers.set()
 
 
@@ -130,7 +132,7 @@ def test_two_members_that_changed_places_are_told_apart(town: Town) -> None:
     town.stop("b", "c")
     town.start("b", "127.0.1.3")
     town.start("c", "127.0.1.2")
-    town.nodes["a"].until(lambda: not town.nodes["a"].transport.connected("b"))
+    town.nodes["a"].wait_until(lambda: not town.nodes["a"].transport.connected("b"))
     town.hosts |= {"b.example": "127.0.1.3", "c.example": "127.0.1.2"}
     town.exchange()
 

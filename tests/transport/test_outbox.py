@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 
 from anchor.raft.messages import AppendEntriesResponse
-from anchor.transport.outbox import Outbox, join_append_responses
+from anchor.transport.outbox import Outbox, merge_append_responses
 
 
 def response(match_index: int, read_round: int = 0, **changed: int) -> AppendEntriesResponse:
@@ -41,15 +41,15 @@ def test_what_nothing_stands_before_need_not_wait() -> None:
             sent.append(item)
         return is_clear
 
-    outbox.send_at_once = send
-    assert outbox.pass_on("a")
+    outbox.try_send = send
+    assert outbox.send_or_put("a")
     is_clear = False
-    assert outbox.pass_on("b")
+    assert outbox.send_or_put("b")
     is_clear = True
-    assert outbox.pass_on("c")
+    assert outbox.send_or_put("c")
     assert (sent, outbox.take(), outbox.take()) == (["a"], "b", "c")
     outbox.close()
-    assert not outbox.pass_on("d")
+    assert not outbox.send_or_put("d")
 
 
 def test_past_either_bound_the_oldest_is_dropped() -> None:
@@ -112,9 +112,9 @@ def test_who_waits_is_woken_by_a_put_and_by_the_end() -> None:
 
 def test_only_successes_of_one_epoch_supersede_each_other() -> None:
     """The newest match and read round win; a refusal or another epoch stays apart."""
-    assert join_append_responses(response(5, 1), response(7, 2)) == response(7, 2)
-    assert join_append_responses(response(9, 1), response(7, 2)) == response(9, 2)
-    assert join_append_responses(response(5), response(7, epoch=2)) is None
-    assert join_append_responses(response(5), response(7, term=2)) is None
-    assert join_append_responses(response(5, success=0), response(7)) is None
-    assert join_append_responses(response(5), response(7, success=0)) is None
+    assert merge_append_responses(response(5, 1), response(7, 2)) == response(7, 2)
+    assert merge_append_responses(response(9, 1), response(7, 2)) == response(9, 2)
+    assert merge_append_responses(response(5), response(7, epoch=2)) is None
+    assert merge_append_responses(response(5), response(7, term=2)) is None
+    assert merge_append_responses(response(5, success=0), response(7)) is None
+    assert merge_append_responses(response(5), response(7, success=0)) is None

@@ -21,19 +21,19 @@ from anchor.transport.outbox import Outbox
 from anchor.transport.rpc import (
     CallFailed,
     ClientCall,
-    Connection,
+    Connector,
     Method,
+    OutboxSender,
     RpcServer,
-    Sending,
     ServerCall,
     Status,
 )
 from anchor.transport.rpc.call import Call
-from anchor.transport.rpc.framing import framed, request
+from anchor.transport.rpc.framing import request_headers, with_prefix
 from anchor.transport.rpc.http2 import Http2
 from anchor.transport.rpc.server import MAX_CONNECTIONS
 from tests.transport.grpcio import FAIL, MANY, ONE
-from tests.transport.harness import Answers, net_of
+from tests.transport.harness import ResponseIterator, running_network
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -89,12 +89,12 @@ def echo_methods() -> dict[str, Method]:
 
     def one(call: ServerCall) -> None:
         for wire in call.messages():
-            call.answer(b"one " + wire)
+            call.respond(b"one " + wire)
             return
 
     def many(call: ServerCall) -> None:
         outbox: Outbox[bytes] = Outbox(20_000, 1 << 30)
-        Sending(call, outbox, bytes, call.finish)
+        OutboxSender(call, outbox, bytes, call.finish)
         for wire in call.messages():
             outbox.put(b"many " + wire)
         outbox.close()
@@ -103,16 +103,16 @@ def echo_methods() -> dict[str, Method]:
         call.finish(Status.FAILED_PRECONDITION, "not löw enough")
 
     return {
-        ONE: Method(one, waits=True),
-        MANY: Method(many, waits=True),
+        ONE: Method(one, blocks=True),
+        MANY: Method(many, blocks=True),
         FAIL: Method(fail),
     }
 
 
-def stream_of(channel: Channel, *wires: bytes) -> tuple[Answers, Outbox[bytes]]:
+def stream_of(channel: Channel, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
     """A stream that says this."""
     outbox: Outbox[bytes] = Outbox(100, 1 << 20)
-    answers = Answers(channel, MANY, outbox)
+    answers = ResponseIterator(channel, MANY, outbox)
     for wire in wires:
         outbox.put(wire)
     return answers, outbox
@@ -150,9 +150,9 @@ def test_waiting_for_an_answer_lets_other_greenlets_run() -> None:
     def answer_late(call: ServerCall) -> None:
         for wire in call.messages():
             ripe.wait()
-            call.answer(wire)
+            call.respond(wire)
 
-    methods = {ONE: Method(answer_late, waits=True)}
+    methods = {ONE: Method(answer_late, blocks=True)}
     with server_of(methods) as (address, _), channel_to(address) as channel:
         gevent.spawn_later(0.01, ripe.set)
         assert channel.call(ONE, b"x", 5) == b"x"
@@ -162,7 +162,7 @@ def test_messages_of_a_stream_stay_in_order_however_fast_they_come() -> None:
     """Ten thousand messages there and back, each once."""
     with our_server() as (address, _), channel_to(address) as channel:
         outbox: Outbox[bytes] = Outbox(20_000, 1 << 30)
-        answers = Answers(channel, MANY, outbox)
+        answers = ResponseIterator(channel, MANY, outbox)
         for number in range(10_000):
             outbox.put(b"%d" % number)
             if number % 100 == 0:
@@ -209,11 +209,11 @@ def test_a_server_that_stops_cuts_off_what_outlasts_its_grace() -> None:
     with our_server() as (address, server), channel_to(address) as channel:
         answers, _ = stream_of(channel, b"a")
         assert next(answers) == b"many a"
-        (greenlet,) = server._waiting.greenlets
+        (greenlet,) = server._handler_greenlets.greenlets
         server.stop(0.05)
         with pytest.raises(CallFailed) as failed:
             next(answers)
-        assert failed.value.is_breakdown
+        assert failed.value.is_connection_error
         assert greenlet.dead
         host, _, port = address.rpartition(":")
         socket.create_server((host, int(port))).close()
@@ -227,7 +227,7 @@ def test_calls_leave_nothing_behind() -> None:
         try:
             for number in range(1_000):
                 assert channel.call(ONE, b"%d" % number, 5)
-            eventually(lambda: not server._calls and not server._waiting.greenlets)
+            eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
             assert len(calls_alive()) <= 1
         finally:
             gc.enable()
@@ -235,10 +235,10 @@ def test_calls_leave_nothing_behind() -> None:
             answers, outbox = stream_of(channel, b"a")
             outbox.close()
             assert list(answers) == [b"many a"]
-        eventually(lambda: not server._calls and not server._waiting.greenlets)
+        eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
         gc.collect()
         assert len(calls_alive()) <= 2
-        assert [len(wire.http.streams) for wire in server._wires] == [0]
+        assert [len(wire.http.streams) for wire in server._connections] == [0]
 
 
 def calls_alive() -> list[object]:
@@ -253,13 +253,13 @@ def eventually(what: Callable[[], object]) -> None:
             gevent.sleep(0.005)
 
 
-def silent_call(channel: Channel, path: str) -> tuple[Outbox[bytes], Answers]:
+def silent_call(channel: Channel, path: str) -> tuple[Outbox[bytes], ResponseIterator]:
     """A call that says nothing for now."""
     outbox: Outbox[bytes] = Outbox(10, 1 << 20)
-    return outbox, Answers(channel, path, outbox)
+    return outbox, ResponseIterator(channel, path, outbox)
 
 
-def status_of(answers: Answers) -> Status:
+def status_of(answers: ResponseIterator) -> Status:
     """How it ends."""
     with pytest.raises(CallFailed) as failed:
         list(answers)
@@ -277,19 +277,19 @@ def test_a_call_that_says_nothing_holds_its_place_for_a_while_only(path: str) ->
         assert len(server._calls) == 1
         server.check(now + 61, first_message_seconds=60)
         assert status_of(answers) is Status.DEADLINE_EXCEEDED
-        eventually(lambda: not server._calls and not server._waiting.greenlets)
+        eventually(lambda: not server._calls and not server._handler_greenlets.greenlets)
 
 
 def test_half_a_message_is_no_better_than_none() -> None:
     """Or a few bytes from a stranger would hold all places for ever."""
     with our_server() as (address, server):
-        connection = Connection(address, LIMIT)
+        connection = Connector(address, LIMIT)
         ended: AsyncResult[CallFailed | None] = AsyncResult()
         call = ClientCall(connection, ONE, lambda _: None, ended.set)
-        eventually(lambda: call.is_clear)
+        eventually(lambda: call.is_writable)
         call._unsent = b"\0\0"
-        call._push()
-        eventually(lambda: any(each._dealt_with_bytes for each in server._calls))
+        call._send_buffered()
+        eventually(lambda: any(each._consumed_bytes for each in server._calls))
         server.check(time.monotonic() + 61, first_message_seconds=60)
         failure = ended.get(timeout=60)
         assert failure is not None
@@ -305,7 +305,7 @@ def test_silent_calls_make_room_for_who_speaks() -> None:
         assert channel.call(ONE, b"x", 5) == b"one x"
         eventually(lambda: len(server._calls) == 6)
         for call in server._calls:
-            call.since -= 60
+            call.started_at -= 60
         for _ in range(5):
             assert channel.call(ONE, b"x", 5) == b"one x"
         eventually(lambda: len(server._calls) == 1)
@@ -318,7 +318,7 @@ def test_silent_calls_make_room_for_who_speaks() -> None:
 
 def test_a_call_without_a_message_is_refused() -> None:
     """Half-closed at once: INVALID_ARGUMENT, not silence."""
-    with net_of("b") as net, channel_to(net.members["b"].address) as channel:
+    with running_network("b") as net, channel_to(net.members["b"].address) as channel:
         outbox, answers = silent_call(channel, channels.IDENTIFY)
         outbox.close()
         assert status_of(answers) is Status.INVALID_ARGUMENT
@@ -331,12 +331,12 @@ def test_a_client_that_does_not_read_cannot_keep_a_call_open() -> None:
 
     def flood(call: ServerCall) -> None:
         calls.append(call)
-        Sending(call, outbox, bytes, call.finish)
+        OutboxSender(call, outbox, bytes, call.finish)
         for _ in range(100):
             outbox.put(b"x" * 100_000)
 
     with server_of({MANY: Method(flood)}) as (address, server):
-        connection = Connection(address, 100_000)
+        connection = Connector(address, 100_000)
         reading = Event()
         ended: AsyncResult[CallFailed | None] = AsyncResult()
 
@@ -346,12 +346,12 @@ def test_a_client_that_does_not_read_cannot_keep_a_call_open() -> None:
         ClientCall(connection, MANY, read_late, ended.set)
         eventually(lambda: calls and calls[0]._unsent)  # the window is full
         outbox.close(discard=True)
-        calls[0].is_ending()
+        calls[0].mark_closing()
         server.check(time.monotonic() + 1, first_message_seconds=60)
         assert len(server._calls) == 1
         server.check(time.monotonic() + 60, first_message_seconds=600)
         assert not server._calls
-        assert calls[0].gone
+        assert calls[0].is_cancelled
         reading.set()
         assert ended.get(timeout=60) is not None
         connection.close()
@@ -367,14 +367,14 @@ def test_a_connection_that_ends_with_much_unsaid_leaves_nothing() -> None:
     with server_of({MANY: Method(flood)}) as (address, server):
         host, _, port = address.rpartition(":")
         client = Http2(1 << 30)
-        client.begin(Call(0), request(MANY, address, None))
+        client.begin(Call(0), request_headers(MANY, address, None))
         with socket.create_connection((host, int(port))) as silent:
             silent.sendall(client.said)
-            eventually(lambda: any(wire.backlog for wire in server._wires))
-            (wire,) = server._wires
-        eventually(lambda: not server._wires)
-        assert wire._catching_up is not None
-        assert wire._catching_up.dead
+            eventually(lambda: any(wire.backlog for wire in server._connections))
+            (wire,) = server._connections
+        eventually(lambda: not server._connections)
+        assert wire._backlog_writer is not None
+        assert wire._backlog_writer.dead
 
 
 def test_an_upload_whose_messages_cannot_be_made_fails_with_that() -> None:
@@ -408,7 +408,7 @@ def test_a_message_larger_than_allowed_is_refused_either_way() -> None:
             with pytest.raises(CallFailed, match="bytes") as failed:
                 channel.call(ONE, b"x" * size, 5)
             assert failed.value.status is Status.RESOURCE_EXHAUSTED
-        eventually(lambda: not server._waiting.greenlets)
+        eventually(lambda: not server._handler_greenlets.greenlets)
         assert channel.call(ONE, b"x", 5) == b"one x"
 
 
@@ -419,7 +419,7 @@ def test_a_call_that_gets_no_answer_in_time_ends() -> None:
     def never(call: ServerCall) -> None:
         assert call.seconds_left is not None
         assert 0 < call.seconds_left <= 0.1
-        call.on_gone = gone.set
+        call.on_cancelled = gone.set
 
     with server_of({ONE: Method(never)}) as (address, _), channel_to(address) as channel:
         with pytest.raises(CallFailed) as failed:
@@ -433,7 +433,7 @@ def test_a_connection_that_broke_is_made_anew_by_the_next_call() -> None:
     with our_server() as (address, server), channel_to(address) as channel:
         answers, _ = stream_of(channel, b"a")
         assert next(answers) == b"many a"
-        for wire in server._wires:
+        for wire in server._connections:
             wire._socket.shutdown(socket.SHUT_RDWR)
         with pytest.raises(CallFailed) as failed:
             next(answers)
@@ -446,9 +446,9 @@ def test_calls_under_way_finish_when_the_other_side_goes() -> None:
     with grpcio_server() as (address, stop), channel_to(address) as channel:
         answers, outbox = stream_of(channel, b"a")
         assert next(answers) == b"many a"
-        (wire,) = channel._connection._wires
+        (wire,) = channel._connector._connections
         stop()
-        while wire.takes_calls:
+        while wire.accepts_calls:
             gevent.sleep(0.01)  # its goodbye is on its way
         outbox.put(b"b")
         assert next(answers) == b"many b"
@@ -463,14 +463,14 @@ def test_a_goodbye_ends_only_what_the_other_side_has_not_begun() -> None:
     with our_server() as (address, server), channel_to(address) as channel:
         begun, outbox = stream_of(channel, b"a")
         assert next(begun) == b"many a"
-        (wire,) = server._wires
+        (wire,) = server._connections
         wire.http.say_goodbye()  # not sent before the next call is on its way
         late, _ = stream_of(channel)
         with pytest.raises(CallFailed, match="stopping") as failed:
             next(late)
         assert failed.value.status is Status.UNAVAILABLE
         assert channel.call(ONE, b"x", 5) == b"one x"
-        assert len(server._wires) == 2
+        assert len(server._connections) == 2
         outbox.put(b"c")
         outbox.close()
         assert list(begun) == [b"many c"]
@@ -518,20 +518,20 @@ def test_connections_that_say_nothing_leave_room_for_members() -> None:
         assert next(answers) == b"many a"
         host, _, port = address.rpartition(":")
         silent = [socket.create_connection((host, int(port)), timeout=60) for _ in range(100)]
-        eventually(lambda: len(server._wires) == MAX_CONNECTIONS)
+        eventually(lambda: len(server._connections) == MAX_CONNECTIONS)
         with channel_to(address) as another:
             assert another.call(ONE, b"x", 5) == b"one x"
         assert silent[0].makefile("rb").read() == b""  # it was ended
         for sock in silent:
             sock.close()
-        eventually(lambda: len(server._wires) == 1)
-        assert not answers._heard.qsize()  # the stream lives
+        eventually(lambda: len(server._connections) == 1)
+        assert not answers._responses.qsize()  # the stream lives
 
 
 def test_connections_whose_calls_say_nothing_leave_room_too() -> None:
     """However often such calls are begun anew."""
     with our_server(max_calls=2 * MAX_CONNECTIONS) as (address, server):
-        strangers = [Connection(address, LIMIT) for _ in range(MAX_CONNECTIONS)]
+        strangers = [Connector(address, LIMIT) for _ in range(MAX_CONNECTIONS)]
         for stranger in strangers:
             ClientCall(stranger, ONE, lambda _: None, lambda _: None)
         eventually(lambda: len(server._calls) == MAX_CONNECTIONS)
@@ -547,21 +547,21 @@ def test_who_comes_while_a_server_stops_is_hung_up_on() -> None:
         server.stop(0.0)
         ours, theirs = socket.socketpair()
         with ours, theirs, gevent.Timeout(5):
-            server._converse(ours, ("127.0.0.1", 1))
+            server._serve_connection(ours, ("127.0.0.1", 1))
 
 
 def test_who_does_not_read_answers_is_not_heard(monkeypatch: pytest.MonkeyPatch) -> None:
     """Or a flood of pings would fill the memory with their answers."""
-    monkeypatch.setattr("anchor.transport.rpc.wire._PATIENT_BYTES", 100_000)
+    monkeypatch.setattr("anchor.transport.rpc.wire._PAUSE_READING_BYTES", 100_000)
     with our_server() as (address, server), socket.socket() as flooding:
         flooding.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         host, _, port = address.rpartition(":")
         flooding.connect((host, int(port)))
         ping = b"\0\0\x08\6\0\0\0\0\0" + bytes(8)
         flood = gevent.spawn(flooding.sendall, Http2(LIMIT).said + ping * 600_000)
-        eventually(lambda: any(len(each.backlog) > 100_000 for each in server._wires))
+        eventually(lambda: any(len(each.backlog) > 100_000 for each in server._connections))
         flood.join(timeout=0.3)  # it should not get any further
-        (flooded,) = server._wires
+        (flooded,) = server._connections
         assert len(flooded.backlog) < 200_000
         flood.kill()
 
@@ -570,9 +570,9 @@ def test_a_call_that_was_cancelled_hears_nothing_more() -> None:
     """Not even what came together with the message that made somebody cancel it."""
 
     def talk(call: ServerCall) -> None:
-        call.greet()
-        call._unsent = 3 * framed(b"x")  # which we never do; others may
-        call._push()
+        call.send_response_headers()
+        call._unsent = 3 * with_prefix(b"x")  # which we never do; others may
+        call._send_buffered()
 
     heard: list[bytes] = []
     ends: list[CallFailed | None] = []
@@ -582,7 +582,7 @@ def test_a_call_that_was_cancelled_hears_nothing_more() -> None:
         call.cancel()
 
     with server_of({MANY: Method(talk)}) as (address, _):
-        connection = Connection(address, LIMIT)
+        connection = Connector(address, LIMIT)
         call = ClientCall(connection, MANY, hear, ends.append)
         eventually(lambda: ends)
         assert len(heard) == len(ends) == 1

@@ -21,8 +21,14 @@ from anchor.transport import TransportOptions, codec
 from anchor.transport import channel as channels
 from anchor.transport.channel import Channel
 from anchor.transport.outbox import Outbox
-from anchor.transport.server import Server
-from tests.transport.harness import CLUSTER, Answers, append, incarnation_of, net_of
+from anchor.transport.server import PeerServer
+from tests.transport.harness import (
+    CLUSTER,
+    ResponseIterator,
+    append,
+    incarnation_of,
+    running_network,
+)
 from tests.transport.relay import relay_to
 from tests.transport.test_snapshots import MESSAGE, Follower, Receiver, Source
 
@@ -63,7 +69,7 @@ class Scene:
 
     def beat_until(self, event: threading.Event) -> None:
         """Have a send heartbeats, as a leader does: five in each timeout."""
-        while not event.wait(OPTIONS.round_seconds):
+        while not event.wait(OPTIONS.poll_interval_seconds):
             self.rounds += 1
             assert self.rounds < 500
             self.a.transport.send([append("a", "b", self.last_index, (), read_round=self.rounds)])
@@ -83,19 +89,19 @@ class Scene:
 
     def entries(self) -> list[int]:
         """The indexes of all entries that b has heard, in order."""
-        return [entry.index for m in self.b.of_kind(AppendEntries) for entry in m.entries]
+        return [entry.index for m in self.b.of_type(AppendEntries) for entry in m.entries]
 
 
 @contextmanager
 def far_apart(delay_seconds: float = 0.02) -> Iterator[Scene]:
     """Both of them, connected."""
-    with net_of("a", options=OPTIONS) as net:
+    with running_network("a", options=OPTIONS) as net:
         a, b, receiver = net.nodes["a"], Follower("b"), Receiver()
         net.add_node(b, snapshot_receiver=receiver)
-        net.acquaint()
+        net.share_members()
         with relay_to(b.transport.port, BYTES_PER_SECOND, delay_seconds) as link:
             address = f"127.0.0.1:{link.port}"
-            net.misremember(a, "b", address=address)
+            net.override_member(a, "b", address=address)
             scene = Scene(a, b, receiver, address)
             scene.send(b"first")
             scene.lead()
@@ -118,25 +124,25 @@ def test_heartbeats_and_votes_do_not_wait_behind_what_is_large() -> None:
         it.send(LARGE)
         it.a.transport.send([RequestVote(1, "a", "b", 1, 1)])
         it.lead()
-        large = next(m for m in it.b.of_kind(AppendEntries) if m.entries and m.prev_log_index)
-        before = it.b.heard[: it.b.heard.index(large)]
+        large = next(m for m in it.b.of_type(AppendEntries) if m.entries and m.prev_log_index)
+        before = it.b.last_contacts[: it.b.last_contacts.index(large)]
         assert len([m for m in before if isinstance(m, AppendEntries)]) > 10
         assert [m for m in before if isinstance(m, RequestVote)]
-        answers = [m for m in it.a.heard if getattr(m, "match_index", 0) < it.last_index]
+        answers = [m for m in it.a.last_contacts if getattr(m, "match_index", 0) < it.last_index]
         assert len([m for m in answers if isinstance(m, AppendEntriesResponse)]) > 10
         assert [m for m in answers if isinstance(m, RequestVoteResponse)]
 
 
 def test_a_member_of_an_older_version_gets_it_too(monkeypatch: pytest.MonkeyPatch) -> None:
     """It knows no heartbeats beside the stream; pings and a moving pipe tell that it lives."""
-    methods = Server._methods
+    methods = PeerServer._methods
 
-    def older(server: Server) -> dict[str, Method]:
+    def older(server: PeerServer) -> dict[str, Method]:
         found = methods(server)
         del found[channels.HEARTBEAT]
         return found
 
-    monkeypatch.setattr(Server, "_methods", older)
+    monkeypatch.setattr(PeerServer, "_methods", older)
     with far_apart() as it:
         it.send(LARGE)
         it.lead()
@@ -153,7 +159,7 @@ def test_an_older_leader_is_heard_out_and_gets_its_pings_answered() -> None:
         channel = Channel(it.address, 4 << 20)
         ping = codec.encode_identify(CLUSTER, "a", incarnation_of("a"))
         try:
-            answers = Answers(channel, channels.APPEND_ENTRIES, outbox)
+            answers = ResponseIterator(channel, channels.APPEND_ENTRIES, outbox)
             for _ in range(2):
                 assert channel.call(channels.IDENTIFY, ping, 5)
             assert it.entries() == [1]  # the large one is still on its way
@@ -168,17 +174,17 @@ def test_a_large_write_reaches_the_leader_once() -> None:
         stream = it.a.transport.forward("b")
         stream.propose(1, [LARGE])
         stream.read_index(2)
-        it.a.until(lambda: it.a.answers)
-        assert [answer.number for answer in it.a.answers] == [2]
-        assert [question.batches for question in it.b.asked if question.batches] == [(LARGE,)]
+        it.a.wait_until(lambda: it.a.forward_responses)
+        assert [answer.request_id for answer in it.a.forward_responses] == [2]
+        assert [question.batches for question in it.b.forwarded if question.batches] == [(LARGE,)]
         assert it.a.broken == []
 
 
 def test_who_is_further_away_than_anybody_waits_is_heard_all_the_same() -> None:
     """How far that is shows soon, and distance is not silence."""
     with far_apart(delay_seconds=SILENCE_SECONDS) as it:
-        it.a.until(lambda: it.a.transport.distance_seconds("b"))
-        assert 2 * SILENCE_SECONDS <= it.a.transport.distance_seconds("b") < 4 * SILENCE_SECONDS
+        it.a.wait_until(lambda: it.a.transport.min_rtt_seconds("b"))
+        assert 2 * SILENCE_SECONDS <= it.a.transport.min_rtt_seconds("b") < 4 * SILENCE_SECONDS
         assert it.a.transport.election_timeout_ms("b") == 1234
         it.a.disconnected.clear()
         it.send(b"x")
@@ -212,4 +218,4 @@ def test_a_snapshot_goes_in_chunks_that_suit_the_link_and_holds_nothing_up() -> 
         assert [bytes(kept) for kept in sink.files] == [LARGE]
         assert len(source.reads) == len(set(source.reads)) > 3
         assert it.a.disconnected == []
-        assert len(it.b.of_kind(AppendEntries)) > it.rounds / 2
+        assert len(it.b.of_type(AppendEntries)) > it.rounds / 2

@@ -22,7 +22,7 @@ from anchor.transport import (
     SnapshotFile,
     SnapshotManifest,
     SnapshotPosition,
-    SnapshotRefused,
+    SnapshotRejected,
     Unreachable,
     codec,
     raft_pb2,
@@ -31,7 +31,7 @@ from anchor.transport import channel as channels
 from anchor.transport.channel import Channel
 from anchor.transport.codec import Malformed
 from anchor.transport.rpc import CallFailed
-from tests.transport.harness import CLUSTER, FakeNode, Net, incarnation_of, net_of
+from tests.transport.harness import CLUSTER, FakeNode, Network, incarnation_of, running_network
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -94,7 +94,7 @@ class Sink:
             if hashlib.sha256(kept).digest() != file.sha256:
                 self.position = SnapshotPosition()
                 self.files = [bytearray() for _ in self.manifest.files]
-                raise SnapshotRefused(f"{file.name} is damaged")
+                raise SnapshotRejected(f"{file.name} is damaged")
         self.finished += 1
 
     def suspend(self) -> None:
@@ -111,7 +111,7 @@ class Receiver:
     def receive(self, message: InstallSnapshot, manifest: SnapshotManifest) -> Sink:
         """Begin or go on."""
         if manifest.format_version != 1:
-            raise SnapshotRefused(f"format {manifest.format_version} is not known here")
+            raise SnapshotRejected(f"format {manifest.format_version} is not known here")
         assert message.snapshot == MESSAGE.snapshot
         if not self.sinks or self.sinks[-1].manifest != manifest:
             self.sinks.append(Sink(manifest))
@@ -132,14 +132,14 @@ class Follower(FakeNode):
 
 
 @contextmanager
-def scene() -> Iterator[tuple[Net, Follower, Receiver]]:
+def scene() -> Iterator[tuple[Network, Follower, Receiver]]:
     """A leader a, and b that receives."""
-    with net_of() as net:
+    with running_network() as net:
         net.add("a")
         receiver = Receiver()
         b = Follower("b")
         net.add_node(b, snapshot_receiver=receiver)
-        net.acquaint()
+        net.share_members()
         yield net, b, receiver
 
 
@@ -151,8 +151,8 @@ def test_a_snapshot_arrives_whole_and_the_core_judges_it() -> None:
         (sink,) = receiver.sinks
         assert [bytes(kept) for kept in sink.files] == list(CONTENTS)
         assert sink.finished == 1
-        assert b.heard == [MESSAGE]
-        (answer,) = a.heard
+        assert b.last_contacts == [MESSAGE]
+        (answer,) = a.last_contacts
         assert isinstance(answer, InstallSnapshotResponse)
         assert (answer.success, answer.match_index, answer.epoch) == (True, 90, 4)
         assert (answer.sender, answer.recipient) == ("b", "a")
@@ -167,7 +167,7 @@ def test_a_broken_transfer_goes_on_where_it_broke() -> None:
         def break_once(count: int) -> None:
             if count == 3:
                 sink_of(receiver, source.reads[-1])
-                a.transport._peers["b"].link.failed("cut for the test")
+                a.transport._peers["b"].link.on_failure("cut for the test")
 
         source.before_read = break_once
         a.transport.send_snapshot(MESSAGE, source)
@@ -195,10 +195,10 @@ def test_damage_on_the_way_is_found_and_refused() -> None:
         class Lying(Source):
             manifest = SnapshotManifest(1, files)
 
-        with pytest.raises(SnapshotRefused, match=r"1\.sst is damaged"):
+        with pytest.raises(SnapshotRejected, match=r"1\.sst is damaged"):
             net.nodes["a"].transport.send_snapshot(MESSAGE, Lying())
         assert receiver.sinks[-1].finished == 0
-        assert b.heard == []
+        assert b.last_contacts == []
 
 
 def test_a_format_that_is_not_known_is_refused() -> None:
@@ -208,7 +208,7 @@ def test_a_format_that_is_not_known_is_refused() -> None:
         class Newer(Source):
             manifest = SnapshotManifest(9, ())
 
-        with pytest.raises(SnapshotRefused, match="format 9 is not known here"):
+        with pytest.raises(SnapshotRejected, match="format 9 is not known here"):
             net.nodes["a"].transport.send_snapshot(MESSAGE, Newer())
 
 
@@ -223,7 +223,7 @@ def test_a_source_that_cannot_be_read_ends_the_transfer() -> None:
         source.before_read = fail
         with pytest.raises(OSError, match="the disk is gone"):
             net.nodes["a"].transport.send_snapshot(MESSAGE, source)
-        assert b.heard == []
+        assert b.last_contacts == []
 
 
 def test_nobody_to_send_to_is_unreachable() -> None:
@@ -243,7 +243,7 @@ def test_nobody_to_send_to_is_unreachable() -> None:
 
         sender = threading.Thread(target=send)
         sender.start()
-        a.until(lambda: a.transport._sendings)
+        a.wait_until(lambda: a.transport._snapshot_senders)
         a.transport.stop(0.1)
         sender.join(60)
         assert failures
@@ -251,7 +251,7 @@ def test_nobody_to_send_to_is_unreachable() -> None:
 
 def test_a_transport_without_a_receiver_has_no_such_call() -> None:
     """UNIMPLEMENTED is said to whoever tries."""
-    with net_of("a", "b") as net, pytest.raises(SnapshotRefused, match=r"(?i)not found"):
+    with running_network("a", "b") as net, pytest.raises(SnapshotRejected, match=r"(?i)not found"):
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source())
 
 
@@ -298,7 +298,7 @@ def test_a_hostile_snapshot_is_refused_and_never_reaches_the_core(
             channel.upload(channels.INSTALL_SNAPSHOT, iter(wires)).result()
         channel.close()
         assert failed.value.status.name == status
-        assert b.heard == []
+        assert b.last_contacts == []
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source())  # it stands in nobody's way
 
 
@@ -316,7 +316,7 @@ def test_the_newest_transfer_wins() -> None:
         upload = channel.upload(channels.INSTALL_SNAPSHOT, hanging())
         sink_of(receiver, SnapshotPosition(0, 3))
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source((b"whole",)))
-        assert b.heard == [MESSAGE]
+        assert b.last_contacts == [MESSAGE]
         with pytest.raises(CallFailed):
             upload.result()
         hang.set()

@@ -11,7 +11,7 @@ import gevent
 import pytest
 
 from anchor.transport.outbox import Outbox
-from anchor.transport.rpc import CallFailed, ClientCall, Connection, RpcServer, Sending
+from anchor.transport.rpc import CallFailed, ClientCall, Connector, OutboxSender, RpcServer
 from tests.transport.grpcio import MANY, ONE
 from tests.transport.test_rpc import LIMIT, echo_methods, eventually
 
@@ -30,7 +30,7 @@ class Storm:
         self.servers: list[RpcServer] = []
         self._serve("127.0.0.1:0")
         self.address = f"127.0.0.1:{self.servers[0].port}"
-        self.connections = [Connection(self.address, LIMIT) for _ in range(4)]
+        self.connections = [Connector(self.address, LIMIT) for _ in range(4)]
 
     def _serve(self, address: str) -> None:
         server = RpcServer(echo_methods(), LIMIT, max_calls=40)
@@ -56,7 +56,7 @@ class Storm:
         timeout = rng.choice([None, None, 0.02, 5])
         call = ClientCall(rng.choice(self.connections), path, hear, ends.append, timeout)
         outbox: Outbox[bytes] = Outbox(100, 1 << 30)
-        Sending(call, outbox, bytes, call.close_sending)
+        OutboxSender(call, outbox, bytes, call.close_sending)
         for message in said:
             outbox.put(message)
             if rng.random() < 0.1:
@@ -68,14 +68,14 @@ class Storm:
 
     def break_a_connection(self) -> None:
         """As if somebody had pulled a cable."""
-        for wire in list(self.servers[-1]._wires)[:1]:
+        for wire in list(self.servers[-1]._connections)[:1]:
             with suppress(OSError):
                 wire._socket.shutdown(socket.SHUT_RDWR)
 
     def close_a_connection(self) -> None:
         """Ours, perhaps while it connects."""
         self.connections.pop(0).close()
-        self.connections.append(Connection(self.address, LIMIT))
+        self.connections.append(Connector(self.address, LIMIT))
 
     def restart(self) -> None:
         """Cut off what is under way, and serve again."""
@@ -101,10 +101,10 @@ def test_each_call_ends_once_whatever_breaks(seed: int, caplog: pytest.LogCaptur
     assert {len(ends) for ends in storm.ends} == {1}
     assert [None] in storm.ends  # some got through
     for connection in storm.connections:
-        assert connection._wire is None or not connection._wire.http.streams
+        assert connection._connection is None or not connection._connection.http.streams
         connection.close()
     for server in storm.servers:
-        eventually(lambda server=server: not server._wires and not server._waiting.greenlets)  # type: ignore[misc]
+        eventually(lambda server=server: not server._connections and not server._waiting.greenlets)  # type: ignore[misc]
         assert not server._calls
     storm.servers[-1].stop(0.0)
     assert not caplog.records

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from anchor.api.store import Store
 
 
-class BackupOfAll:
+class BackupResource:
     """``/snapshot``."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
@@ -31,8 +31,10 @@ class BackupOfAll:
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Start a backup and stream it. For HEAD, send only the headers."""
-        asked = req.get_header("X-Consistency")
-        consistency = consistency_of(None if asked is None else asked.encode("latin-1"))
+        consistency_header = req.get_header("X-Consistency")
+        consistency = consistency_of(
+            None if consistency_header is None else consistency_header.encode("latin-1")
+        )
         stream = self._store.backup(consistency, self._timeout)
         header = stream.header
         name = f"anchor-{header.cluster_id[:8]}-{header.last_included_index}.backup"

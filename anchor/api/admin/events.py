@@ -11,9 +11,9 @@ import json
 import re
 from typing import TYPE_CHECKING
 
-from anchor.api.http.query import seconds_of
+from anchor.api.http.query import parse_duration
 from anchor.api.http.responses import bad_request
-from anchor.api.net.subscribers import Listener, Listeners
+from anchor.api.net.subscribers import Subscriber, Subscribers
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -28,30 +28,30 @@ KEEP_ALIVE_SECONDS = 15.0  # an idle stream sends a comment, so that proxies kee
 _NUMBER = re.compile(r"[0-9]{1,15}")
 
 
-class Happenings:
+class EventsResource:
     """``/events``."""
 
     def __init__(self, store: Store) -> None:
         self._events = store.events
-        self.listeners = Listeners(store.events)
+        self.subscribers = Subscribers(store.events)
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Return the events after ``since``: at once, within ``wait`` seconds, or as a stream."""
-        since = _number_of(req.get_param("since", default="0"))
+        since = _parse_event_number(req.get_param("since", default="0"))
         wait = req.get_param("wait", default="0")
-        seconds = min(seconds_of(wait.encode(), "wait"), MAX_WAIT_SECONDS)
+        seconds = min(parse_duration(wait.encode(), "wait"), MAX_WAIT_SECONDS)
         resp.set_header("Cache-Control", "no-store")
         resp.set_header("Vary", "Accept")
         if "text/event-stream" in (req.get_header("Accept") or ""):
             self._stream(req, resp, since)
             return
-        found = self._events.after(since)
-        if not found and seconds and req.method != "HEAD":
-            with Listener(self.listeners, req.env) as listener:
-                found = listener.await_after(since, seconds)
+        new_events = self._events.after(since)
+        if not new_events and seconds and req.method != "HEAD":
+            with Subscriber(self.subscribers, req.env) as subscriber:
+                new_events = subscriber.await_after(since, seconds)
         resp.content_type = "application/json"
         content = {
-            "events": [event.document() for event in found],
+            "events": [event.to_json() for event in new_events],
             "next": self._events.last_number,
         }
         resp.data = json.dumps(content).encode() + b"\n"
@@ -64,45 +64,45 @@ class Happenings:
         if req.method == "HEAD":
             resp.stream = iter(())  # no stream at all would send Content-Length: 0
         else:
-            resp.stream = EventStream(self._events, since, Listener(self.listeners, req.env))
+            resp.stream = EventStream(self._events, since, Subscriber(self.subscribers, req.env))
 
 
 class EventStream:
     """Yields server-sent events until the client disconnects."""
 
-    def __init__(self, events: Events, since: int, listener: Listener) -> None:
+    def __init__(self, events: Events, since: int, subscriber: Subscriber) -> None:
         self._events = events
-        self._last = since
-        self._listener = listener
-        self._begun = False
+        self._last_number = since
+        self._subscriber = subscriber
+        self._started = False
 
     def __iter__(self) -> EventStream:
         return self
 
     def __next__(self) -> bytes:
         """Return the retry delay and the backlog first, then new events or a keep-alive."""
-        if not self._begun:
-            self._begun = True
-            return b"retry: 1000\n\n" + self._written(self._events.after(self._last))
-        found = self._listener.await_after(self._last, KEEP_ALIVE_SECONDS)
-        if not found and self._listener.is_done:
+        if not self._started:
+            self._started = True
+            return b"retry: 1000\n\n" + self._encode(self._events.after(self._last_number))
+        new_events = self._subscriber.await_after(self._last_number, KEEP_ALIVE_SECONDS)
+        if not new_events and self._subscriber.is_done:
             raise StopIteration
-        return self._written(found) or b":\n\n"
+        return self._encode(new_events) or b":\n\n"
 
-    def _written(self, found: Sequence[Event]) -> bytes:
-        if found:
-            self._last = found[-1].number
+    def _encode(self, new_events: Sequence[Event]) -> bytes:
+        if new_events:
+            self._last_number = new_events[-1].number
         return b"".join(
             b"id: %d\nevent: %s\ndata: %s\n\n"
-            % (event.number, event.kind.encode(), json.dumps(event.document()).encode())
-            for event in found
+            % (event.number, event.kind.encode(), json.dumps(event.to_json()).encode())
+            for event in new_events
         )
 
     def close(self) -> None:
-        self._listener.close()
+        self._subscriber.close()
 
 
-def _number_of(text: str) -> int:
+def _parse_event_number(text: str) -> int:
     """Parse an event number; raises Problem."""
     if not _NUMBER.fullmatch(text):
         raise bad_request("since is not a number")

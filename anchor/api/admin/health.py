@@ -9,7 +9,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.api.http.responses import Answer, Problem, json_answer, ok, send
+from anchor.api.http.responses import Problem, Response, json_response, ok, send
 from anchor.etcd.services.cluster import ETCD_VERSION
 from anchor.node.monitoring.health import Check
 from anchor.replica.errors import Removed, WrongCluster
@@ -20,56 +20,56 @@ if TYPE_CHECKING:
 
     import falcon
 
-_TEXT_LINES = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
+_TEXT_HEADERS = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
 
-_JSON_LINES = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
+_JSON_HEADERS = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
 
-_LASTING = {Removed.code, WrongCluster.code}  # these need an operator to intervene
+_PERMANENT_CODES = {Removed.code, WrongCluster.code}  # these need an operator to intervene
 
 
-def process_works() -> list[Check]:
+def liveness_checks() -> list[Check]:
     """Return the checks of ``/livez``: a process that responds is alive."""
     return [Check("process", True, "this process responds")]
 
 
-class Health:
+class HealthResource:
     """``/livez`` or ``/readyz``, depending on the checks that it is given."""
 
-    def __init__(self, look: Callable[[], Sequence[Check]]) -> None:
-        self._look = look
+    def __init__(self, run_checks: Callable[[], Sequence[Check]]) -> None:
+        self._run_checks = run_checks
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        checks = self._look()
+        checks = self._run_checks()
         failed = [check for check in checks if not check.passed]
         if req.get_param("verbose") is not None:
-            body = "".join(map(_line, checks)).encode()
-            send(Answer(503 if failed else 200, _TEXT_LINES, body), resp)
+            body = "".join(map(_format_check, checks)).encode()
+            send(Response(503 if failed else 200, _TEXT_HEADERS, body), resp)
         elif failed:
             code = failed[0].code
             reasons = "; ".join(check.reason for check in failed)
-            raise Problem(503, code, reasons, retryable=code not in _LASTING)
+            raise Problem(503, code, reasons, retryable=code not in _PERMANENT_CODES)
         else:
             send(ok(), resp)
 
 
-def _line(check: Check) -> str:
+def _format_check(check: Check) -> str:
     return f"[{'+' if check.passed else '-'}] {check.name}: {check.reason}\n"
 
 
-class EtcdHealth:
+class EtcdHealthResource:
     """``/health``: the result of ``/readyz`` in the format that etcd's monitors expect."""
 
-    def __init__(self, look: Callable[[], Sequence[Check]]) -> None:
-        self._look = look
+    def __init__(self, run_checks: Callable[[], Sequence[Check]]) -> None:
+        self._run_checks = run_checks
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        reasons = [check.reason for check in self._look() if not check.passed]
+        reasons = [check.reason for check in self._run_checks() if not check.passed]
         health = {"health": "false" if reasons else "true", "reason": "; ".join(reasons)}
         body = json.dumps(health, separators=(",", ":")).encode()  # probes look for "health":"true"
-        send(Answer(503 if reasons else 200, _JSON_LINES, body), resp)
+        send(Response(503 if reasons else 200, _JSON_HEADERS, body), resp)
 
 
-class Version:
+class VersionResource:
     """``/version``: anchor's version, and the etcd API version that it is compatible with."""
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
@@ -80,4 +80,4 @@ class Version:
             "etcdserver": ETCD_VERSION,
             "etcdcluster": ETCD_VERSION,
         }
-        send(json_answer(version), resp)
+        send(json_response(version), resp)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.http.responses import Answer, send
+from anchor.api.http.responses import Response, send
 from anchor.settings import VERSION
 
 if TYPE_CHECKING:
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from anchor.api.store import Store
 
-_LINES = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
+_HEADERS = b"Content-Type: text/plain; charset=utf-8\r\nCache-Control: no-store\r\n"
 _TEXT = """\
 This is anchor {version}, a key-value store. {leader}
 
@@ -28,7 +28,7 @@ This is anchor {version}, a key-value store. {leader}
 """
 
 
-class Welcome:
+class IndexResource:
     """``/``."""
 
     def __init__(self, store: Store) -> None:
@@ -41,4 +41,4 @@ class Welcome:
             leader=f"{leader} leads its cluster." if leader else "Its cluster has no leader now.",
             url=f"{req.scheme}://{req.get_header('Host') or 'localhost:8001'}",
         )
-        send(Answer(200, _LINES, text.encode()), resp)
+        send(Response(200, _HEADERS, text.encode()), resp)

@@ -10,73 +10,73 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, cast
 
 from anchor.api.http.body import check_object
-from anchor.api.http.key_json import named
+from anchor.api.http.key_json import bytes_field
 from anchor.api.http.responses import bad_request
-from anchor.api.kv.ndjson import bytes_of
-from anchor.security.permissions import Rights, span_of_key, span_of_prefix
+from anchor.api.kv.ndjson import text_to_bytes
+from anchor.security.permissions import Permissions, prefix_range, single_key_range
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.fsm import Span
+    from anchor.fsm import KeyRange
 
 GRANT_FIELDS: Mapping[str, type] = {"read": list, "write": list, "state": bool, "admin": bool}
-MOST_GRANTS = 1000
-_PLACE = {"prefix": str, "key": str, "encoding": str}
+MAX_GRANTS = 1000
+_RANGE_FIELDS = {"prefix": str, "key": str, "encoding": str}
 
 
-def grants_of(asked: object, what: str) -> Rights:
+def parse_grants(parsed: object, label: str) -> Permissions:
     """Parse permissions from a JSON object; raises Problem."""
-    fields = check_object(asked, GRANT_FIELDS, what)
+    fields = check_object(parsed, GRANT_FIELDS, label)
     reads, writes = (
-        tuple(map(_span_of, cast("list[object]", fields.get(name, []))))
+        tuple(map(_parse_key_range, cast("list[object]", fields.get(name, []))))
         for name in ("read", "write")
     )
-    if len(reads) + len(writes) > MOST_GRANTS:
+    if len(reads) + len(writes) > MAX_GRANTS:
         raise bad_request(
-            f"a user has at most {MOST_GRANTS} grants; grant a prefix to cover many keys"
+            f"a user has at most {MAX_GRANTS} grants; grant a prefix to cover many keys"
         )
-    return Rights(reads, writes, fields.get("state") is True, fields.get("admin") is True)
+    return Permissions(reads, writes, fields.get("state") is True, fields.get("admin") is True)
 
 
-def with_grants(rights: Rights, more: Rights) -> Rights:
+def with_grants(permissions: Permissions, added: Permissions) -> Permissions:
     """Return ``permissions`` with the added grants."""
-    return Rights(
-        tuple(dict.fromkeys((*rights.reads, *more.reads))),
-        tuple(dict.fromkeys((*rights.writes, *more.writes))),
-        rights.sees_state or more.sees_state,
-        rights.administers or more.administers,
+    return Permissions(
+        tuple(dict.fromkeys((*permissions.reads, *added.reads))),
+        tuple(dict.fromkeys((*permissions.writes, *added.writes))),
+        permissions.sees_state or added.sees_state,
+        permissions.administers or added.administers,
     )
 
 
-def without_grants(rights: Rights, less: Rights) -> Rights:
+def without_grants(permissions: Permissions, removed: Permissions) -> Permissions:
     """Remove grants; raises Problem unless each one matches an existing grant exactly."""
-    for name, given, taken in (
-        ("read", rights.reads, less.reads),
-        ("write", rights.writes, less.writes),
+    for name, granted, revoked in (
+        ("read", permissions.reads, removed.reads),
+        ("write", permissions.writes, removed.writes),
     ):
-        for span in taken:
-            if span not in given:
-                place = named("prefix", "encoding", span[0])["prefix"]
+        for key_range in revoked:
+            if key_range not in granted:
+                prefix = bytes_field("prefix", "encoding", key_range[0])["prefix"]
                 raise bad_request(
-                    f'there is no such grant to {name} "{place}"; revoke it as it was granted'
+                    f'there is no such grant to {name} "{prefix}"; revoke it as it was granted'
                 )
-    return Rights(
-        tuple(span for span in rights.reads if span not in less.reads),
-        tuple(span for span in rights.writes if span not in less.writes),
-        rights.sees_state and not less.sees_state,
-        rights.administers and not less.administers,
+    return Permissions(
+        tuple(key_range for key_range in permissions.reads if key_range not in removed.reads),
+        tuple(key_range for key_range in permissions.writes if key_range not in removed.writes),
+        permissions.sees_state and not removed.sees_state,
+        permissions.administers and not removed.administers,
     )
 
 
-def _span_of(asked: object) -> Span:
-    fields = check_object(asked, _PLACE, "a grant")
+def _parse_key_range(parsed: object) -> KeyRange:
+    fields = check_object(parsed, _RANGE_FIELDS, "a grant")
     if ("prefix" in fields) is ("key" in fields):
         raise bad_request('a grant has either a "prefix" or a "key"')
     name = "prefix" if "prefix" in fields else "key"
-    content = bytes_of(str(fields[name]), cast("str | None", fields.get("encoding")))
+    content = text_to_bytes(str(fields[name]), cast("str | None", fields.get("encoding")))
     if name == "prefix":
-        return span_of_prefix(content)
+        return prefix_range(content)
     if not content:
         raise bad_request('the "key" of a grant is empty')
-    return span_of_key(content)
+    return single_key_range(content)

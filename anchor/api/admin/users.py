@@ -11,23 +11,28 @@ import secrets
 import time
 from typing import TYPE_CHECKING
 
-from anchor.api.admin.permissions_parser import GRANT_FIELDS, grants_of, with_grants, without_grants
-from anchor.api.auth.permissions_json import described_rights
-from anchor.api.auth.user_admin import is_last_administrator
+from anchor.api.admin.permissions_parser import (
+    GRANT_FIELDS,
+    parse_grants,
+    with_grants,
+    without_grants,
+)
+from anchor.api.auth.permissions_json import describe_permissions
+from anchor.api.auth.user_admin import removes_last_admin
 from anchor.api.http.body import parse_object
-from anchor.api.http.responses import Problem, bad_request, json_answer, not_found, ok, send
-from anchor.api.http.wsgi import json_body_of
-from anchor.security.permissions import NO_RIGHTS
-from anchor.security.tokens import TOKEN_BEGINS
+from anchor.api.http.responses import Problem, bad_request, json_response, not_found, ok, send
+from anchor.api.http.wsgi import read_json_body
+from anchor.security.permissions import NO_PERMISSIONS
+from anchor.security.tokens import TOKEN_PREFIX
 from anchor.security.users import (
     TOKEN_ID_DIGITS,
     USER,
     Token,
     User,
-    hash_of_token,
-    is_name,
+    hash_token,
+    is_valid_name,
     token_id,
-    token_name,
+    token_record_name,
 )
 
 if TYPE_CHECKING:
@@ -35,137 +40,141 @@ if TYPE_CHECKING:
 
     import falcon
 
-    from anchor.api.auth.user_admin import Registrar
+    from anchor.api.auth.user_admin import UserAdmin
     from anchor.api.limits import Limits
     from anchor.security.users import Accounts
 
 _ID = re.compile(rf"[0-9a-f]{{{TOKEN_ID_DIGITS},64}}")
-_CHANGES: Mapping[str, type] = {"grant": dict, "revoke": dict}
+_CHANGE_FIELDS: Mapping[str, type] = {"grant": dict, "revoke": dict}
 
 
-class Users:
+class UsersResource:
     """``/users``."""
 
-    def __init__(self, registrar: Registrar) -> None:
-        self._registrar = registrar
+    def __init__(self, user_admin: UserAdmin) -> None:
+        self._user_admin = user_admin
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response) -> None:
-        accounts = self._registrar.newest()
-        users = [_described(accounts, name) for name in sorted(accounts.users)]
-        send(json_answer({"users": users}), resp)
+        accounts = self._user_admin.newest()
+        users = [_describe_user(accounts, name) for name in sorted(accounts.users)]
+        send(json_response({"users": users}), resp)
 
 
-class OneUser:
+class UserResource:
     """``/users/{name}``."""
 
-    def __init__(self, registrar: Registrar, limits: Limits) -> None:
-        self._registrar = registrar
-        self._limit = limits.max_json_bytes
+    def __init__(self, user_admin: UserAdmin, limits: Limits) -> None:
+        self._user_admin = user_admin
+        self._max_body_bytes = limits.max_json_bytes
 
     def on_get(self, _req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        send(json_answer(_described(self._registrar.newest(), name)), resp)
+        send(json_response(_describe_user(self._user_admin.newest(), name)), resp)
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, name: str) -> None:
         """Grant and revoke permissions, creating the user if necessary."""
-        asked = parse_object(json_body_of(req, self._limit), _CHANGES)
-        more, less = (grants_of(asked.get(field, {}), f'"{field}"') for field in _CHANGES)
+        fields = parse_object(read_json_body(req, self._max_body_bytes), _CHANGE_FIELDS)
+        granted, revoked = (
+            parse_grants(fields.get(field, {}), f'"{field}"') for field in _CHANGE_FIELDS
+        )
         _check_name(name)
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             user = accounts.users.get(name, User())
-            grants = without_grants(with_grants(user.grants, more), less)
+            grants = without_grants(with_grants(user.grants, granted), revoked)
             return {USER + name.encode(): User(grants, user.roles, user.password).encode()}
 
-        self._registrar.change(_guarded(change))
-        send(json_answer(_described(self._registrar.gate.accounts, name)), resp)
+        self._user_admin.change(_require_administrator(change))
+        send(json_response(_describe_user(self._user_admin.access.accounts, name)), resp)
 
     def on_delete(self, _req: falcon.Request, resp: falcon.Response, name: str) -> None:
         """Delete a user and all of its tokens."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            _user_in(accounts, name)
-            tokens = {token_name(hashed): b"" for hashed in accounts.tokens_of(name)}
+            _get_user(accounts, name)
+            tokens = {token_record_name(token_hash): b"" for token_hash in accounts.tokens_of(name)}
             return {USER + name.encode(): b"", **tokens}
 
-        self._registrar.change(_guarded(change))
+        self._user_admin.change(_require_administrator(change))
         send(ok(), resp)
 
 
-class NewToken:
+class UserTokensResource:
     """``/users/{name}/tokens``: creates a token, and the user if it does not exist."""
 
-    def __init__(self, registrar: Registrar, limits: Limits) -> None:
-        self._registrar = registrar
-        self._limit = limits.max_json_bytes
+    def __init__(self, user_admin: UserAdmin, limits: Limits) -> None:
+        self._user_admin = user_admin
+        self._max_body_bytes = limits.max_json_bytes
 
     def on_post(self, req: falcon.Request, resp: falcon.Response, name: str) -> None:
-        body = json_body_of(req, self._limit)
-        grants = grants_of(parse_object(body, GRANT_FIELDS) if body else {}, "the body")
+        body = read_json_body(req, self._max_body_bytes)
+        grants = parse_grants(parse_object(body, GRANT_FIELDS) if body else {}, "the body")
         _check_name(name)
-        token = TOKEN_BEGINS + secrets.token_urlsafe(32)
-        hashed = hash_of_token(token.encode())
+        token = TOKEN_PREFIX + secrets.token_urlsafe(32)
+        token_hash = hash_token(token.encode())
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            made = {token_name(hashed): Token(name, int(time.time())).encode()}
+            records = {token_record_name(token_hash): Token(name, int(time.time())).encode()}
             user = accounts.users.get(name)
             if user is None:
-                return {USER + name.encode(): User(grants).encode(), **made}
-            if grants not in {NO_RIGHTS, user.grants}:
+                return {USER + name.encode(): User(grants).encode(), **records}
+            if grants not in {NO_PERMISSIONS, user.grants}:
                 raise Problem(
                     409,
                     "user_exists",
                     f"the user {name} exists with other permissions: omit them to add a token, or "
                     "change them first; nothing was done",
                 )
-            return made
+            return records
 
-        self._registrar.change(change)
-        content = {"user": name, "id": token_id(hashed), "token": token}
-        send(json_answer(content)._replace(status=201), resp)
+        self._user_admin.change(change)
+        content = {"user": name, "id": token_id(token_hash), "token": token}
+        send(json_response(content)._replace(status=201), resp)
 
 
-class OneToken:
+class TokenResource:
     """``/tokens/{token_id}``: revokes a token."""
 
-    def __init__(self, registrar: Registrar) -> None:
-        self._registrar = registrar
+    def __init__(self, user_admin: UserAdmin) -> None:
+        self._user_admin = user_admin
 
     def on_delete(self, _req: falcon.Request, resp: falcon.Response, token_id: str) -> None:
         if not _ID.fullmatch(token_id):
             raise bad_request(f"a token id has {TOKEN_ID_DIGITS} hexadecimal digits")
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            found = [each for each in accounts.tokens if each.hex().startswith(token_id)]
-            if not found:
+            matches = [
+                candidate for candidate in accounts.tokens if candidate.hex().startswith(token_id)
+            ]
+            if not matches:
                 raise not_found(f"there is no token {token_id}")
-            return {token_name(hashed): b"" for hashed in found}
+            return {token_record_name(token_hash): b"" for token_hash in matches}
 
-        self._registrar.change(_guarded(change))
+        self._user_admin.change(_require_administrator(change))
         send(ok(), resp)
 
 
 def _check_name(name: str) -> None:
-    if not is_name(name):
+    if not is_valid_name(name):
         raise bad_request(
             "a user name has up to 64 letters, digits and . _ @ -, a letter or digit first"
         )
 
 
-def _user_in(accounts: Accounts, name: str) -> User:
+def _get_user(accounts: Accounts, name: str) -> User:
     user = accounts.users.get(name)
     if user is None:
         raise not_found(f"there is no user {name[:64]}")
     return user
 
 
-def _guarded(
+def _require_administrator(
     change: Callable[[Accounts], dict[bytes, bytes]],
 ) -> Callable[[Accounts], dict[bytes, bytes]]:
     """Wrap a change so that it is rejected if it leaves no administrator with a token."""
 
-    def guarded(accounts: Accounts) -> dict[bytes, bytes]:
+    def checked_change(accounts: Accounts) -> dict[bytes, bytes]:
         changes = change(accounts)
-        if is_last_administrator(accounts, changes):
+        if removes_last_admin(accounts, changes):
             raise Problem(
                 409,
                 "last_administrator",
@@ -174,15 +183,20 @@ def _guarded(
             )
         return changes
 
-    return guarded
+    return checked_change
 
 
-def _described(accounts: Accounts, name: str) -> dict[str, object]:
-    user = _user_in(accounts, name)
+def _describe_user(accounts: Accounts, name: str) -> dict[str, object]:
+    user = _get_user(accounts, name)
     tokens = [
-        {"id": token_id(hashed), "created": token.created}
-        for hashed, token in sorted(
+        {"id": token_id(token_hash), "created": token.created}
+        for token_hash, token in sorted(
             accounts.tokens_of(name).items(), key=lambda item: item[1].created
         )
     ]
-    return {"name": name, **described_rights(user.grants), "roles": [*user.roles], "tokens": tokens}
+    return {
+        "name": name,
+        **describe_permissions(user.grants),
+        "roles": [*user.roles],
+        "tokens": tokens,
+    }

@@ -15,94 +15,98 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.api.net.connections import place
-from anchor.security.access_policy import current
-from anchor.security.tokens import TOKEN_BEGINS
+from anchor.api.net.connections import client_address
+from anchor.security.access_policy import current_caller
+from anchor.security.tokens import TOKEN_PREFIX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.events import Events
 
-GATHERED_SECONDS = 60.0
-MOST_KINDS = 32
+SUMMARY_INTERVAL_SECONDS = 60.0
+MAX_DENIAL_GROUPS = 32
 """Distinct denial groups per interval. Further denials are grouped as "others"."""
-_SAID_MAX = 300  # of the description of a request
-_UNSEEN = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
-_TOKEN = re.compile(rf"{TOKEN_BEGINS}[\w-]+")
+_MAX_DETAIL_CHARACTERS = 300  # of the description of a request
+_CONTROL_CHARACTERS = re.compile("[\x00-\x1f\x7f-\x9f\u2028\u2029]")
+_TOKEN = re.compile(rf"{TOKEN_PREFIX}[\w-]+")
 
 
-class _Kind(NamedTuple):
+class _DenialGroup(NamedTuple):
     """Denials with the same user, address and reason are logged once per interval."""
 
-    who: str
-    place: str
+    user: str
+    address: str
     reason: str
 
 
 _OTHERS = "others"
 
 
-class Audit:
+class AuditLog:
     """Writes the audit log of one node. Never switches greenlets."""
 
-    def __init__(self, events: Events, later: Callable[..., object] = gevent.spawn_later) -> None:
+    def __init__(
+        self, events: Events, call_later: Callable[..., object] = gevent.spawn_later
+    ) -> None:
         self._events = events
-        self._later = later
-        self._silent: dict[_Kind, int] = {}  # denials not logged yet, by group
-        self.refusals: Counter[str] = Counter()
+        self._call_later = call_later
+        self._suppressed: dict[_DenialGroup, int] = {}  # denials not logged yet, by group
+        self.denials: Counter[str] = Counter()
 
-    def did(self, what: str, outcome: object = "") -> None:
+    def record_action(self, action: str, outcome: object = "") -> None:
         """Record an administrative action of the current caller."""
-        who, where = _who(), _where()
-        message = f"{who} at {where}: {_shown(what)}{outcome and f': {outcome}'}"
-        self._events.say("audit", message, user=who, place=where)
+        user, address = _describe_caller(), _describe_address()
+        message = f"{user} at {address}: {_sanitize(action)}{outcome and f': {outcome}'}"
+        self._events.emit("audit", message, user=user, place=address)
 
-    def refused(self, reason: str, detail: str, who: str = "") -> None:
+    def record_denial(self, reason: str, detail: str, user: str = "") -> None:
         """Record a denial with error code ``reason``, for ``user`` or else the current caller."""
-        self.refusals[reason] += 1
-        kind = _Kind(who or _who(), _where(), reason)
-        if kind not in self._silent and len(self._silent) >= MOST_KINDS:
-            kind = _Kind(_OTHERS, _OTHERS, reason)
-        if kind in self._silent:
-            self._silent[kind] += 1
+        self.denials[reason] += 1
+        group = _DenialGroup(user or _describe_caller(), _describe_address(), reason)
+        if group not in self._suppressed and len(self._suppressed) >= MAX_DENIAL_GROUPS:
+            group = _DenialGroup(_OTHERS, _OTHERS, reason)
+        if group in self._suppressed:
+            self._suppressed[group] += 1
             return
-        if not self._silent:
-            self._later(GATHERED_SECONDS, self._sum_up)
-        self._silent[kind] = 0
-        self._say(kind, _shown(detail))
+        if not self._suppressed:
+            self._call_later(SUMMARY_INTERVAL_SECONDS, self._log_summary)
+        self._suppressed[group] = 0
+        self._log_denial(group, _sanitize(detail))
 
-    def _sum_up(self) -> None:
+    def _log_summary(self) -> None:
         """Log the suppressed counts. A group that is still active stays suppressed for a minute."""
-        self._silent, silent = {}, self._silent
-        for kind, count in silent.items():
+        self._suppressed, suppressed = {}, self._suppressed
+        for group, count in suppressed.items():
             if count:
-                self._silent[kind] = 0
-                self._say(kind, f"{count} more in the last minute", count)
-        if self._silent:
-            self._later(GATHERED_SECONDS, self._sum_up)
+                self._suppressed[group] = 0
+                self._log_denial(group, f"{count} more in the last minute", count)
+        if self._suppressed:
+            self._call_later(SUMMARY_INTERVAL_SECONDS, self._log_summary)
 
-    def _say(self, kind: _Kind, detail: str, count: int = 1) -> None:
-        who, where, reason = kind
-        message = f"denied {who} at {where}: {reason}: {detail}"
-        facts = {"user": who, "place": where, "reason": reason, "count": count}
-        self._events.say("refusal", message, logging.WARNING, **facts)
+    def _log_denial(self, group: _DenialGroup, detail: str, count: int = 1) -> None:
+        user, address, reason = group
+        message = f"denied {user} at {address}: {reason}: {detail}"
+        fields = {"user": user, "place": address, "reason": reason, "count": count}
+        self._events.emit("refusal", message, logging.WARNING, **fields)
 
 
-def _who() -> str:
-    caller = current.get()
-    if caller.name and caller.rights is not None:
+def _describe_caller() -> str:
+    caller = current_caller.get()
+    if caller.name and caller.permissions is not None:
         return caller.name
-    if caller.certified:
-        return f"the unknown user {caller.certified}"
-    return "an unknown token" if caller.hashed else "a client without a token"
+    if caller.cert_user:
+        return f"the unknown user {caller.cert_user}"
+    return "an unknown token" if caller.token_hash else "a client without a token"
 
 
-def _where() -> str:
-    return place.get() or "an unknown address"
+def _describe_address() -> str:
+    return client_address.get() or "an unknown address"
 
 
-def _shown(text: str) -> str:
+def _sanitize(text: str) -> str:
     """Redact tokens and escape control characters, so that a key name cannot forge log lines."""
-    seen = _UNSEEN.sub(lambda found: f"\\x{ord(found[0]):02x}", text[: 2 * _SAID_MAX])
-    return _TOKEN.sub(f"{TOKEN_BEGINS}…", seen)[:_SAID_MAX]
+    escaped = _CONTROL_CHARACTERS.sub(
+        lambda match: f"\\x{ord(match[0]):02x}", text[: 2 * _MAX_DETAIL_CHARACTERS]
+    )
+    return _TOKEN.sub(f"{TOKEN_PREFIX}…", escaped)[:_MAX_DETAIL_CHARACTERS]

@@ -18,48 +18,48 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.api.auth.authorized_watches import JudgedWatches
-from anchor.api.auth.authorizer import Judge
-from anchor.api.auth.ownership import Owners, names_no_session
-from anchor.api.auth.user_admin import Registrar, member_ids
+from anchor.api.auth.authorized_watches import AuthorizedWatches
+from anchor.api.auth.authorizer import Authorizer
+from anchor.api.auth.ownership import SessionOwnership, failed_on_missing_session
+from anchor.api.auth.user_admin import UserAdmin, member_ids
 from anchor.fsm import (
     CloseSession,
     Compact,
     KeepAlive,
     OpenSession,
     Transaction,
+    accessed_ranges,
     decode_command,
-    decode_more,
+    decode_write_options,
     encode_command,
     keys_written,
-    more_at,
-    spans_of,
+    write_options_offset,
 )
-from anchor.replica.errors import RightsChanged
-from anchor.security.access_policy import Gate, current
+from anchor.replica.errors import PermissionsChanged
+from anchor.security.access_policy import AccessPolicy, current_caller
 from anchor.security.permissions import (
     ALL_KEYS,
-    has_key,
-    span_of_key,
-    span_of_prefix,
+    contains_key,
+    prefix_range,
+    single_key_range,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
     from typing import TypeVar
 
-    from anchor.api.auth.certificate_monitor import Certificate
-    from anchor.api.auth.ownership import Request
+    from anchor.api.auth.certificate_monitor import CertificateMonitor
+    from anchor.api.auth.ownership import RequestCheck
     from anchor.api.store import Backup, Entries, Membership, Store
     from anchor.etcd.store import Watches
     from anchor.fsm import (
-        Ending,
+        Expiry,
         KeyRange,
         KeyValue,
-        KnownSession,
+        ListQuery,
         Result,
+        SessionInfo,
         SessionResult,
-        Span,
     )
     from anchor.node.consistency import Consistency
     from anchor.node.events import Events
@@ -73,48 +73,48 @@ if TYPE_CHECKING:
     _Authorized = TypeVar("_Authorized")
 
 # Bound once, because on the hot path the attribute lookup costs as much as the call.
-_who_asks = current.get
+_get_caller = current_caller.get
 
 _BY_CONDITION = ", which its condition requires"
 _BY_TRANSACTION = ", which this transaction requires"
 
 
-def judged(
+def with_authorization(
     store: Store,
     policy: Policy,
     timeout_seconds: float,
-    certificate: Certificate | None = None,
-) -> JudgedStore:
+    certificate: CertificateMonitor | None = None,
+) -> AuthorizedStore:
     """Wrap a store in authorization, and add the certificate to its status and metrics."""
 
     def is_other_member(node_id: str) -> bool:
         return node_id != store.member_id and node_id in member_ids(store)
 
-    gate = Gate(store.access_records, policy, is_other_member)
-    judge = Judge(store, gate, timeout_seconds)
-    return JudgedStore(
-        store, judge, Registrar(store, gate, timeout_seconds, judge.audit), certificate
+    access = AccessPolicy(store.access_records, policy, is_other_member)
+    authorizer = Authorizer(store, access, timeout_seconds)
+    return AuthorizedStore(
+        store, authorizer, UserAdmin(store, access, timeout_seconds, authorizer.audit), certificate
     )
 
 
-class JudgedStore:
+class AuthorizedStore:
     """An :class:`anchor.api.store.Store` that enforces the current caller's permissions."""
 
     def __init__(
         self,
         store: Store,
-        judge: Judge,
-        registrar: Registrar,
-        certificate: Certificate | None = None,
+        authorizer: Authorizer,
+        user_admin: UserAdmin,
+        certificate: CertificateMonitor | None = None,
     ) -> None:
         self._certificate = certificate
         self._store = self.node = store
-        self.registrar = registrar
-        self.judge = self._judge = judge
-        self._records = judge.gate.records
+        self.user_admin = user_admin
+        self.authorizer = self._authorizer = authorizer
+        self._records = authorizer.access.records
         self._read, self._write = store.read, store.write  # bound once for the hot path
-        self._judged_watches = JudgedWatches(store, judge)
-        self._owners = Owners(store, judge)
+        self._authorized_watches = AuthorizedWatches(store, authorizer)
+        self._ownership = SessionOwnership(store, authorizer)
 
     # ----------------------------------------------------------------- reads
 
@@ -124,39 +124,39 @@ class JudgedStore:
             self._read(key, consistency, timeout_seconds)
             return None
         # Hot path: an inlined form of ``check_reads``.
-        caller, records = _who_asks(), self._records
+        caller, records = _get_caller(), self._records
         version = records.access_version
         if caller.version != version or not key.startswith(caller.reads):
-            self._judge.check_reads(span_of_key(key))
-        found = self._read(key, consistency, timeout_seconds)
+            self._authorizer.check_reads(single_key_range(key))
+        result = self._read(key, consistency, timeout_seconds)
         # Not ``caller.version``: a concurrent request of the same caller may have refreshed it.
         if version != records.access_version:
-            self._judge.check_reads(span_of_key(key))
-        return found
+            self._authorizer.check_reads(single_key_range(key))
+        return result
 
-    def _reading(self, span: Span, read: Callable[[], _T]) -> _T:
+    def _read_authorized(self, key_range: KeyRange, read: Callable[[], _T]) -> _T:
         """Call ``read``, authorizing the key range before and, if necessary, afterwards."""
-        self._judge.check_reads(span)
+        self._authorizer.check_reads(key_range)
         version = self._records.access_version
-        found = read()
+        result = read()
         if version != self._records.access_version:
-            self._judge.check_reads(span)
-        return found
+            self._authorizer.check_reads(key_range)
+        return result
 
     def read_as_of(
         self, key: bytes, revision: int, consistency: Consistency, timeout_seconds: float
     ) -> KeyValue | None:
-        return self._reading(
-            span_of_key(key),
+        return self._read_authorized(
+            single_key_range(key),
             lambda: self._store.read_as_of(key, revision, consistency, timeout_seconds),
         )
 
     def get_as_of(self, key: bytes, revision: int) -> KeyValue | None:
-        self._judge.check_reads(span_of_key(key))
+        self._authorizer.check_reads(single_key_range(key))
         return self._store.get_as_of(key, revision)
 
     def deleted_before(self, key: bytes, revision: int) -> int | None:
-        self._judge.check_reads(span_of_key(key))
+        self._authorizer.check_reads(single_key_range(key))
         return self._store.deleted_before(key, revision)
 
     def get_first(self, prefix: bytes) -> bytes | None:
@@ -164,59 +164,63 @@ class JudgedStore:
 
         A caller with only write permission gets the prefix itself in place of the key's name.
         """
-        rights, span = self._judge.rights(), span_of_prefix(prefix)
-        if rights is not None and rights.may_write(span) and not rights.may_read(span):
+        permissions, key_range = self._authorizer.permissions(), prefix_range(prefix)
+        if (
+            permissions is not None
+            and permissions.may_write(key_range)
+            and not permissions.may_read(key_range)
+        ):
             return None if self._store.get_first(prefix) is None else prefix
-        self._judge.check_reads(span)
+        self._authorizer.check_reads(key_range)
         return self._store.get_first(prefix)
 
     def between(
-        self, span: Span, revision: int, context: ReadContext
+        self, key_range: KeyRange, revision: int, context: ReadContext
     ) -> Iterable[tuple[bytes, bytes]]:
-        self._judge.check_reads(span)
-        return self._store.between(span, revision, context)
+        self._authorizer.check_reads(key_range)
+        return self._store.between(key_range, revision, context)
 
     def replaced_at(self, revision: int) -> list[tuple[bytes, bytes | None]]:
         """Return what a revision replaced, omitting values that the caller may not read."""
-        rights = self._judge.rights()
-        reads = () if rights is None else rights.reads
+        permissions = self._authorizer.permissions()
+        reads = () if permissions is None else permissions.reads
         return [
-            (key, before if has_key(reads, key) else None)
+            (key, before if contains_key(reads, key) else None)
             for key, before in self._store.replaced_at(revision)
         ]
 
     def keys(
         self,
-        asked: KeyRange,
+        key_range: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
         revision: int = 0,
     ) -> KeyPage:
-        return self._reading(
-            span_of_prefix(asked.prefix),
-            lambda: self._store.keys(asked, limit, consistency, timeout_seconds, revision),
+        return self._read_authorized(
+            prefix_range(key_range.prefix),
+            lambda: self._store.keys(key_range, limit, consistency, timeout_seconds, revision),
         )
 
     def locks(
-        self, asked: KeyRange, limit: int, consistency: Consistency, timeout_seconds: float
+        self, key_range: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
-        return self._reading(
-            span_of_prefix(asked.prefix),
-            lambda: self._store.locks(asked, limit, consistency, timeout_seconds),
+        return self._read_authorized(
+            prefix_range(key_range.prefix),
+            lambda: self._store.locks(key_range, limit, consistency, timeout_seconds),
         )
 
     def entries(
         self, prefix: bytes, consistency: Consistency, timeout_seconds: float, revision: int = 0
     ) -> Entries:
-        return self._reading(
-            span_of_prefix(prefix),
+        return self._read_authorized(
+            prefix_range(prefix),
             lambda: self._store.entries(prefix, consistency, timeout_seconds, revision),
         )
 
     def backup(self, consistency: Consistency, timeout_seconds: float) -> Backup:
         """Start a backup. It contains all keys and token hashes, so it needs an administrator."""
-        self._judge.check_administers()
+        self._authorizer.check_admin()
         return self._store.backup(consistency, timeout_seconds)
 
     # ----------------------------------------------------------------- writes
@@ -226,37 +230,40 @@ class JudgedStore:
     ) -> Result | SessionResult:
         """Apply a write to ``key``, or another command if ``key`` is None."""
         if key is None:
-            return self._writing(
-                partial(self._judged_command, command),
+            return self._write_authorized(
+                partial(self._authorize_command, command),
                 lambda checked: self._write(checked, None, timeout_seconds),
                 timeout_seconds,
             )
-        caller = _who_asks()
+        caller = _get_caller()
         may_write = caller.version == self._records.access_version and key.startswith(caller.writes)
-        says_no_more = len(command) == 2 + command[1]  # recognizes only short commands
-        if may_write and (says_no_more or self._owners.knows(caller, command[more_at(command) :])):
+        has_no_options = len(command) == 2 + command[1]  # recognizes only short commands
+        if may_write and (
+            has_no_options
+            or self._ownership.is_known_allowed(caller, command[write_options_offset(command) :])
+        ):
             try:
                 return self._write(command, key, timeout_seconds)
-            except RightsChanged:
-                self._judge.catch_up()
-        return self._writing(
-            partial(self._judged_write, command, key),
+            except PermissionsChanged:
+                self._authorizer.catch_up()
+        return self._write_authorized(
+            partial(self._authorize_write, command, key),
             lambda checked: self._write(checked, key, timeout_seconds),
             timeout_seconds,
         )
 
-    def _judged_write(self, command: bytes, key: bytes, request: Request) -> bytes:
+    def _authorize_write(self, command: bytes, key: bytes, check: RequestCheck) -> bytes:
         """Return the write as the caller may apply it; raises NodeError if it is denied."""
-        self._judge.check_writes(span_of_key(key))
-        if not self._judge.may_read(key):
-            condition, *_ = decode_more(command[more_at(command) :])
+        self._authorizer.check_writes(single_key_range(key))
+        if not self._authorizer.may_read(key):
+            condition, *_ = decode_write_options(command[write_options_offset(command) :])
             if condition is not None:
-                self._judge.check_reads(span_of_key(key), why=_BY_CONDITION)
-        return request.of_write(command)
+                self._authorizer.check_reads(single_key_range(key), reason=_BY_CONDITION)
+        return check.check_write(command)
 
-    def _writing(
+    def _write_authorized(
         self,
-        authorize: Callable[[Request], _Authorized],
+        authorize: Callable[[RequestCheck], _Authorized],
         write: Callable[[_Authorized], _T],
         timeout_seconds: float,
     ) -> _T:
@@ -266,34 +273,34 @@ class JudgedStore:
         its number exists here but not when the write is applied: it has expired, and the number may
         have been reused.
 
-        Raises ``RightsChanged`` if permissions keep changing faster than a write reaches the
+        Raises ``PermissionsChanged`` if permissions keep changing faster than a write reaches the
         leader.
         """
-        ends = time.monotonic() + timeout_seconds
+        deadline = time.monotonic() + timeout_seconds
         while True:
-            version, request = self._records.access_version, self._owners.request()
-            checked = authorize(request)
+            version, check = self._records.access_version, self._ownership.begin_request()
+            checked = authorize(check)
             if version != self._records.access_version:  # some checks used older permissions
                 continue
             try:
-                done = write(checked)
-            except RightsChanged:
-                if time.monotonic() >= ends:
+                result = write(checked)
+            except PermissionsChanged:
+                if time.monotonic() >= deadline:
                     raise
             else:
-                was_behind = request.knew_by_number and names_no_session(done)
-                if not was_behind or time.monotonic() >= ends:
-                    return done
-            self._judge.catch_up()
+                was_stale = check.resolved_locally and failed_on_missing_session(result)
+                if not was_stale or time.monotonic() >= deadline:
+                    return result
+            self._authorizer.catch_up()
 
     def write_all(self, commands: list[bytes], timeout_seconds: float) -> int:
-        def authorize_all(request: Request) -> list[bytes]:
-            rights = self._judge.rights()
-            if rights is None or rights.writes != (ALL_KEYS,):
-                self._judge.check_writes(*map(span_of_key, keys_written(commands)))
-            return [*map(request.of_write, commands)]
+        def authorize_all(check: RequestCheck) -> list[bytes]:
+            permissions = self._authorizer.permissions()
+            if permissions is None or permissions.writes != (ALL_KEYS,):
+                self._authorizer.check_writes(*map(single_key_range, keys_written(commands)))
+            return [*map(check.check_write, commands)]
 
-        return self._writing(
+        return self._write_authorized(
             authorize_all,
             lambda checked: self._store.write_all(checked, timeout_seconds),
             timeout_seconds,
@@ -302,46 +309,46 @@ class JudgedStore:
     def transact(
         self, command: bytes, keys: frozenset[bytes] | None, timeout_seconds: float
     ) -> Result | SessionResult:
-        return self._writing(
-            partial(self._judged_command, command),
+        return self._write_authorized(
+            partial(self._authorize_command, command),
             lambda checked: self._store.transact(checked, keys, timeout_seconds),
             timeout_seconds,
         )
 
-    def _judged_command(self, encoded: bytes, request: Request) -> bytes:
+    def _authorize_command(self, encoded: bytes, check: RequestCheck) -> bytes:
         """Return any other command as the caller may apply it; raises NodeError if denied."""
-        command, rights = decode_command(encoded), self._judge.rights()
+        command, permissions = decode_command(encoded), self._authorizer.permissions()
         if command == Compact():  # only enables revisions and compacts nothing
             return encoded
-        if rights is None:
-            self._judge.check_known()
+        if permissions is None:
+            self._authorizer.check_authenticated()
         if isinstance(command, Transaction):
-            reads, writes = spans_of(command)
-            self._judge.check_writes(*writes)
-            self._judge.check_reads(*reads, why=_BY_TRANSACTION)
+            reads, writes = accessed_ranges(command)
+            self._authorizer.check_writes(*writes)
+            self._authorizer.check_reads(*reads, reason=_BY_TRANSACTION)
         elif not isinstance(command, OpenSession | CloseSession | KeepAlive):
-            self._judge.check_administers()
-        checked = request.of(command)
+            self._authorizer.check_admin()
+        checked = check.check_command(command)
         return encoded if checked == command else encode_command(checked)
 
     # ----------------------------------------------------------------- sessions, watches
 
-    def session(self, number: int) -> KnownSession | None:
+    def session(self, number: int) -> SessionInfo | None:
         return self._store.session(number)
 
-    def sessions(self) -> list[KnownSession]:
-        return [each for each in self._store.sessions() if self._owners.is_seen(each)]
+    def sessions(self) -> list[SessionInfo]:
+        return [item for item in self._store.sessions() if self._ownership.is_visible(item)]
 
     def keys_of_session(self, session: bytes) -> list[bytes]:
         """Return the keys if the caller owns the session or may read all of them."""
-        held = self._store.keys_of_session(session)
-        if not self._owners.owns(session):
-            self._judge.check_reads(*map(span_of_key, held))
-        return held
+        keys = self._store.keys_of_session(session)
+        if not self._ownership.owns(session):
+            self._authorizer.check_reads(*map(single_key_range, keys))
+        return keys
 
     @property
     def watches(self) -> Watches:
-        return self._judged_watches
+        return self._authorized_watches
 
     @property
     def access_records(self) -> AccessRecords:
@@ -362,22 +369,22 @@ class JudgedStore:
         return self._store.events
 
     def status(self) -> Mapping[str, object]:
-        more = {} if self._certificate is None else self._certificate.status()
-        return {**self._store.status(), **more}
+        extra = {} if self._certificate is None else self._certificate.status()
+        return {**self._store.status(), **extra}
 
     def health(self) -> Sequence[Check]:
         """Return the health checks. Reasons name members, so unknown callers do not get them."""
         checks = self._store.health()
-        if self._judge.rights() is not None:
+        if self._authorizer.permissions() is not None:
             return checks
         return [
-            each._replace(reason="ok" if each.passed else f"{each.name} is not ok")
-            for each in checks
+            item._replace(reason="ok" if item.passed else f"{item.name} is not ok")
+            for item in checks
         ]
 
     def figures(self) -> Sequence[Family]:
-        more = () if self._certificate is None else self._certificate.figures()
-        return [*self._store.figures(), *more]
+        extra = () if self._certificate is None else self._certificate.metrics()
+        return [*self._store.figures(), *extra]
 
     def stop(self, grace_seconds: float) -> None:
         self._store.stop(grace_seconds)
@@ -427,5 +434,5 @@ class JudgedStore:
     def remembers(self, revision: int) -> bool:
         return self._store.remembers(revision)
 
-    def seconds_left(self, ending: Ending) -> float:
+    def seconds_left(self, ending: Expiry) -> float:
         return self._store.seconds_left(ending)

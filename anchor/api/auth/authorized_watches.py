@@ -8,65 +8,67 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import KEY_PREFIX, prefix_end, span_of
+from anchor.fsm import KEY_PREFIX, key_range_of, prefix_end
 from anchor.replica.errors import Forbidden, Unauthenticated
-from anchor.security.access_policy import NOBODY, current
-from anchor.security.permissions import span_of_key
+from anchor.security.access_policy import NO_CALLER, current_caller
+from anchor.security.permissions import single_key_range
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.auth.authorizer import Judge
+    from anchor.api.auth.authorizer import Authorizer
     from anchor.api.store import Store
-    from anchor.fsm import Change, Span
-    from anchor.node.watch.fan_out import Follower, Format, Scope
+    from anchor.fsm import Change, KeyRange
+    from anchor.node.watch.fan_out import Subscriber, WatchFormat, WatchScope
     from anchor.replica.errors import NodeError
     from anchor.security.access_policy import Caller
 
 
-class JudgedWatches:
+class AuthorizedWatches:
     """An :class:`anchor.etcd.store.Watches` that enforces the current caller's permissions."""
 
-    judges = True
+    checks_permissions = True
 
-    def __init__(self, store: Store, judge: Judge) -> None:
+    def __init__(self, store: Store, authorizer: Authorizer) -> None:
         self._watches = store.watches
-        self._judge = judge
-        self._callers: dict[Follower, tuple[Caller, Scope, Format]] = {}
-        store.when_rights_change.append(self._look_again)
+        self._authorizer = authorizer
+        self._callers: dict[Subscriber, tuple[Caller, WatchScope, WatchFormat]] = {}
+        store.when_rights_change.append(self._reauthorize)
 
-    def follow(self, follower: Follower, scope: Scope, form: Format, revision: int) -> bool:
+    def subscribe(
+        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int
+    ) -> bool:
         """Subscribe if the caller may read the whole watched range; else raise NodeError."""
-        caller = current.get()
-        if caller is NOBODY:  # on the hub: the watcher retries on its own greenlet
+        caller = current_caller.get()
+        if caller is NO_CALLER:  # on the hub: the watcher retries on its own greenlet
             return False
-        self._judge.check_reads(span_followed(scope, form))
-        keeps_up = self._watches.follow(follower, scope, form, revision)
-        if keeps_up:
-            self._callers[follower] = caller, scope, form
-        return keeps_up
+        self._authorizer.check_reads(watched_range(scope, encoder))
+        is_synced = self._watches.subscribe(watcher, scope, encoder, revision)
+        if is_synced:
+            self._callers[watcher] = caller, scope, encoder
+        return is_synced
 
-    def check_may_follow(self, scope: Scope, form: Format) -> None:
+    def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None:
         """Raise NodeError unless the caller may read the whole watched range."""
-        self._judge.check_reads(span_followed(scope, form))
+        self._authorizer.check_reads(watched_range(scope, encoder))
 
-    def leave(self, follower: Follower, scope: Scope, form: Format) -> None:
-        self._callers.pop(follower, None)
-        self._watches.leave(follower, scope, form)
+    def unsubscribe(self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat) -> None:
+        self._callers.pop(watcher, None)
+        self._watches.unsubscribe(watcher, scope, encoder)
 
-    def _look_again(self) -> None:
+    def _reauthorize(self) -> None:
         """Cancel the watches whose callers have lost read permission."""
-        gate = self._judge.gate
-        for follower, (caller, scope, form) in list(self._callers.items()):
-            gate.renew(caller)
-            why: NodeError | None = None
-            if caller.rights is None:
-                why = Unauthenticated("the caller's credentials are no longer valid")
-            elif not caller.rights.may_read(span_followed(scope, form)):
-                why = Forbidden("read permission for this watch was revoked")
-            if why is not None:
-                del self._callers[follower]
-                self._watches.end_one(follower, scope, form, why)
+        access = self._authorizer.access
+        for watcher, (caller, scope, form) in list(self._callers.items()):
+            access.refresh(caller)
+            error: NodeError | None = None
+            if caller.permissions is None:
+                error = Unauthenticated("the caller's credentials are no longer valid")
+            elif not caller.permissions.may_read(watched_range(scope, form)):
+                error = Forbidden("read permission for this watch was revoked")
+            if error is not None:
+                del self._callers[watcher]
+                self._watches.cancel_one(watcher, scope, form, error)
 
     # ----------------------------------------------------------------- delegated
 
@@ -75,44 +77,46 @@ class JudgedWatches:
         return self._watches.revision
 
     @property
-    def is_telling(self) -> bool:
-        return self._watches.is_telling
+    def is_delivering(self) -> bool:
+        return self._watches.is_delivering
 
-    def tell(self) -> None:
-        self._watches.tell()
+    def dispatch(self) -> None:
+        self._watches.dispatch()
 
     def check(self) -> None:
         self._watches.check()
 
-    def tells_after(self, revision: int) -> bool:
-        return self._watches.tells_after(revision)
+    def has_changes_after(self, revision: int) -> bool:
+        return self._watches.has_changes_after(revision)
 
-    def changes_after(self, revision: int, scope: Scope) -> tuple[list[Change], int]:
+    def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]:
         """Read history for a caller that ``follow`` has just authorized."""
-        if current.get() is NOBODY:
+        if current_caller.get() is NO_CALLER:
             raise Unauthenticated("the caller is not authenticated")
         return self._watches.changes_after(revision, scope)
 
-    def call_at(self, revision: int, call: Callable[[], None]) -> None:
-        self._watches.call_at(revision, call)
+    def call_at(self, revision: int, callback: Callable[[], None]) -> None:
+        self._watches.call_at(revision, callback)
 
-    def forget(self, call: Callable[[], None]) -> None:
-        self._watches.forget(call)
+    def cancel_call(self, callback: Callable[[], None]) -> None:
+        self._watches.cancel_call(callback)
 
-    def end_one(self, follower: Follower, scope: Scope, form: Format, why: NodeError) -> None:
-        self._watches.end_one(follower, scope, form, why)
+    def cancel_one(
+        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, error: NodeError
+    ) -> None:
+        self._watches.cancel_one(watcher, scope, encoder, error)
 
-    def end(self, why: NodeError) -> None:
-        self._watches.end(why)
+    def cancel_all(self, error: NodeError) -> None:
+        self._watches.cancel_all(error)
 
 
-def span_followed(scope: Scope, form: Format) -> Span:
+def watched_range(scope: WatchScope, form: WatchFormat) -> KeyRange:
     """Return the watched key range: the scope, narrowed by the bounds of the format."""
     key = scope.stored_key[len(KEY_PREFIX) :]
-    start, end = span_of(key, prefix_end(key)) if scope.is_prefix else span_of_key(key)
-    first, behind = getattr(form, "first", b""), getattr(form, "end", b"")
+    start, end = key_range_of(key, prefix_end(key)) if scope.is_prefix else single_key_range(key)
+    first, last = getattr(form, "first", b""), getattr(form, "end", b"")
     if first:
         start = max(start, first[len(KEY_PREFIX) :])
-    if behind:
-        end = behind[len(KEY_PREFIX) :] if end is None else min(end, behind[len(KEY_PREFIX) :])
+    if last:
+        end = last[len(KEY_PREFIX) :] if end is None else min(end, last[len(KEY_PREFIX) :])
     return start, end

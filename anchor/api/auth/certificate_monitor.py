@@ -18,24 +18,24 @@ if TYPE_CHECKING:
     from anchor.node.monitoring.metrics import Family
     from anchor.security.credentials import Credentials
 
-WARNED_DAYS = 30
-_LOOK_SECONDS = 60.0
-_AGAIN_SECONDS = 86_400.0
+WARNING_DAYS = 30
+_POLL_SECONDS = 60.0
+_REPEAT_SECONDS = 86_400.0
 
 
-class Certificate:
+class CertificateMonitor:
     """Adds to ``/status`` and ``/metrics``, and warns daily in the 30 days before expiry."""
 
     def __init__(self, credentials: Credentials, events: Events) -> None:
         self._credentials = credentials
         self._events = events
-        self._said_at = -math.inf
+        self._warned_at = -math.inf
 
     def status(self) -> dict[str, object]:
         """Return the additional fields of ``/status``."""
         return {"certificate_days_left": round(self._credentials.days_left, 1)}
 
-    def figures(self) -> Iterator[Family]:
+    def metrics(self) -> Iterator[Family]:
         """Yield the additional metrics of ``/metrics``."""
         yield gauge(
             "tls_certificate_days_left",
@@ -49,19 +49,19 @@ class Certificate:
             "with",
         )
 
-    def keep_looking(self) -> None:
+    def run(self) -> None:
         """Poll forever."""
         while True:
-            self.look()
-            gevent.sleep(_LOOK_SECONDS)
+            self.poll()
+            gevent.sleep(_POLL_SECONDS)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Warn if the certificate expires soon and the last warning is a day old."""
         days = self._credentials.days_left
         now = time.monotonic()
-        if days > WARNED_DAYS or now - self._said_at < _AGAIN_SECONDS:
+        if days > WARNING_DAYS or now - self._warned_at < _REPEAT_SECONDS:
             return
-        self._said_at = now
+        self._warned_at = now
         expiring = self._credentials.current.first_to_expire
         if expiring.is_ca:
             expires = "has expired" if days <= 0 else f"expires in {days:.0f} days"
@@ -69,8 +69,8 @@ class Certificate:
                 f"the CA certificate ({expiring.subject}) in {expiring.file} {expires}, and this "
                 "node's certificate depends on it; replace the CA (anchor.pyz help security)"
             )
-            self._events.say("node", warning, logging.WARNING)
+            self._events.emit("node", warning, logging.WARNING)
             return
-        ends = "has expired, so peers reject it" if days <= 0 else f"expires in {days:.0f} days"
-        cure = "renew it (anchor.pyz secure renew DIR) and copy it here; no restart needed"
-        self._events.say("node", f"this node's certificate {ends}; {cure}", logging.WARNING)
+        expiry = "has expired, so peers reject it" if days <= 0 else f"expires in {days:.0f} days"
+        hint = "renew it (anchor.pyz secure renew DIR) and copy it here; no restart needed"
+        self._events.emit("node", f"this node's certificate {expiry}; {hint}", logging.WARNING)

@@ -19,81 +19,81 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from anchor.api.sessions import is_of_http
+from anchor.api.sessions import is_http_session
 from anchor.fsm import (
-    ByKey,
+    AbortReason,
     CloseSession,
-    Ends,
-    Impossible,
-    InSession,
+    IdempotencyKey,
     KeepAlive,
+    Lifetime,
     OpenSession,
+    Put,
     Result,
     SessionResult,
+    SessionSequence,
     Status,
-    Store,
     Transaction,
-    decode_more,
-    digest_of_key,
-    encode_more,
-    more_at,
+    decode_write_options,
+    encode_write_options,
+    idempotency_digest,
     session_id,
-    session_written_in,
+    session_of_options,
+    write_options_offset,
 )
 from anchor.replica.errors import Forbidden, ForeignSession
-from anchor.security.access_policy import current
-from anchor.security.permissions import has_key
+from anchor.security.access_policy import current_caller
+from anchor.security.permissions import contains_key
 
 if TYPE_CHECKING:
-    from anchor.api.auth.authorizer import Judge
+    from anchor.api.auth.authorizer import Authorizer
     from anchor.api.store import Store as Node
-    from anchor.fsm import Command, KnownSession, Operation
+    from anchor.fsm import Command, Operation, SessionInfo
     from anchor.security.access_policy import Caller
-    from anchor.security.permissions import Rights
+    from anchor.security.permissions import Permissions
 
 _NUMBER_BYTES = 8
 _ANY_TOKEN = bytes(8)
-_KNOWN_MAX = 10_000
+_MAX_CACHED_OWNERS = 10_000
 
 
-class Owners:
+class SessionOwnership:
     """Caches session owners, and creates a ``RequestCheck`` for each request."""
 
-    def __init__(self, store: Node, judge: Judge) -> None:
+    def __init__(self, store: Node, authorizer: Authorizer) -> None:
         self._store = store
-        self._judge = judge
-        self._known: dict[bytes, str] = {}  # owner by full session id; neither ever changes
+        self._authorizer = authorizer
+        self._owner_cache: dict[bytes, str] = {}  # owner by full session id; neither ever changes
 
-    def knows(self, caller: Caller, more: bytes) -> bool:
+    def is_known_allowed(self, caller: Caller, options: bytes) -> bool:
         """Return whether a write's encoded options are known to be allowed without a lookup.
 
         That is so if there are none, or only a sequence number in a session that the caller may
         use.
         """
-        if not more:
+        if not options:
             return True
-        session = session_written_in(more)
-        if not session or caller.rights is None:
+        session = session_of_options(options)
+        if not session or caller.permissions is None:
             return False
-        return caller.rights.administers or self._known.get(session) in {"", caller.name}
+        return caller.permissions.administers or self._owner_cache.get(session) in {"", caller.name}
 
-    def request(self) -> Request:
+    def begin_request(self) -> RequestCheck:
         """Start checking a request of the current caller."""
-        return Request(self._store, self._judge, self._known)
+        return RequestCheck(self._store, self._authorizer, self._owner_cache)
 
     def owns(self, session: bytes) -> bool:
         """Return whether the current caller owns this session."""
-        known, name = _find(self._store, session), current.get().name.encode()
+        known, name = _find_session(self._store, session), current_caller.get().name.encode()
         return known is not None and known.owner == name != b""
 
-    def is_seen(self, session: KnownSession) -> bool:
+    def is_visible(self, session: SessionInfo) -> bool:
         """Return whether the caller may list the session: as its owner or an admin, or unowned."""
-        rights = self._judge.rights()
-        administers = rights is not None and rights.administers
-        return administers or session.owner in {b"", current.get().name.encode()}
+        permissions = self._authorizer.permissions()
+        is_admin = permissions is not None and permissions.administers
+        return is_admin or session.owner in {b"", current_caller.get().name.encode()}
 
 
-class Request:
+class RequestCheck:
     """Checks the sessions that one request uses, and scopes its idempotency keys to the user.
 
     A request may name thousands of sessions, but the node catches up with the leader at most once;
@@ -102,116 +102,126 @@ class Request:
     ``resolved_locally`` is True if a session number was resolved to a full id without catching up.
     """
 
-    def __init__(self, store: Node, judge: Judge, owner_cache: dict[bytes, str]) -> None:
+    def __init__(self, store: Node, authorizer: Authorizer, owner_cache: dict[bytes, str]) -> None:
         self._store = store
-        self._judge = judge
-        self._known = owner_cache
+        self._authorizer = authorizer
+        self._owner_cache = owner_cache
         self._has_caught_up = False
-        self.knew_by_number = False
+        self.resolved_locally = False
 
-    def of_write(self, command: bytes) -> bytes:
+    def check_write(self, command: bytes) -> bytes:
         """Check the options of an encoded write and return it rewritten; raises NodeError."""
-        begins = more_at(command)
-        if begins == len(command):
+        options_start = write_options_offset(command)
+        if options_start == len(command):
             return command
-        condition, once, ends = decode_more(command[begins:])
-        judged = condition, self._once(once), self._ends(ends)
-        if judged == (condition, once, ends):
+        condition, idempotency, expiry = decode_write_options(command[options_start:])
+        checked = condition, self._check_idempotency(idempotency), self._check_expiry(expiry)
+        if checked == (condition, idempotency, expiry):
             return command
-        return command[:begins] + encode_more(*judged)
+        return command[:options_start] + encode_write_options(*checked)
 
-    def of(self, command: Command) -> Command:
+    def check_command(self, command: Command) -> Command:
         """Check any other command and return it rewritten for the current caller."""
         if isinstance(command, Transaction):
-            return self._transaction(command)
+            return self._check_transaction(command)
         if isinstance(command, OpenSession):
-            return command._replace(owner=current.get().name.encode())
+            return command._replace(owner=current_caller.get().name.encode())
         if isinstance(command, KeepAlive | CloseSession):
-            called = self._use(session_id(*command), closes=isinstance(command, CloseSession))
-            token = int.from_bytes(called[_NUMBER_BYTES:], "big")
+            full_id = self._resolve_session(
+                session_id(*command), closes=isinstance(command, CloseSession)
+            )
+            token = int.from_bytes(full_id[_NUMBER_BYTES:], "big")
             return command._replace(token=token)
         return command
 
-    def _transaction(self, transaction: Transaction) -> Transaction:
+    def _check_transaction(self, transaction: Transaction) -> Transaction:
         return transaction._replace(
-            success=tuple(map(self._operation, transaction.success)),
-            failure=tuple(map(self._operation, transaction.failure)),
-            once=self._once(transaction.once),
+            success=tuple(map(self._check_operation, transaction.success)),
+            failure=tuple(map(self._check_operation, transaction.failure)),
+            dedup=self._check_idempotency(transaction.dedup),
         )
 
-    def _operation(self, operation: Operation) -> Operation:
+    def _check_operation(self, operation: Operation) -> Operation:
         if isinstance(operation, Transaction):
-            return self._transaction(operation)
-        if isinstance(operation, Store):
-            return operation._replace(ends=self._ends(operation.ends))
+            return self._check_transaction(operation)
+        if isinstance(operation, Put):
+            return operation._replace(lifetime=self._check_expiry(operation.lifetime))
         return operation
 
-    def _ends(self, ends: Ends | None) -> Ends | None:
-        if ends is None or not ends.session:
-            return ends
-        return Ends(session=self._use(ends.session))
+    def _check_expiry(self, expiry: Lifetime | None) -> Lifetime | None:
+        if expiry is None or not expiry.session:
+            return expiry
+        return Lifetime(session=self._resolve_session(expiry.session))
 
-    def _once(self, once: InSession | ByKey | None) -> InSession | ByKey | None:
-        if isinstance(once, InSession):
+    def _check_idempotency(
+        self, idempotency: SessionSequence | IdempotencyKey | None
+    ) -> SessionSequence | IdempotencyKey | None:
+        if isinstance(idempotency, SessionSequence):
             try:
-                self._use(once.session)
+                self._resolve_session(idempotency.session)
             except Forbidden as error:
                 raise ForeignSession(str(error)) from None
-            return once
-        name = current.get().name
-        if once is None or not name:
-            return once
-        own = digest_of_key(b"%b\0%b" % (name.encode(), once.digest))  # keys contain no NUL
-        digests = (once.digest, own) if self._judge.gate.is_open else (own, once.digest)
-        return ByKey(digests[0], once.fingerprint, digests[1])
+            return idempotency
+        name = current_caller.get().name
+        if idempotency is None or not name:
+            return idempotency
+        user_digest = idempotency_digest(
+            b"%b\0%b" % (name.encode(), idempotency.digest)
+        )  # keys contain no NUL
+        digests = (
+            (idempotency.digest, user_digest)
+            if self._authorizer.access.is_permissive_cluster
+            else (user_digest, idempotency.digest)
+        )
+        return IdempotencyKey(digests[0], idempotency.fingerprint, digests[1])
 
-    def _use(self, session: bytes, *, closes: bool = False) -> bytes:
+    def _resolve_session(self, session: bytes, *, closes: bool = False) -> bytes:
         """Return the full id of a session that the caller may use; raises NodeError otherwise."""
-        rights, name = self._judge.rights(), current.get().name
-        if rights is None:
-            self._judge.check_known()
-        elif rights.administers:
+        permissions, name = self._authorizer.permissions(), current_caller.get().name
+        if permissions is None:
+            self._authorizer.check_authenticated()
+        elif permissions.administers:
             return session
-        owner = self._known.get(session)
+        owner = self._owner_cache.get(session)
         if owner is not None and (owner == name or not (owner or closes)):
             return session
-        known = _find(self._store, session)
+        known = _find_session(self._store, session)
         if not self._has_caught_up and (known is None or known.owner != name.encode()):
-            self._judge.catch_up()  # this node may not have applied its creation or expiry yet
+            self._authorizer.catch_up()  # this node may not have applied its creation or expiry yet
             self._has_caught_up = True
-            known = _find(self._store, session)
+            known = _find_session(self._store, session)
         if known is None:
-            return _of_nobody(session)
+            return _unmatchable_id(session)
         by_number = session != known.id
-        self.knew_by_number |= by_number and not self._has_caught_up
+        self.resolved_locally |= by_number and not self._has_caught_up
         self._check(known, closes=closes, by_number=by_number)
-        if len(self._known) >= _KNOWN_MAX:
-            self._known.clear()
-        self._known[known.id] = known.owner.decode()
+        if len(self._owner_cache) >= _MAX_CACHED_OWNERS:
+            self._owner_cache.clear()
+        self._owner_cache[known.id] = known.owner.decode()
         return known.id
 
-    def _check(self, known: KnownSession, *, closes: bool, by_number: bool) -> None:
+    def _check(self, known: SessionInfo, *, closes: bool, by_number: bool) -> None:
         """Raise NodeError if the current caller may not use this session."""
-        if known.owner == current.get().name.encode():
+        if known.owner == current_caller.get().name.encode():
             return
-        if known.owner or (by_number and is_of_http(known.id, self._store.cluster_id)):
-            self._judge.check(_administers, "to use a session that is not its own")
+        if known.owner or (by_number and is_http_session(known.id, self._store.cluster_id)):
+            self._authorizer.check(_is_admin, "to use a session that is not its own")
         elif closes or by_number:
-            held = self._store.keys_of_session(known.id)
-            self._judge.check(
-                lambda rights: all(has_key(rights.writes, key) for key in held),
+            keys = self._store.keys_of_session(known.id)
+            self._authorizer.check(
+                lambda permissions: all(contains_key(permissions.writes, key) for key in keys),
                 "to use a session that has keys attached which it may not write",
             )
 
 
-def names_no_session(done: object) -> bool:
+def failed_on_missing_session(result: object) -> bool:
     """Return whether a write failed because a session that it names does not exist."""
-    if isinstance(done, Result):
-        return done.status is Status.IMPOSSIBLE and done.version == Impossible.NO_SESSION
-    return isinstance(done, SessionResult) and done.status is Status.NO_SESSION
+    if isinstance(result, Result):
+        return result.status is Status.ABORTED and result.version == AbortReason.NO_SESSION
+    return isinstance(result, SessionResult) and result.status is Status.NO_SESSION
 
 
-def _find(store: Node, session: bytes) -> KnownSession | None:
+def _find_session(store: Node, session: bytes) -> SessionInfo | None:
     """Look up a session in local state, by its number alone if the token is the wildcard."""
     known = store.session(int.from_bytes(session[:_NUMBER_BYTES], "big"))
     if known is None or session in {known.id, known.id[:_NUMBER_BYTES] + _ANY_TOKEN}:
@@ -219,11 +229,11 @@ def _find(store: Node, session: bytes) -> KnownSession | None:
     return None
 
 
-def _administers(rights: Rights) -> bool:
-    return rights.administers
+def _is_admin(permissions: Permissions) -> bool:
+    return permissions.administers
 
 
-def _of_nobody(session: bytes) -> bytes:
+def _unmatchable_id(session: bytes) -> bytes:
     """Return an id for a missing session that cannot match one when the command is applied."""
     if session[_NUMBER_BYTES:] != _ANY_TOKEN:
         return session

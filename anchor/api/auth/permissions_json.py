@@ -4,23 +4,23 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import named
+from anchor.api.http.key_json import bytes_field
 from anchor.security.permissions import is_single_key
 
 if TYPE_CHECKING:
-    from anchor.fsm import Span
-    from anchor.security.permissions import Rights
+    from anchor.fsm import KeyRange
+    from anchor.security.permissions import Permissions
 
 
-def described_rights(rights: Rights) -> dict[str, object]:
+def describe_permissions(permissions: Permissions) -> dict[str, object]:
     """Return permissions in the format that :mod:`anchor.api.admin.permissions_parser` reads."""
     return {
-        "read": [_place_of(span) for span in rights.reads],
-        "write": [_place_of(span) for span in rights.writes],
-        "state": rights.sees_state,
-        "admin": rights.administers,
+        "read": [_describe_range(key_range) for key_range in permissions.reads],
+        "write": [_describe_range(key_range) for key_range in permissions.writes],
+        "state": permissions.sees_state,
+        "admin": permissions.administers,
     }
 
 
-def _place_of(span: Span) -> dict[str, str]:
-    return named("key" if is_single_key(span) else "prefix", "encoding", span[0])
+def _describe_range(key_range: KeyRange) -> dict[str, str]:
+    return bytes_field("key" if is_single_key(key_range) else "prefix", "encoding", key_range[0])

@@ -8,35 +8,39 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NoReturn, cast
 
-from anchor.api.auth.authorized_store import JudgedStore
-from anchor.api.auth.authorizer import Judge
-from anchor.api.auth.user_admin import Registrar
+from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.auth.authorizer import Authorizer
+from anchor.api.auth.user_admin import UserAdmin
 from anchor.api.frontend.remote_store import Elsewhere
-from anchor.security.access_policy import Gate, Policy
+from anchor.security.access_policy import AccessPolicy, Policy
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.frontend.remote_store import FrontStore
     from anchor.api.store import Store
-    from anchor.fsm import Span
+    from anchor.fsm import KeyRange
 
 
-class FrontJudge(Judge):
+class FrontendAuthorizer(Authorizer):
     """An authorizer that hands a request off instead of denying it."""
 
-    def _settle(
-        self, _allows: Callable[..., bool], wanted: str, *_asked: Span, what: str = ""
+    def _confirm_or_deny(
+        self, _allows: Callable[..., bool], description: str, *_ranges: KeyRange, action: str = ""
     ) -> NoReturn:
-        raise Elsewhere(what or wanted)
+        raise Elsewhere(action or description)
 
 
-def judged(front_store: FrontStore, timeout_seconds: float) -> JudgedStore:
+def with_frontend_authorization(
+    remote_store: FrontStore, timeout_seconds: float
+) -> AuthorizedStore:
     """Wrap the store of a frontend with authorization.
 
     Anonymous clients are left to the main process, which knows whether the cluster is permissive.
     """
-    store = cast("Store", front_store)
-    gate = Gate(store.access_records, Policy(), lambda _node_id: False)
-    judge = FrontJudge(store, gate, timeout_seconds)
-    return JudgedStore(store, judge, Registrar(store, gate, timeout_seconds, judge.audit))
+    store = cast("Store", remote_store)
+    access_policy = AccessPolicy(store.access_records, Policy(), lambda _node_id: False)
+    authorizer = FrontendAuthorizer(store, access_policy, timeout_seconds)
+    return AuthorizedStore(
+        store, authorizer, UserAdmin(store, access_policy, timeout_seconds, authorizer.audit)
+    )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 import gevent
 from gevent import get_hub, socket
 
-from anchor.api.auth.authorized_store import JudgedStore
+from anchor.api.auth.authorized_store import AuthorizedStore
 from anchor.api.frontend.remote_store import (
     ACCESS,
     ASK,
@@ -24,18 +24,18 @@ from anchor.api.frontend.remote_store import (
     WRITE,
 )
 from anchor.api.ipc.channel import Channel
-from anchor.api.ipc.errors import said
-from anchor.api.ipc.fd_passing import Passage, receive_files
-from anchor.fsm import REPLAYED, Ending, keys_written
+from anchor.api.ipc.errors import encode_error
+from anchor.api.ipc.fd_passing import HandoffSocket, receive_files
+from anchor.fsm import REPLAYED, Expiry, keys_written
 from anchor.node.consistency import Consistency
-from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded, RightsChanged
+from anchor.replica.errors import DiskFull, NodeError, PermissionsChanged, QuotaExceeded
 from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.frontend.dispatch import OwnerConversations
-    from anchor.api.server.dispatch import Conversations
+    from anchor.api.frontend.dispatch import MainDispatcher
+    from anchor.api.server.dispatch import Dispatcher
     from anchor.api.store import Store
     from anchor.fsm import ResultFields
     from anchor.node.requests.batched import Outcome, Together
@@ -45,7 +45,7 @@ _log = logging.getLogger("anchor.api")
 STATE_SECONDS = 0.2  # how old what a front process knows of the node may be, if it asks nothing
 MAX_BATCH_BYTES = 4 << 20  # of the records in the response to one batch of reads
 _KEYS_PER_LOOKUP = 16
-_CHANGED = said(RightsChanged("rights have changed meanwhile; nothing was written"))
+_CHANGED = encode_error(PermissionsChanged("rights have changed meanwhile; nothing was written"))
 _OF_SOME = DiskFull, QuotaExceeded  # errors that others of a group may not meet: deletions
 _BROKEN = NodeError("something went wrong here; the node's log says what")
 
@@ -53,10 +53,10 @@ _BROKEN = NodeError("something went wrong here; the node's log says what")
 class Fronts:
     """All front processes. What they pass on came by the listener."""
 
-    def __init__(self, store: Store, conversations: Conversations, listener: socket.socket) -> None:
-        self._judges = isinstance(store, JudgedStore)
-        self._node = store.node if isinstance(store, JudgedStore) else store
-        self._conversations = cast("OwnerConversations", conversations)
+    def __init__(self, store: Store, conversations: Dispatcher, listener: socket.socket) -> None:
+        self._judges = isinstance(store, AuthorizedStore)
+        self._node = store.node if isinstance(store, AuthorizedStore) else store
+        self._conversations = cast("MainDispatcher", conversations)
         self._listener = listener
         self._open: set[Front] = set()
 
@@ -76,7 +76,7 @@ class Fronts:
 
     def _serve(self, channel_file: int, passage_file: int) -> None:
         channel = Channel(socket.socket(fileno=channel_file))
-        passage = Passage(socket.socket(fileno=passage_file))
+        passage = HandoffSocket(socket.socket(fileno=passage_file))
         front = Front(self._node, channel, judges=self._judges)
         taking = gevent.spawn(self._take_all, passage)
         self._open.add(front)
@@ -91,13 +91,13 @@ class Fronts:
             channel.close()
             passage.close()
 
-    def _take_all(self, passage: Passage) -> None:
-        while (passed := passage.take()) is not None:
+    def _take_all(self, passage: HandoffSocket) -> None:
+        while (passed := passage.receive()) is not None:
             gevent.spawn(self._conversations.take_over, self._listener, passed, passage)
 
     def end_relays(self) -> None:
         """End encrypted connections on which nothing is asked: front processes wait for that."""
-        self._conversations.end_relays()
+        self._conversations.close_idle_relays()
 
     def keep_telling(self) -> None:
         """Tell all of them how the node is, where they do not ask; for ever."""
@@ -129,7 +129,9 @@ class _Writes:
             return
         error = outcome if isinstance(outcome, NodeError) else None
         self._front.count_writes(self.began, len(commands), error)
-        answers = [said(outcome)] * len(commands) if isinstance(outcome, NodeError) else outcome
+        answers = (
+            [encode_error(outcome)] * len(commands) if isinstance(outcome, NodeError) else outcome
+        )
         self._front.wrote((self._number, group, 0, answers))
 
     def refuse(self, why: tuple[str, str]) -> None:
@@ -197,7 +199,7 @@ class Front:
         """Have one written as if it had come by itself."""
         outcome = self._outcome_of(partial(self._node.write, command, key, timeout_seconds))
         if isinstance(outcome, NodeError):
-            return said(outcome)
+            return encode_error(outcome)
         existed, create_index, mod_index, version, status, replayed, revision, counts = outcome
         flags = status << 1 | existed | (REPLAYED if replayed else 0)
         return flags, create_index, mod_index, version, revision, counts
@@ -256,7 +258,7 @@ class Front:
             ending = found and found.ending and tuple(found.ending)
             records.append(None if found is None else (*found[:-1], ending))
         self.answer()  # and nothing has changed since the first stale one
-        self._channel.say((FOUND, number, records[1:]))
+        self._channel.send((FOUND, number, records[1:]))
 
     # ----------------------------------------------------------------- anything else
 
@@ -269,8 +271,8 @@ class Front:
             known = self._node.session(argument)
             answer = None if known is None else tuple(known)
         else:
-            answer = self._node.seconds_left(Ending(*argument))
-        self._channel.say((TOLD, number, answer))
+            answer = self._node.seconds_left(Expiry(*argument))
+        self._channel.send((TOLD, number, answer))
 
     # ----------------------------------------------------------------- answers
 
@@ -283,7 +285,7 @@ class Front:
         """Say what there is to say: first how the node is, then what depends on it."""
         self._answers_soon = False
         self._tell_state()
-        say, together = self._channel.say, self._together
+        say, together = self._channel.send, self._together
         wrote, self._wrote = self._wrote, []
         for answer in wrote:
             say((DONE, *answer))
@@ -297,7 +299,7 @@ class Front:
             together.count_reads(began, len(keys))
         failed, self._failed = self._failed, []
         for number, why in failed:
-            say((FOUND, number, said(why)))
+            say((FOUND, number, encode_error(why)))
         self._channel.flush()
 
     def _tell_state(self) -> None:
@@ -305,7 +307,7 @@ class Front:
         records = node.access_records
         if records.access_version != self._access_version:
             self._access_version = records.access_version
-            self._channel.say((ACCESS, self._access_version, dict(records.access())))
+            self._channel.send((ACCESS, self._access_version, dict(records.access())))
         state = (
             node.applied_index, node.revision, node.leader_id, node.term, node.compacted,
             node.speaks_sessions, node.speaks_history, node.cluster_id, node.member_id,
@@ -313,7 +315,7 @@ class Front:
         )  # fmt: skip
         if state != self._state:
             self._state = state
-            self._channel.say((STATE, *state))
+            self._channel.send((STATE, *state))
 
 
 def _records_within_limit(together: Together, keys: list[bytes]) -> list[bytes | bool | None]:

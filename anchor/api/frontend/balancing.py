@@ -9,33 +9,33 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from anchor.api.net.shared_counters import Board
+    from anchor.api.net.shared_counters import SharedCounters
 
-FEW, MANY = 4, 8
+FEW_CLIENTS, MANY_CLIENTS = 4, 8
 """With fewer active clients than the first number, connections go to the main process; with more
 than the second, they are handed back.
 
 The count lags, so a frontend offers at most ``FEW`` connections between two counts.
 """
-MOST_ENCRYPTED = 4
+MAX_MAIN_TLS_CONNECTIONS = 4
 """The most TLS connections that the main process terminates. It cannot hand these back."""
-LOOK_EVERY = 64
+CHECK_EVERY_REQUESTS = 64
 """After this many requests, a frontend checks whether to offer the connection to the main process.
 """
-GIVEN_BACK_AFTER = 8
+HAND_BACK_AFTER_REQUESTS = 8
 """After this many consecutive single-key requests, more are likely, and a hand-back pays off."""
 
 
-def are_few(board: Board) -> bool:
+def has_few_clients(counters: SharedCounters) -> bool:
     """Whether so few clients are active that the main process should serve them."""
-    return board.count_asking() < FEW
+    return counters.count_active() < FEW_CLIENTS
 
 
-def are_many(board: Board) -> bool:
+def has_many_clients(counters: SharedCounters) -> bool:
     """Whether so many clients are active that frontends should serve them."""
-    return board.count_asking() > MANY
+    return counters.count_active() > MANY_CLIENTS
 
 
-def may_encrypt(board: Board) -> bool:
+def main_may_terminate_tls(counters: SharedCounters) -> bool:
     """Whether the main process may terminate TLS for one more connection."""
-    return board.owner.encrypted < MOST_ENCRYPTED
+    return counters.main.relayed_tls < MAX_MAIN_TLS_CONNECTIONS

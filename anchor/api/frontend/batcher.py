@@ -12,88 +12,90 @@ from typing import TYPE_CHECKING, Generic, TypeVar
 
 from gevent import get_hub
 
-from anchor.node.batching.idle_flush import OnceIdle
-from anchor.node.batching.policy import QUIET_SECONDS, Gathering
-from anchor.node.sync import Alarm
+from anchor.node.batching.idle_flush import IdleFlushPolicy
+from anchor.node.batching.policy import QUIET_SECONDS, GroupCommitPolicy
+from anchor.node.sync import Timer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.frontend.batches import Requests
+    from anchor.api.frontend.batches import Batch
     from anchor.replica.writes import Pending
 
 Kind = TypeVar("Kind")
-Together = TypeVar("Together", bound="Requests")
+BatchT = TypeVar("BatchT", bound="Batch")
 
-BATCH_BYTES = 512 << 10  # the size of a log entry, unless a single write is larger
-PATIENCE_SECONDS = 0.005  # the longest wait for the batches in flight
-BUSY_SECONDS = 0.02
+MAX_BATCH_BYTES = 512 << 10  # the size of a log entry, unless a single write is larger
+IN_FLIGHT_WAIT_SECONDS = 0.005  # the longest wait for the batches in flight
+BUSY_WAIT_SECONDS = 0.02
 """The longest time that a frontend fills a batch while its event loop is never idle.
 
 It has served some hundred requests by then; smaller batches would only cost the main process more.
 """
 
 
-class Gatherer(Generic[Kind, Together]):
+class Batcher(Generic[Kind, BatchT]):
     """Batches reads or writes. Requests of the same ``Kind`` share a batch.
 
     ``send`` is called with each batch. Call ``answered`` once all its requests have completed.
     """
 
     def __init__(
-        self, begin: Callable[[], Together], send: Callable[[Kind, Together], None]
+        self, new_batch: Callable[[], BatchT], send: Callable[[Kind, BatchT], None]
     ) -> None:
-        self._begin = begin
+        self._new_batch = new_batch
         self._send = send
-        self._gathering: dict[Kind, Together] = {}
-        self._under_way = 0
-        self._looks_soon = False
-        quiet = Alarm(QUIET_SECONDS, self._look)
-        self._pace = OnceIdle(Gathering(quiet.set), self._look, BUSY_SECONDS)
-        self._patience = Alarm(PATIENCE_SECONDS, self._leave)
+        self._open_batches: dict[Kind, BatchT] = {}
+        self._in_flight = 0
+        self._check_scheduled = False
+        quiet_timer = Timer(QUIET_SECONDS, self._check)
+        self._policy = IdleFlushPolicy(
+            GroupCommitPolicy(quiet_timer.set), self._check, BUSY_WAIT_SECONDS
+        )
+        self._wait_timer = Timer(IN_FLIGHT_WAIT_SECONDS, self._send_all)
 
     def add(self, waiter: Pending, kind: Kind, key: bytes, command: bytes = b"") -> None:
         """Add a request to the open batch of its kind."""
-        batch = self._gathering.get(kind)
-        if batch is not None and batch.size_bytes + len(command) > BATCH_BYTES:
-            self._leave()
+        batch = self._open_batches.get(kind)
+        if batch is not None and batch.size_bytes + len(command) > MAX_BATCH_BYTES:
+            self._send_all()
             batch = None
         if batch is None:
-            batch = self._gathering[kind] = self._begin()
+            batch = self._open_batches[kind] = self._new_batch()
         batch.add(key, command, waiter)
-        self._look_soon()
+        self._schedule_check()
 
-    def _look_soon(self) -> None:
+    def _schedule_check(self) -> None:
         """Check at the end of this loop iteration whether to send the open batches."""
-        if not self._looks_soon:
-            self._looks_soon = True
-            get_hub().loop.run_callback(self._look)
+        if not self._check_scheduled:
+            self._check_scheduled = True
+            get_hub().loop.run_callback(self._check)
 
-    def _look(self) -> None:
-        self._looks_soon = False
-        if not self._gathering:
+    def _check(self) -> None:
+        self._check_scheduled = False
+        if not self._open_batches:
             return
-        if self._under_way:
-            self._patience.set()
-        elif self._pace.may_begin(self._count()):
-            self._leave()
+        if self._in_flight:
+            self._wait_timer.set()
+        elif self._policy.may_begin(self._count()):
+            self._send_all()
 
     def _count(self) -> int:
-        return sum([batch.count for batch in self._gathering.values()])
+        return sum([batch.count for batch in self._open_batches.values()])
 
-    def _leave(self) -> None:
-        for kind, batch in self.take().items():
-            self._under_way += 1
+    def _send_all(self) -> None:
+        for kind, batch in self.take_unsent().items():
+            self._in_flight += 1
             self._send(kind, batch)
 
-    def take(self) -> dict[Kind, Together]:
+    def take_unsent(self) -> dict[Kind, BatchT]:
         """Remove and return the batches that have not been sent."""
-        gathering, self._gathering = self._gathering, {}
-        return gathering
+        batches, self._open_batches = self._open_batches, {}
+        return batches
 
-    def answered(self, batch: Together) -> None:
+    def completed(self, batch: BatchT) -> None:
         """Record that all requests of a batch have completed."""
-        self._under_way -= 1
-        self._pace.round_ended(batch.count, self._count())
-        if self._gathering:
-            self._look_soon()
+        self._in_flight -= 1
+        self._policy.round_ended(batch.count, self._count())
+        if self._open_batches:
+            self._schedule_check()

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm import more_at
+from anchor.fsm import write_options_offset
 
 if TYPE_CHECKING:
     from anchor.replica.writes import Pending
 
-_HEAD_BYTES = 2  # of a short command: its tag and its length
+_HEADER_BYTES = 2  # of a short command: its tag and its length
 
 
-class Requests(Protocol):
+class Batch(Protocol):
     """Requests that are sent in one message."""
 
     count: int
@@ -25,7 +25,7 @@ class Requests(Protocol):
         """Complete all requests with this outcome."""
 
 
-class Reads:
+class ReadBatch:
     """A batch of reads. Reads of the same key share one lookup."""
 
     __slots__ = ("count", "waiters")
@@ -51,36 +51,46 @@ class Reads:
                 waiter.resolve(outcome)
 
 
-class Writes:
+class WriteBatch:
     """A batch of writes, in as few groups as possible. Each group becomes one log entry.
 
     No group writes a key twice, because ``mod_index`` is the entry's index and must differ between
     the two writes. Writes with conditions, such as those of a session, keep their order.
     """
 
-    __slots__ = ("_in_order", "_next", "commands", "count", "left", "size_bytes", "waiters")
+    __slots__ = (
+        "_next_group",
+        "_ordered_group",
+        "commands",
+        "count",
+        "remaining",
+        "size_bytes",
+        "waiters",
+    )
 
     def __init__(self) -> None:
         self.commands: list[list[bytes]] = []
         self.waiters: list[list[Pending]] = []
         self.count = self.size_bytes = 0
-        self.left = 0  # writes without an outcome, once the batch is sent
-        self._next: dict[bytes, int] = {}  # the first group that may write each key
-        self._in_order = 0  # the first group that may take a write that keeps its order
+        self.remaining = 0  # writes without an outcome, once the batch is sent
+        self._next_group: dict[bytes, int] = {}  # the first group that may write each key
+        self._ordered_group = 0  # the first group that may take a write that keeps its order
 
     def add(self, key: bytes, command: bytes, waiter: Pending) -> None:
         """Add a write."""
         self.count += 1
         self.size_bytes += len(command)
-        place = self._next.get(key, 0)
-        if len(command) != command[1] + _HEAD_BYTES and len(command) != more_at(command):
-            place = self._in_order = max(place, self._in_order)
-        if place == len(self.commands):
+        group = self._next_group.get(key, 0)
+        if len(command) != command[1] + _HEADER_BYTES and len(command) != write_options_offset(
+            command
+        ):
+            group = self._ordered_group = max(group, self._ordered_group)
+        if group == len(self.commands):
             self.commands.append([])
             self.waiters.append([])
-        self._next[key] = place + 1
-        self.commands[place].append(command)
-        self.waiters[place].append(waiter)
+        self._next_group[key] = group + 1
+        self.commands[group].append(command)
+        self.waiters[group].append(waiter)
 
     def resolve(self, outcome: object) -> None:
         """Complete all writes that have no outcome yet with this one."""

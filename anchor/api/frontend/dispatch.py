@@ -7,47 +7,49 @@ from typing import TYPE_CHECKING
 
 from anchor.api.frontend import balancing
 from anchor.api.frontend.remote_store import Elsewhere
-from anchor.api.http.fast_parser import CALL_PREFIX
+from anchor.api.http.fast_parser import GATEWAY_PREFIX
 from anchor.api.ipc.tls_relay import Relays
 from anchor.api.net.connections import NEVER, Connection
-from anchor.api.server.dispatch import Conversations
+from anchor.api.server.dispatch import Dispatcher
 
 if TYPE_CHECKING:
     import socket
 
-    from anchor.api.http.fast_parser import Plain
-    from anchor.api.ipc.fd_passing import Passage, Passed
+    from anchor.api.http.fast_parser import RequestHead
+    from anchor.api.ipc.fd_passing import Handoff, HandoffSocket
     from anchor.api.net.connections import Connections
     from anchor.api.net.shared_counters import SharedConnections
-    from anchor.api.net.tls_accept import Entrance
+    from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.server.callback_path import Server
     from anchor.api.server.dispatch import GunicornWorker
-    from anchor.etcd.grpc import Door
+    from anchor.etcd.grpc import GrpcServer
 
 
-class FrontConversations(Conversations):
+class FrontendDispatcher(Dispatcher):
     """Serves single-key requests in a frontend, and hands other connections to the main process."""
 
     def __init__(
         self,
         worker: GunicornWorker,
         connections: SharedConnections,
-        door: Door,
-        entrance: Entrance | None,
-        passage: Passage,
+        grpc_server: GrpcServer,
+        tls_acceptor: TlsAcceptor | None,
+        handoff_socket: HandoffSocket,
     ) -> None:
-        super().__init__(worker, connections, door, entrance)
-        self._shared, self._board = connections, connections.board
-        self._passage = passage
-        self._relays = Relays(passage)
+        super().__init__(worker, connections, grpc_server, tls_acceptor)
+        self._shared, self._shared_counters = connections, connections.shared
+        self._handoff_socket = handoff_socket
+        self._relays = Relays(handoff_socket)
 
-    def hold(self, listener: socket.socket, client: socket.socket, address: object) -> None:
+    def serve(self, listener: socket.socket, client: socket.socket, address: object) -> None:
         """Serve a new connection, or offer it to the main process."""
-        may_go = self._entrance is None or balancing.may_encrypt(self._board)
-        if may_go and self._offer(Connection(client, address, self.connections)):
+        may_move = self._tls_acceptor is None or balancing.main_may_terminate_tls(
+            self._shared_counters
+        )
+        if may_move and self._offer(Connection(client, address, self.connections)):
             client.close()
         else:
-            super().hold(listener, client, address)
+            super().serve(listener, client, address)
 
     def serve_together(self, server: Server, *, only_raw: bool = False) -> None:
         """Do so, but let greenlets look now and then who should be the owner's."""
@@ -55,144 +57,159 @@ class FrontConversations(Conversations):
         take = self._take
         assert take is not None  # noqa: S101 - it was just made
 
-        def take_most(connection: Connection, heard: bytes) -> bool:
-            is_to_look = (connection.served + 1) % balancing.LOOK_EVERY == 0
-            return not (is_to_look and balancing.are_few(self._board)) and take(connection, heard)
+        def take_most(connection: Connection, received: bytes) -> bool:
+            check_due = (connection.request_count + 1) % balancing.CHECK_EVERY_REQUESTS == 0
+            return not (check_due and balancing.has_few_clients(self._shared_counters)) and take(
+                connection, received
+            )
 
         self._take = take_most
 
-    def _offer(self, connection: Connection, heard: bytes | None = None) -> bool:
+    def _offer(self, connection: Connection, received: bytes | None = None) -> bool:
         """Hand a connection to the main process if few clients are active and that does not block."""
-        if self._shared.offered >= balancing.FEW or not balancing.are_few(self._board):
+        if self._shared.offered >= balancing.FEW_CLIENTS or not balancing.has_few_clients(
+            self._shared_counters
+        ):
             return False
         self._shared.offered += 1
         with suppress(OSError):
-            return self._passage.offer(connection, heard)
+            return self._handoff_socket.offer(connection, received)
         return False
 
-    def _serve_plain(self, connection: Connection, buffer: bytes, plain: Plain) -> bytes | None:
-        if plain[1].startswith(CALL_PREFIX):
-            return self._pass_on(connection, buffer)
-        is_to_look = connection.served % balancing.LOOK_EVERY == 0 and not connection.is_encrypted
-        if is_to_look and self._offer(connection, buffer):
+    def _serve_fast(self, connection: Connection, buffer: bytes, head: RequestHead) -> bytes | None:
+        if head[1].startswith(GATEWAY_PREFIX):
+            return self._hand_off(connection, buffer)
+        check_due = (
+            connection.request_count % balancing.CHECK_EVERY_REQUESTS == 0 and not connection.is_tls
+        )
+        if check_due and self._offer(connection, buffer):
             return None
         connection.deadline = NEVER
-        end = plain[3] + plain[4]
+        end = head[3] + head[4]
         if len(buffer) < end:
             buffer = self._await_body(connection, buffer, end)
         try:
-            return super()._serve_plain(connection, buffer, plain)
+            return super()._serve_fast(connection, buffer, head)
         except Elsewhere:
-            connection.let_go()
-            return self._pass_on(connection, buffer, stays=True)
+            connection.release_body()
+            return self._hand_off(connection, buffer, pinned=True)
 
-    def _serve_unusual(
+    def _serve_other(
         self, _listener: socket.socket, connection: Connection, buffer: bytes
     ) -> bytes | None:
-        return self._pass_on(connection, buffer)
+        return self._hand_off(connection, buffer)
 
-    def _pass_on(
-        self, connection: Connection, buffer: bytes, *, stays: bool = False
+    def _hand_off(
+        self, connection: Connection, buffer: bytes, *, pinned: bool = False
     ) -> bytes | None:
         """Hand the connection and its unprocessed bytes to the main process; ``pinned``: for good."""
-        connection.served -= 1
-        if connection.is_encrypted:
-            return self._relays.serve(connection, buffer, stays=stays)
-        self._passage.give(connection.sock, connection, buffer, stays=stays)
+        connection.request_count -= 1
+        if connection.is_tls:
+            return self._relays.serve(connection, buffer, pinned=pinned)
+        self._handoff_socket.send(connection.sock, connection, buffer, pinned=pinned)
         return None
 
-    def take_back(self, listener: socket.socket, passed: Passed) -> None:
+    def take_back(self, listener: socket.socket, handoff: Handoff) -> None:
         """Continue with a connection that the main process has handed back."""
-        if passed.relay:
-            assert passed.heard is not None  # noqa: S101 - the main process has read from it
-            self._relays.given_back(passed.relay, passed.sock, passed.heard)
+        if handoff.relay:
+            assert handoff.received is not None  # noqa: S101 - the main process has read from it
+            self._relays.handed_back(handoff.relay, handoff.sock, handoff.received)
         else:
-            connection = Connection(passed.sock, passed.address, self.connections)
-            self._go_on(listener, connection, passed)
+            connection = Connection(handoff.sock, handoff.address, self.connections)
+            self._resume(listener, connection, handoff)
 
-    def _go_on(self, listener: socket.socket, connection: Connection, passed: Passed) -> None:
-        connection.user, connection.served = passed.user, passed.served
-        self._hold(listener, connection, passed.heard)
+    def _resume(self, listener: socket.socket, connection: Connection, handoff: Handoff) -> None:
+        connection.user, connection.request_count = handoff.user, handoff.served
+        self._serve_connection(listener, connection, handoff.received)
 
 
-class PassedConnection(Connection):
+class HandedOffConnection(Connection):
     """A connection that the main process has received from a frontend."""
 
-    __slots__ = ("passage", "relay", "single_keys", "stays")
+    __slots__ = ("handoff_socket", "pinned", "relay", "single_key_requests")
 
-    def __init__(self, passed: Passed, connections: Connections, passage: Passage) -> None:
-        super().__init__(passed.sock, passed.address, connections)
-        self.passage = passage
-        self.relay = passed.relay
-        self.is_encrypted = passed.relay > 0
-        self.stays = passed.stays
-        self.single_keys = 0  # consecutive single-key requests
+    def __init__(
+        self, handoff: Handoff, connections: Connections, handoff_socket: HandoffSocket
+    ) -> None:
+        super().__init__(handoff.sock, handoff.address, connections)
+        self.handoff_socket = handoff_socket
+        self.relay = handoff.relay
+        self.is_tls = handoff.relay > 0
+        self.pinned = handoff.pinned
+        self.single_key_requests = 0  # consecutive single-key requests
 
 
-class OwnerConversations(Conversations):
+class MainDispatcher(Dispatcher):
     """Serves the connections that frontends hand off, as if the main process had accepted them."""
 
     def __init__(
         self,
         worker: GunicornWorker,
         connections: SharedConnections,
-        door: Door,
-        entrance: Entrance | None = None,
+        grpc_server: GrpcServer,
+        tls_acceptor: TlsAcceptor | None = None,
     ) -> None:
-        super().__init__(worker, connections, door, entrance)
-        self._board = connections.board
-        self._taken: set[PassedConnection] = set()
+        super().__init__(worker, connections, grpc_server, tls_acceptor)
+        self._shared_counters = connections.shared
+        self._handed_off: set[HandedOffConnection] = set()
 
     def serve_together(self, others: Server, *, only_raw: bool = False) -> None:
         """Leave that to front processes: they have most requests for single keys."""
 
-    def take_over(self, listener: socket.socket, passed: Passed, passage: Passage) -> None:
+    def take_over(
+        self, listener: socket.socket, handoff: Handoff, handoff_socket: HandoffSocket
+    ) -> None:
         """Serve a connection until it closes or is handed back."""
-        connection = PassedConnection(passed, self.connections, passage)
-        connection.user, connection.served = passed.user, passed.served
-        is_its_to_encrypt = passed.heard is None and self._entrance is not None
-        if is_its_to_encrypt and not balancing.may_encrypt(self._board):  # many arrived at once
+        connection = HandedOffConnection(handoff, self.connections, handoff_socket)
+        connection.user, connection.request_count = handoff.user, handoff.served
+        terminates_tls = handoff.received is None and self._tls_acceptor is not None
+        if terminates_tls and not balancing.main_may_terminate_tls(
+            self._shared_counters
+        ):  # many arrived at once
             with suppress(OSError):
-                if passage.offer(connection, None):
+                if handoff_socket.offer(connection, None):
                     connection.close()
                     return
-        self._taken.add(connection)
-        self._board.owner.encrypted += is_its_to_encrypt
+        self._handed_off.add(connection)
+        self._shared_counters.main.relayed_tls += terminates_tls
         try:
-            self._hold(listener, connection, passed.heard)
+            self._serve_connection(listener, connection, handoff.received)
         finally:
-            self._taken.discard(connection)
-            self._board.owner.encrypted -= is_its_to_encrypt
+            self._handed_off.discard(connection)
+            self._shared_counters.main.relayed_tls -= terminates_tls
 
-    def end_relays(self) -> None:
+    def close_idle_relays(self) -> None:
         """Close the idle connections whose TLS a frontend terminates."""
-        for connection in list(self._taken):
+        for connection in list(self._handed_off):
             if connection.relay and not connection.serving:
                 connection.expire()
 
-    def _serve_plain(self, connection: Connection, buffer: bytes, plain: Plain) -> bytes | None:
-        assert isinstance(connection, PassedConnection)  # noqa: S101 - the main process has no others
-        connection.single_keys += 1
-        if plain[1].startswith(CALL_PREFIX):
-            connection.single_keys = 0
-        elif connection.single_keys % balancing.GIVEN_BACK_AFTER == 0 and self._is_better_off(
-            connection
+    def _serve_fast(self, connection: Connection, buffer: bytes, head: RequestHead) -> bytes | None:
+        assert isinstance(connection, HandedOffConnection)  # noqa: S101 - the main process has no others
+        connection.single_key_requests += 1
+        if head[1].startswith(GATEWAY_PREFIX):
+            connection.single_key_requests = 0
+        elif (
+            connection.single_key_requests % balancing.HAND_BACK_AFTER_REQUESTS == 0
+            and self._should_hand_back(connection)
         ):
-            connection.stays = True
+            connection.pinned = True
             with suppress(OSError):  # the frontend may have exited
-                connection.passage.give(connection.sock, connection, buffer, connection.relay)
+                connection.handoff_socket.send(
+                    connection.sock, connection, buffer, connection.relay
+                )
                 return None
-        return super()._serve_plain(connection, buffer, plain)
+        return super()._serve_fast(connection, buffer, head)
 
-    def _is_better_off(self, connection: PassedConnection) -> bool:
+    def _should_hand_back(self, connection: HandedOffConnection) -> bool:
         """Whether a frontend can and should continue with this connection."""
-        if connection.stays or (connection.is_encrypted and not connection.relay):
+        if connection.pinned or (connection.is_tls and not connection.relay):
             return False
-        return connection.relay > 0 or balancing.are_many(self._board)
+        return connection.relay > 0 or balancing.has_many_clients(self._shared_counters)
 
-    def _serve_unusual(
+    def _serve_other(
         self, listener: socket.socket, connection: Connection, buffer: bytes
     ) -> bytes | None:
-        assert isinstance(connection, PassedConnection)  # noqa: S101 - as above
-        connection.single_keys = 0
-        return super()._serve_unusual(listener, connection, buffer)
+        assert isinstance(connection, HandedOffConnection)  # noqa: S101 - as above
+        connection.single_key_requests = 0
+        return super()._serve_other(listener, connection, buffer)

@@ -11,69 +11,78 @@ import gevent
 from gevent import socket
 from gevent.event import Event
 
-from anchor.api.auth.authorized_store import JudgedStore
-from anchor.api.frontend.authorizer import judged
+from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.frontend.authorizer import with_frontend_authorization
 from anchor.api.frontend.callback_path import FrontAmongOthers
-from anchor.api.frontend.dispatch import FrontConversations
+from anchor.api.frontend.dispatch import FrontendDispatcher
 from anchor.api.frontend.remote_store import Elsewhere, FrontStore
 from anchor.api.ipc.channel import Channel
-from anchor.api.ipc.fd_passing import Passage, send_files
-from anchor.api.ipc.process_table import LEFT_ALONE
+from anchor.api.ipc.fd_passing import HandoffSocket, send_files
+from anchor.api.ipc.process_table import ORPHANED_STATUS
 from anchor.api.kv.single_key import KeyValues
 from anchor.api.net.connections import SWEEP_SECONDS
-from anchor.api.net.request_counters import Traffic
+from anchor.api.net.request_counters import RequestCounters
 from anchor.api.net.shared_counters import SharedConnections
-from anchor.api.server.worker import POLL_SECONDS, STOP_SECONDS, SWITCH_SECONDS
+from anchor.api.server.worker import GIL_SWITCH_SECONDS, POLL_SECONDS, STOP_SECONDS
 from anchor.system import aligned_timers, gc_tuning
 from anchor.system.process_exit import end_process
 
 if TYPE_CHECKING:
     from collections.abc import MutableSequence
 
-    from anchor.api.frontend.workers import FrontWorker
-    from anchor.api.http.responses import Answer
-    from anchor.api.net.tls_accept import Entrance
+    from anchor.api.frontend.workers import FrontendWorker
+    from anchor.api.http.responses import Response
+    from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import Store
-    from anchor.etcd.grpc import Door
+    from anchor.etcd.grpc import GrpcServer
 
 _log = logging.getLogger("anchor.api")
 
 
-class FrontKeyValues(KeyValues):
+class FrontendKeyValues(KeyValues):
     """Serves single keys, and lets hand-offs to the main process propagate."""
 
     def _revision_read(self) -> int:
         return cast("FrontStore", self._node).revision_read
 
-    def refuse(self, error: Exception) -> Answer:
+    def refuse(self, error: Exception) -> Response:
         """Convert an exception to a response, but re-raise ``Elsewhere``."""
         if isinstance(error, Elsewhere):
             raise error
         return super().refuse(error)
 
 
-class FrontProcess:
+class FrontendProcess:
     """One front-end process."""
 
-    def __init__(self, worker: FrontWorker) -> None:
+    def __init__(self, worker: FrontendWorker) -> None:
         self._worker = worker
-        fronts = worker.app.fronts
-        assert fronts is not None  # noqa: S101 - narrows the type
-        self._board, self._row = fronts.board, fronts.board.fronts[worker.place]
-        channel, its_channel = socket.socketpair()
-        passage, its_passage = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        with its_channel, its_passage:
-            send_files(fronts.outside, ("front",), [its_channel.fileno(), its_passage.fileno()])
-        self._channel, self._passage = Channel(channel), Passage(passage)
+        frontends = worker.app.frontends
+        assert frontends is not None  # noqa: S101 - narrows the type
+        self._shared_counters, self._row = (
+            frontends.shared_counters,
+            frontends.shared_counters.frontends[worker.slot],
+        )
+        channel, remote_channel = socket.socketpair()
+        handoff_socket, remote_handoff_socket = socket.socketpair(
+            socket.AF_UNIX, socket.SOCK_SEQPACKET
+        )
+        with remote_channel, remote_handoff_socket:
+            send_files(
+                frontends.frontend_socket,
+                ("front",),
+                [remote_channel.fileno(), remote_handoff_socket.fileno()],
+            )
+        self._channel, self._handoff_socket = Channel(channel), HandoffSocket(handoff_socket)
         self._store = FrontStore(self._channel)
 
     def run(self) -> None:
         """Wait until the node has started, then serve until signalled to stop."""
         gc_tuning.look_at_what_comes()
-        worker, is_told = self._worker, Event()
-        self._store.when_told = is_told.set
+        worker, has_state = self._worker, Event()
+        self._store.when_told = has_state.set
         gevent.spawn(self._listen)
-        while not is_told.wait(POLL_SECONDS):
+        while not has_state.wait(POLL_SECONDS):
             worker.notify()
             if not worker.alive:
                 return
@@ -81,7 +90,7 @@ class FrontProcess:
         servers = worker.accept()
         while worker.alive:
             worker.notify()
-            self._row.spend(time.process_time())
+            self._row.set_cpu_seconds(time.process_time())
             gevent.sleep(aligned_timers.until(POLL_SECONDS))
         worker.stop_serving(servers, time.monotonic() + STOP_SECONDS)
 
@@ -92,43 +101,43 @@ class FrontProcess:
         except Exception as error:  # noqa: BLE001 - without the channel, clients would wait for ever
             _log.error("invalid message from the main process: %r", error, exc_info=error)
         if self._worker.alive:
-            end_process(LEFT_ALONE)
+            end_process(ORPHANED_STATUS)
         self._store.end()
 
     def _prepare(self) -> None:
         worker = self._worker
-        app, limits, entrance = worker.app, worker.app.limits, worker.app.guards.entrance
+        app, limits, tls_acceptor = worker.app, worker.app.limits, worker.app.security.tls_acceptor
         store = cast("Store", self._store)
         if self._store.judges:
-            store = judged(self._store, limits.request_timeout)
-        app.judge = store.judge if isinstance(store, JudgedStore) else None
-        app.key_values = FrontKeyValues(store, limits)
-        app.traffic = Traffic()
+            store = with_frontend_authorization(self._store, limits.request_timeout)
+        app.judge = store.authorizer if isinstance(store, AuthorizedStore) else None
+        app.key_values = FrontendKeyValues(store, limits)
+        app.traffic = RequestCounters()
         app.traffic.by_status = cast("MutableSequence[int]", self._row.by_status)
         app.calls = None  # type: ignore[assignment] # the owner has them, and the door
-        limits = limits.shared_by(len(self._board.fronts))
-        connections = SharedConnections(limits, self._board, self._row)
-        conversations = FrontConversations(
-            worker, connections, cast("Door", None), entrance, self._passage
+        limits = limits.shared_by(len(self._shared_counters.frontends))
+        connections = SharedConnections(limits, self._shared_counters, self._row)
+        dispatcher = FrontendDispatcher(
+            worker, connections, cast("GrpcServer", None), tls_acceptor, self._handoff_socket
         )
-        worker.conversations = conversations
+        worker.dispatcher = dispatcher
         # Who wants a document may have to wait for more than the record.
-        conversations.serve_together(FrontAmongOthers(self._store), only_raw=True)
-        gevent.spawn(connections.sweep_for_ever)
-        gevent.spawn(conversations.keep_date)
-        gevent.spawn(self._take_back, conversations)
-        if entrance is not None:
-            gevent.spawn(entrance.keep_looking)
-            gevent.spawn(self._count_handshakes, entrance)
-            sys.setswitchinterval(SWITCH_SECONDS)
+        dispatcher.serve_together(FrontAmongOthers(self._store), only_raw=True)
+        gevent.spawn(connections.sweep_forever)
+        gevent.spawn(dispatcher.refresh_date)
+        gevent.spawn(self._take_back, dispatcher)
+        if tls_acceptor is not None:
+            gevent.spawn(tls_acceptor.reload_forever)
+            gevent.spawn(self._count_handshakes, tls_acceptor)
+            sys.setswitchinterval(GIL_SWITCH_SECONDS)
 
-    def _take_back(self, conversations: FrontConversations) -> None:
-        while (passed := self._passage.take()) is not None:
-            gevent.spawn(conversations.take_back, self._worker.sockets[0], passed)
+    def _take_back(self, dispatcher: FrontendDispatcher) -> None:
+        while (handoff := self._handoff_socket.receive()) is not None:
+            gevent.spawn(dispatcher.take_back, self._worker.sockets[0], handoff)
 
-    def _count_handshakes(self, entrance: Entrance) -> None:
+    def _count_handshakes(self, tls_acceptor: TlsAcceptor) -> None:
         """Publish the number of failed TLS handshakes in the shared counters."""
-        failed = entrance.failed_handshakes
+        failed = tls_acceptor.failed_handshakes
         counted = failed["client"]
         while True:
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))

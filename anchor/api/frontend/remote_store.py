@@ -5,13 +5,13 @@ from __future__ import annotations
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from anchor.api.frontend.batcher import Gatherer
-from anchor.api.frontend.batches import Reads, Writes
-from anchor.api.ipc.errors import error_of
-from anchor.fsm import Ending, KeyValue, KnownSession, decode_value, result_of
+from anchor.api.frontend.batcher import Batcher
+from anchor.api.frontend.batches import ReadBatch, WriteBatch
+from anchor.api.ipc.errors import decode_error
+from anchor.fsm import Expiry, KeyValue, SessionInfo, decode_value, result_from_fields
 from anchor.node.consistency import Consistency
 from anchor.node.sync import Waiter, answered, hurry_if_alone
-from anchor.replica.errors import CommitUnknown, RightsChanged, Stopping
+from anchor.replica.errors import CommitUnknown, PermissionsChanged, Stopping
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -71,10 +71,10 @@ class FrontStore:
         self.judges = False  # its callers
         self.when_told: Callable[[], None] = lambda: None  # how the node is
         self._last_number = 0
-        self._writes = Gatherer(Writes, self._send_writes)
-        self._reads = Gatherer(Reads, self._send_reads)
-        self._written: dict[int, Writes] = {}  # what has left, by its number
-        self._read: dict[int, Reads] = {}
+        self._writes = Batcher(WriteBatch, self._send_writes)
+        self._reads = Batcher(ReadBatch, self._send_reads)
+        self._written: dict[int, WriteBatch] = {}  # what has left, by its number
+        self._read: dict[int, ReadBatch] = {}
         self._asked: dict[int, Waiter] = {}
         self._is_over = False
         self.revision_read = 0  # that the last read was as of
@@ -113,7 +113,7 @@ class FrontStore:
         if isinstance(record, bool):
             raise Elsewhere("read")
         *fields, ending = record
-        return KeyValue._make((*fields, None if ending is None else Ending(*ending)))
+        return KeyValue._make((*fields, None if ending is None else Expiry(*ending)))
 
     def write_for(
         self, waiter: Pending, command: bytes, key: bytes, timeout_seconds: float
@@ -131,12 +131,12 @@ class FrontStore:
             self._reads.add(waiter, (consistency, timeout_seconds), key)
         return not self._is_over
 
-    def session(self, number: int) -> KnownSession | None:
+    def session(self, number: int) -> SessionInfo | None:
         """Give the session that has this number."""
         found = self._ask("session", number)
-        return None if found is None else KnownSession(*found)
+        return None if found is None else SessionInfo(*found)
 
-    def seconds_left(self, ending: Ending) -> float:
+    def seconds_left(self, ending: Expiry) -> float:
         """Say in about how many seconds a key that has this ends."""
         left: float = self._ask("seconds_left", tuple(ending))
         return left
@@ -145,7 +145,7 @@ class FrontStore:
         self._check()
         number, waiter = self._next_number(), Waiter(0)
         self._asked[number] = waiter
-        self._channel.say((ASK, number, name, argument))
+        self._channel.send((ASK, number, name, argument))
         return waiter.wait()
 
     # ----------------------------------------------------------------- how it leaves
@@ -158,18 +158,18 @@ class FrontStore:
         self._last_number += 1
         return self._last_number
 
-    def _send_writes(self, timeout_seconds: float, writes: Writes) -> None:
+    def _send_writes(self, timeout_seconds: float, writes: WriteBatch) -> None:
         version, number = self.access_records.access_version, self._next_number()
-        writes.left = writes.count
+        writes.remaining = writes.count
         self._written[number] = writes
-        self._channel.say((WRITE, number, version, timeout_seconds, writes.commands))
+        self._channel.send((WRITE, number, version, timeout_seconds, writes.commands))
         self._channel.flush()
 
-    def _send_reads(self, kind: tuple[Consistency, float], reads: Reads) -> None:
+    def _send_reads(self, kind: tuple[Consistency, float], reads: ReadBatch) -> None:
         consistency, timeout_seconds = kind
         number = self._next_number()
         self._read[number] = reads
-        self._channel.say((READ, number, _PLACES[consistency], timeout_seconds, [*reads.waiters]))
+        self._channel.send((READ, number, _PLACES[consistency], timeout_seconds, [*reads.waiters]))
         self._channel.flush()
 
     # ----------------------------------------------------------------- what is heard
@@ -188,8 +188,8 @@ class FrontStore:
 
     def _access(self, version: int, records: Mapping[bytes, bytes]) -> None:
         """Take new access records. What gathers was judged by the old ones: have it judged anew."""
-        for writes in self._writes.take().values():
-            writes.resolve(RightsChanged("rights have changed meanwhile; nothing was written"))
+        for writes in self._writes.take_unsent().values():
+            writes.resolve(PermissionsChanged("rights have changed meanwhile; nothing was written"))
         self.access_records.change(version, records)
 
     def _done(
@@ -197,22 +197,22 @@ class FrontStore:
     ) -> None:
         """Writes of a group, from this place on, were done, or were not."""
         writes = self._written[number]
-        writes.left -= len(outcomes)
-        if not writes.left:
+        writes.remaining -= len(outcomes)
+        if not writes.remaining:
             del self._written[number]
-            self._writes.answered(writes)
+            self._writes.completed(writes)
         waiters = writes.waiters[group]
         for waiter, outcome in zip(islice(waiters, place, None), outcomes, strict=False):
             is_result = len(outcome) > 2
-            waiter.resolve(result_of(outcome) if is_result else error_of(outcome))  # type: ignore[arg-type]
+            waiter.resolve(result_from_fields(outcome) if is_result else decode_error(outcome))  # type: ignore[arg-type]
         self._hurry()
 
     def _found(self, number: int, records: list[bytes | None] | tuple[str, str]) -> None:
         """A batch of reads was answered."""
         reads = self._read.pop(number)
-        self._reads.answered(reads)
+        self._reads.completed(reads)
         if isinstance(records, tuple):
-            reads.resolve(error_of(records))
+            reads.resolve(decode_error(records))
         else:
             for waiters, record in zip(reads.waiters.values(), records, strict=True):
                 for waiter in waiters:
@@ -235,9 +235,9 @@ class FrontStore:
         unknown = CommitUnknown("the node stopped; whether the write was done is not known")
         for writes in self._written.values():
             writes.resolve(unknown)
-        for writes in self._writes.take().values():
+        for writes in self._writes.take_unsent().values():
             writes.resolve(nothing)
-        for reads in chain(self._reads.take().values(), self._read.values()):
+        for reads in chain(self._reads.take_unsent().values(), self._read.values()):
             reads.resolve(nothing)
         for waiter in self._asked.values():
             waiter.resolve(nothing)

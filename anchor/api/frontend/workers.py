@@ -17,35 +17,35 @@ from anchor.system import aligned_timers
 
 if TYPE_CHECKING:
     from anchor.api.net.connections import Connections
-    from anchor.api.server.dispatch import Conversations
+    from anchor.api.server.dispatch import Dispatcher
     from anchor.system.acceptor import Acceptor
 
 
-class OwnerWorker(NodeWorker):
+class MainWorker(NodeWorker):
     """The main process.
 
     It accepts no connections itself and serves those that frontends hand off.
     """
 
-    def _connections(self) -> Connections:
-        board = self.app.traffic.board = self.app.board
-        return SharedConnections(self.app.limits, board, board.owner)
+    def _create_connections(self) -> Connections:
+        counters = self.app.traffic.shared = self.app.shared_counters
+        return SharedConnections(self.app.limits, counters, counters.main)
 
-    def _conversations(self) -> type[Conversations]:
-        from anchor.api.frontend.dispatch import OwnerConversations  # noqa: PLC0415 - see above
+    def _dispatcher_class(self) -> type[Dispatcher]:
+        from anchor.api.frontend.dispatch import MainDispatcher  # noqa: PLC0415 - see above
 
-        return OwnerConversations
+        return MainDispatcher
 
     def accept(self) -> list[Acceptor]:
         """Start listening for frontends instead of clients."""
         from anchor.api.frontend.backend import Fronts  # noqa: PLC0415 - see above
 
-        assert self.app.fronts is not None  # noqa: S101 - narrows the type
-        self._fronts = Fronts(self.app.store, self.conversations, self.sockets[0])
-        gevent.spawn(self._fronts.listen, self.app.fronts.inside.detach())
-        gevent.spawn(self._fronts.keep_telling)
-        if self.app.guards.entrance is not None:
-            gevent.spawn(self._count_handshakes, self.app.guards.entrance.failed_handshakes)
+        assert self.app.frontends is not None  # noqa: S101 - narrows the type
+        self._frontends = Fronts(self.app.store, self.dispatcher, self.sockets[0])
+        gevent.spawn(self._frontends.listen, self.app.frontends.main_socket.detach())
+        gevent.spawn(self._frontends.keep_telling)
+        if self.app.security.tls_acceptor is not None:
+            gevent.spawn(self._count_handshakes, self.app.security.tls_acceptor.failed_handshakes)
         return []
 
     def _count_handshakes(self, failed: dict[str, int]) -> None:
@@ -53,32 +53,32 @@ class OwnerWorker(NodeWorker):
         counted = 0
         while True:
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
-            theirs = sum(row.failed_handshakes for row in self.app.board.fronts)
-            failed["client"] += theirs - counted
-            counted = theirs
+            total = sum(row.failed_handshakes for row in self.app.shared_counters.frontends)
+            failed["client"] += total - counted
+            counted = total
 
-    def _drain(self, until: float) -> None:
+    def _drain(self, deadline: float) -> None:
         """Also wait for the frontends, which exit once they have responded to their clients."""
-        self._fronts.end_relays()
-        super()._drain(until)
-        while self._fronts.are_there and time.monotonic() < until:
+        self._frontends.end_relays()
+        super()._drain(deadline)
+        while self._frontends.are_there and time.monotonic() < deadline:
             gevent.sleep(0.01)
 
 
-class FrontWorker(NodeWorker):
+class FrontendWorker(NodeWorker):
     """A front-end process. ``slot`` is its index among the frontends."""
 
-    place = 0
+    slot = 0
 
     def load_wsgi(self) -> None:
         """Connect to the main process."""
-        from anchor.api.frontend.process import FrontProcess  # noqa: PLC0415 - see above
+        from anchor.api.frontend.process import FrontendProcess  # noqa: PLC0415 - see above
 
-        self._front = FrontProcess(self)
+        self._process = FrontendProcess(self)
 
     def run(self) -> None:
         """Wait until the node has started, then serve until signalled to stop."""
-        self._front.run()
+        self._process.run()
 
     def accept(self) -> list[Acceptor]:
         """Accept one connection per loop iteration, so that the frontends share them evenly."""
@@ -87,8 +87,8 @@ class FrontWorker(NodeWorker):
             server.max_accept = 1
         return servers
 
-    def stop_serving(self, servers: list[Acceptor], until: float) -> None:
+    def stop_serving(self, servers: list[Acceptor], deadline: float) -> None:
         """Stop accepting connections and finish the pending requests."""
         for server in servers:
             server.close()
-        self._drain(until)
+        self._drain(deadline)

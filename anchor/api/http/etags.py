@@ -15,9 +15,9 @@ from anchor.api.http.responses import Problem
 from anchor.fsm import Condition
 
 if TYPE_CHECKING:
-    from anchor.api.http.request_headers import ConditionFields
+    from anchor.api.http.request_headers import ConditionHeaders
 
-TAGS_MAX = 64
+MAX_TAGS = 64
 
 # §8.8.3: W/ is case-sensitive. §5.6.1.2: empty list elements are ignored.
 _TAG = rb'(?:W/)?"([!#-~\x80-\xff]*+)"'
@@ -47,41 +47,41 @@ class ReadConditions(NamedTuple):
     if_match: ETags | None
     if_none_match: ETags | None
 
-    def want(self, mod_index: int) -> bool:
+    def should_send(self, mod_index: int) -> bool:
         """Return True to send the value (200) or False for 304; raises Problem for 412."""
         tag = b"%d" % mod_index
-        expected, known = self
+        expected, cached = self
         if expected is not None and not expected.match(tag):  # §13.2.2: in this order
             raise condition_failed(mod_index)
-        return known is None or not known.match(tag)
+        return cached is None or not cached.match(tag)
 
 
-def parse(value: bytes, name: str) -> ETags:
+def parse_etags(value: bytes, name: str) -> ETags:
     """Parse the value of the If-Match or If-None-Match header ``name``; raises Problem."""
     if value == b"*":
         return ETags(any=True)
     if not _LIST.fullmatch(value):
         raise _bad_etag(f'{name} is neither * nor a list of tags like "5"')
-    found = _TAGS.findall(value)
-    if len(found) > TAGS_MAX:
-        raise _bad_etag(f"{name} has {len(found)} tags; at most {TAGS_MAX} are allowed")
-    return ETags(tuple(found))
+    tags = _TAGS.findall(value)
+    if len(tags) > MAX_TAGS:
+        raise _bad_etag(f"{name} has {len(tags)} tags; at most {MAX_TAGS} are allowed")
+    return ETags(tuple(tags))
 
 
-def read_conditions_of(fields: ConditionFields | WriteConditions) -> ReadConditions | None:
+def parse_read_conditions(headers: ConditionHeaders | WriteConditions) -> ReadConditions | None:
     """Parse the ETag headers of a read, ignoring the other conditions; raises Problem."""
-    if isinstance(fields, WriteConditions):
+    if isinstance(headers, WriteConditions):
         return None  # headers that arrive already parsed never include ETags
-    if_match, if_none_match, *_ = fields
+    if_match, if_none_match, *_ = headers
     if if_match is None and if_none_match is None:
         return None
     return ReadConditions(
-        None if if_match is None else parse(if_match, "If-Match"),
-        None if if_none_match is None else parse(if_none_match, "If-None-Match"),
+        None if if_match is None else parse_etags(if_match, "If-Match"),
+        None if if_none_match is None else parse_etags(if_none_match, "If-None-Match"),
     )
 
 
-def condition_of(if_match: bytes | None, if_none_match: bytes | None) -> Condition | None:
+def parse_write_condition(if_match: bytes | None, if_none_match: bytes | None) -> Condition | None:
     """Return the condition that these headers put on a write; raises Problem."""
     if if_match is None:
         if if_none_match is None:
@@ -95,23 +95,23 @@ def condition_of(if_match: bytes | None, if_none_match: bytes | None) -> Conditi
         raise Problem(
             400, "conflicting_conditions", "If-Match and If-None-Match cannot be combined"
         )
-    usual = _ONE_MOD_INDEX.fullmatch(if_match)
-    if usual is not None:
-        return Condition((int(usual[1]),))
-    tags = parse(if_match, "If-Match")
+    single_tag = _ONE_MOD_INDEX.fullmatch(if_match)
+    if single_tag is not None:
+        return Condition((int(single_tag[1]),))
+    tags = parse_etags(if_match, "If-Match")
     if tags.any:
         return Condition(present=True)
     mod_indexes = tuple(int(tag) for tag in tags.tags if _MOD_INDEX.fullmatch(tag))
     return Condition(mod_indexes) if mod_indexes else _NEVER
 
 
-def condition_failed(mod_index: int, lines: bytes = b"") -> Problem:
+def condition_failed(mod_index: int, headers: bytes = b"") -> Problem:
     """Return the 412 error for a key with this mod_index, which is 0 if the key is missing."""
     if mod_index:
-        lines = b'ETag: "%d"\r\n%s' % (mod_index, lines)
-    how = f"has the ETag {mod_index}" if mod_index else "does not exist"
+        headers = b'ETag: "%d"\r\n%s' % (mod_index, headers)
+    state = f"has the ETag {mod_index}" if mod_index else "does not exist"
     return Problem(
-        412, "precondition_failed", f"the key {how}, which was not expected", lines=lines
+        412, "precondition_failed", f"the key {state}, which was not expected", headers=headers
     )
 
 

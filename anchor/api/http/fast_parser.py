@@ -17,22 +17,22 @@ from typing import TypeAlias
 from anchor.api.http.key_json import wants_json
 from anchor.api.http.key_path import HOST
 from anchor.api.http.request_headers import (
-    CONDITION_NAMES,
-    AskedValues,
-    ConditionFields,
+    CONDITION_HEADER_NAMES,
+    ConditionHeaders,
+    HeaderValues,
     WriteConditions,
-    named,
+    make_named_tuple,
 )
-from anchor.security.tokens import token_in
+from anchor.security.tokens import parse_authorization
 
 MAX_LINE_BYTES = 16 << 10  # a fully escaped key of 4 KiB, and a margin
 MAX_FIELDS = 64
 MAX_HEAD_BYTES = 32 << 10
-_REMEMBERED_BYTES = 512
-_REMEMBERED_MAX = 1024
+_MAX_CACHED_BYTES = 512
+_MAX_CACHED = 1024
 
-CALL_PREFIX = b"/v3/"  # etcd's JSON gateway
-CALL_ROUTE = "/v3/{call:path}"
+GATEWAY_PREFIX = b"/v3/"  # etcd's JSON gateway
+GATEWAY_ROUTE = "/v3/{call:path}"
 
 # Queries are rare and left to Falcon, except for ttl and session, which clients send often.
 _LINE = re.compile(
@@ -40,7 +40,7 @@ _LINE = re.compile(
     rb"(/kv/[!->@-~]*+(?(2)(?:\?(?:ttl|session)=[0-9A-Za-z.]{1,40}+)?)) HTTP/1\.1\r\n"
 )
 # The frequent calls of etcd's JSON gateway.
-_CALL = re.compile(rb"((P)OST) (/v3/kv/(?:range|put|txn|deleterange)) HTTP/1\.1\r\n")
+_GATEWAY_LINE = re.compile(rb"((P)OST) (/v3/kv/(?:range|put|txn|deleterange)) HTTP/1\.1\r\n")
 # RFC 9110 §5.6.2 and §5.5: a token, then visible, blank or non-ASCII characters. No line starts
 # with a blank, so there is no line folding.
 _FIELDS = re.compile(
@@ -49,7 +49,7 @@ _FIELDS = re.compile(
 # The headers that differ from request to request.
 _CONDITIONS = re.compile(
     rb"\r\n(?=[IXix])(?i:(%s)):([\t -~\x80-\xff]{0,4096}+)(?=\r\n)"
-    % "|".join(map(re.escape, CONDITION_NAMES)).encode()
+    % "|".join(map(re.escape, CONDITION_HEADER_NAMES)).encode()
 )
 # The most common of these in their usual spelling, which is faster to match.
 _IN_SESSION = re.compile(
@@ -57,16 +57,18 @@ _IN_SESSION = re.compile(
     rb"\r\nX-Acked: (0|[1-9][0-9]{0,17}+)(?=\r\n)"
 )
 _BY_KEY = re.compile(rb"\r\nIdempotency-Key: ([!-~]{1,255}+)(?=\r\n)")
-_BEGINNING = re.compile(rb"[A-Z]{0,6}+(?: (?:/[!-~]*+(?: [HTP/1.]*+\r?)?)?)?")
+_PARTIAL_LINE = re.compile(rb"[A-Z]{0,6}+(?: (?:/[!-~]*+(?: [HTP/1.]*+\r?)?)?)?")
 
 _CLOSES = {b"close": True, b"keep-alive": False}
 _WITH_BODY = frozenset((b"PUT", b"POST"))
 _METHODS = _WITH_BODY | {b"GET", b"HEAD", b"DELETE"}
 
 # The headers that matter to this parser. All others are ignored.
-_HOST, _LENGTH, _CONNECTION, _CONSISTENCY, _ACCEPT, _TYPE, _AUTHORIZATION, _ODD = range(1, 9)
+_HOST, _LENGTH, _CONNECTION, _CONSISTENCY, _ACCEPT, _TYPE, _AUTHORIZATION, _UNSUPPORTED = range(
+    1, 9
+)
 _LANGUAGE, _FETCH_MODE = -1, -2
-_MEANINGS = {
+_HEADER_KINDS = {
     b"host": _HOST,
     b"content-length": _LENGTH,
     b"connection": _CONNECTION,
@@ -74,22 +76,24 @@ _MEANINGS = {
     b"accept": _ACCEPT,
     b"content-type": _TYPE,  # ignored, but must not be repeated
     b"authorization": _AUTHORIZATION,
-    b"transfer-encoding": _ODD,
-    b"trailer": _ODD,
-    b"te": _ODD,
-    b"expect": _ODD,
-    b"upgrade": _ODD,
-    b"content-range": _ODD,
+    b"transfer-encoding": _UNSUPPORTED,
+    b"trailer": _UNSUPPORTED,
+    b"te": _UNSUPPORTED,
+    b"expect": _UNSUPPORTED,
+    b"upgrade": _UNSUPPORTED,
+    b"content-range": _UNSUPPORTED,
     # Browsers send these, and the request needs the checks in origin_policy.py.
-    b"origin": _ODD,
-    b"sec-fetch-site": _ODD,
+    b"origin": _UNSUPPORTED,
+    b"sec-fetch-site": _UNSUPPORTED,
     b"accept-language": _LANGUAGE,  # also marks a browser, unless the next one is present
     b"sec-fetch-mode": _FETCH_MODE,
 }
-_CONDITION_PLACES = {name.lower().encode(): place for place, name in enumerate(CONDITION_NAMES)}
+_CONDITION_INDEXES = {
+    name.lower().encode(): position for position, name in enumerate(CONDITION_HEADER_NAMES)
+}
 _COMMON_SPELLINGS = {
-    spelling: meaning
-    for name, meaning in _MEANINGS.items()
+    spelling: parsed
+    for name, parsed in _HEADER_KINDS.items()
     for spelling in (name, name.title(), name.upper())
 }
 
@@ -98,107 +102,109 @@ class IncompleteError(Exception):
     """The request head is incomplete, and may still turn out to be acceptable."""
 
 
-Plain: TypeAlias = "tuple[bytes, bytes, AskedValues, int, int, bool, bytes | None]"
+RequestHead: TypeAlias = "tuple[bytes, bytes, HeaderValues, int, int, bool, bytes | None]"
 """A parsed head: method, target, options, body length, head length, whether to close the connection
 after the response, and the bearer token, if any.
 """
 
 # Parsed headers: options, body length, whether to close the connection, and the token.
-_Meaning: TypeAlias = "tuple[AskedValues, int | None, bool, bytes | None]"
+_Headers: TypeAlias = "tuple[HeaderValues, int | None, bool, bytes | None]"
 
 
-def recognise(buffer: bytes, max_body_bytes: int) -> Plain | None:
+def parse_head(buffer: bytes, max_body_bytes: int) -> RequestHead | None:
     """Parse a request head. Return None if it is left to Gunicorn. Raises IncompleteError."""
-    line = _LINE.match(buffer) or _CALL.match(buffer)
+    line = _LINE.match(buffer) or _GATEWAY_LINE.match(buffer)
     if line is None:
-        if len(buffer) < MAX_LINE_BYTES and _BEGINNING.fullmatch(buffer):
+        if len(buffer) < MAX_LINE_BYTES and _PARTIAL_LINE.fullmatch(buffer):
             raise IncompleteError
         return None
     begin = line.end()
     head_bytes = buffer.find(b"\r\n\r\n", begin - 2) + 4
-    if head_bytes < 4 and _may_go_on(buffer, begin):
+    if head_bytes < 4 and _may_be_incomplete(buffer, begin):
         raise IncompleteError
     fields = buffer[begin - 2 : head_bytes]
-    meaning = _remembered.get(fields) or _meaning(fields)
+    parsed = _header_cache.get(fields) or _parse_headers(fields)
     method, _, target = line.groups()
     if (
-        meaning is None
+        parsed is None
         or method not in _METHODS
         or begin > MAX_LINE_BYTES
         or not 4 <= head_bytes <= MAX_HEAD_BYTES
     ):
         return None
-    asked, body_bytes, close, token = meaning
+    options, body_bytes, close, token = parsed
     if body_bytes is None:
         body_bytes = 0
     elif body_bytes > max_body_bytes or method not in _WITH_BODY:
         return None
-    return method, target, asked, body_bytes, head_bytes, close, token
+    return method, target, options, body_bytes, head_bytes, close, token
 
 
-def _may_go_on(buffer: bytes, begin: int) -> bool:
+def _may_be_incomplete(buffer: bytes, begin: int) -> bool:
     """Whether the incomplete headers may still turn out to be acceptable."""
     return len(buffer) < MAX_HEAD_BYTES and b"\n\n" not in buffer[begin - 1 :]
 
 
 # Apart from conditions, a client sends the same headers with each request, so they are cached. That
 # saves 5 to 7 µs of CPU time, out of about 27 for a lease read and 200 for a write (measured on
-# ``recognise`` with and without the cache, best of 30 rounds).
-_remembered: dict[bytes, _Meaning] = {}
+# ``parse_head`` with and without the cache, best of 30 rounds).
+_header_cache: dict[bytes, _Headers] = {}
 # Tokens are interned, so that they can be compared by identity.
 _tokens: dict[bytes, bytes] = {}
 
 
-def _meaning(block: bytes) -> _Meaning | None:
+def _parse_headers(block: bytes) -> _Headers | None:
     """Parse a header block, from the first CRLF to the empty line. Return None if it is unusual."""
-    meaning = _usual_meaning(block)
-    if meaning is not None:
-        return meaning
+    parsed = _parse_retry_headers(block)
+    if parsed is not None:
+        return parsed
     parts = _CONDITIONS.split(block)  # constant text, name, value, constant text, ...
     if len(parts) == 1:
-        return _common_meaning(block)
-    conditions: list[bytes | None] = [None] * len(CONDITION_NAMES)
+        return _parse_constant_headers(block)
+    conditions: list[bytes | None] = [None] * len(CONDITION_HEADER_NAMES)
     for name, value in zip(parts[1::3], parts[2::3], strict=True):
-        place = _CONDITION_PLACES[name.lower()]
-        if conditions[place] is not None:
+        position = _CONDITION_INDEXES[name.lower()]
+        if conditions[position] is not None:
             return None
-        conditions[place] = value.strip()
+        conditions[position] = value.strip()
     common = b"".join(parts[::3])
-    meaning = _remembered.get(common) or _common_meaning(common)
-    return None if meaning is None else _with_conditions(meaning, ConditionFields(*conditions))
+    parsed = _header_cache.get(common) or _parse_constant_headers(common)
+    return None if parsed is None else _with_conditions(parsed, ConditionHeaders(*conditions))
 
 
-def _usual_meaning(block: bytes) -> _Meaning | None:
+def _parse_retry_headers(block: bytes) -> _Headers | None:
     """Parse headers that are cached, except for a session sequence or an idempotency key."""
     in_session = _IN_SESSION.split(block, 1)
     if len(in_session) > 1:
         before, session, sequence, acked, after = in_session
-        known = _remembered.get(before + after)
+        cached = _header_cache.get(before + after)
         number = int(sequence)
-        if known is None or int(acked) != number - 1:  # the latter is rare or invalid
+        if cached is None or int(acked) != number - 1:  # the latter is rare or invalid
             return None
-        place = named(WriteConditions, (None, unhexlify(session), number, 1, None))
-        return _with_conditions(known, place)
+        position = make_named_tuple(WriteConditions, (None, unhexlify(session), number, 1, None))
+        return _with_conditions(cached, position)
     by_key = _BY_KEY.split(block, 1)
     if len(by_key) > 1:
         before, idempotency_key, after = by_key
-        known = _remembered.get(before + after)
-        if known is not None:
-            fields = named(ConditionFields, (None, None, None, None, None, idempotency_key))
-            return _with_conditions(known, fields)
+        cached = _header_cache.get(before + after)
+        if cached is not None:
+            fields = make_named_tuple(
+                ConditionHeaders, (None, None, None, None, None, idempotency_key)
+            )
+            return _with_conditions(cached, fields)
     return None
 
 
-def _with_conditions(meaning: _Meaning, conditions: ConditionFields | WriteConditions) -> _Meaning:
-    (consistency, as_json, _), body_bytes, close, token = meaning
+def _with_conditions(parsed: _Headers, conditions: ConditionHeaders | WriteConditions) -> _Headers:
+    (consistency, as_json, _), body_bytes, close, token = parsed
     return (consistency, as_json, conditions), body_bytes, close, token
 
 
-def _common_meaning(block: bytes) -> _Meaning | None:
+def _parse_constant_headers(block: bytes) -> _Headers | None:
     """Parse a header block that has no conditions, and cache the result."""
     if not _FIELDS.fullmatch(block):
         return None
-    fields = _fields(block[2:-4])
+    fields = _relevant_fields(block[2:-4])
     if fields is None:
         return None
     if _LANGUAGE in fields and _FETCH_MODE not in fields:
@@ -210,28 +216,28 @@ def _common_meaning(block: bytes) -> _Meaning | None:
     length = fields.get(_LENGTH)
     if length is not None and not (length.isdigit() and len(length) <= 10):
         return None
-    asked = (fields.get(_CONSISTENCY), wants_json(fields.get(_ACCEPT)), None)
-    token = token_in(fields.get(_AUTHORIZATION))
+    options = (fields.get(_CONSISTENCY), wants_json(fields.get(_ACCEPT)), None)
+    token = parse_authorization(fields.get(_AUTHORIZATION))
     if token is not None:
-        if len(_tokens) >= _REMEMBERED_MAX:
+        if len(_tokens) >= _MAX_CACHED:
             _tokens.clear()
         token = _tokens.setdefault(token, token)
-    meaning = asked, None if length is None else int(length), close, token
-    if len(block) <= _REMEMBERED_BYTES:
-        if len(_remembered) >= _REMEMBERED_MAX:
-            _remembered.clear()
-        _remembered[block] = meaning
-    return meaning
+    parsed = options, None if length is None else int(length), close, token
+    if len(block) <= _MAX_CACHED_BYTES:
+        if len(_header_cache) >= _MAX_CACHED:
+            _header_cache.clear()
+        _header_cache[block] = parsed
+    return parsed
 
 
-def _fields(lines: bytes) -> dict[int, bytes] | None:
+def _relevant_fields(lines: bytes) -> dict[int, bytes] | None:
     """Return the values of the relevant headers by kind, or None if one needs Gunicorn."""
     found: dict[int, bytes] = {}
     for line in lines.split(b"\r\n"):
         name, _, value = line.partition(b":")
-        meaning = _COMMON_SPELLINGS.get(name) or _MEANINGS.get(name.lower())
-        if meaning is not None:
-            if meaning == _ODD or meaning in found:
+        parsed = _COMMON_SPELLINGS.get(name) or _HEADER_KINDS.get(name.lower())
+        if parsed is not None:
+            if parsed == _UNSUPPORTED or parsed in found:
                 return None
-            found[meaning] = value.strip(b" \t")
+            found[parsed] = value.strip(b" \t")
     return found

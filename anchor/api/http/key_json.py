@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from anchor.client import Entry
     from anchor.fsm import KeyValue
 
-NOTHING: Mapping[str, object] = MappingProxyType({})
+NO_FIELDS: Mapping[str, object] = MappingProxyType({})
 
 _QUALITY = re.compile(r"0(?:\.[0-9]{0,3})?|1(?:\.0{0,3})?")
 
@@ -33,9 +33,9 @@ def wants_json(accept: bytes | None) -> bool:
         quality = _quality(parameters)
         if quality is not None:
             qualities[media_range] = max(quality, qualities.get(media_range, 0.0))
-    liked = qualities.get(_JSON, 0.0)
-    raw = next((qualities[name] for name in _RAW if name in qualities), 0.0)
-    return liked > 0 and liked >= raw
+    json_quality = qualities.get(_JSON, 0.0)
+    raw_quality = next((qualities[name] for name in _RAW if name in qualities), 0.0)
+    return json_quality > 0 and json_quality >= raw_quality
 
 
 def _quality(parameters: list[str]) -> float | None:
@@ -46,39 +46,39 @@ def _quality(parameters: list[str]) -> float | None:
     return 1.0
 
 
-def document_of(key: bytes, found: KeyValue, ends: Mapping[str, object] = NOTHING) -> bytes:
+def encode_key_json(key: bytes, entry: KeyValue, expiry: Mapping[str, object] = NO_FIELDS) -> bytes:
     """Encode a key, its value and its metadata. ``expiry`` has the ``ends`` field, if any."""
-    key_text, key_encoding = text_of(key)
-    text, encoding = text_of(found.value)
+    key_text, key_encoding = bytes_to_text(key)
+    text, encoding = bytes_to_text(entry.value)
     content = {
         "key": key_text,
         "key_encoding": key_encoding,
         "value": text,
         "encoding": encoding,
-        **numbers_of(found),
-        **ends,
+        **metadata_fields(entry),
+        **expiry,
     }
     return json.dumps(content, ensure_ascii=False).encode() + b"\n"
 
 
-def numbers_of(found: KeyValue | Entry) -> dict[str, int]:
+def metadata_fields(entry: KeyValue | Entry) -> dict[str, int]:
     """Return the indexes, revisions and version of a key."""
     return {
-        "create_index": found.create_index,
-        "mod_index": found.mod_index,
-        "version": found.version,
-        "create_revision": found.create_revision,
-        "mod_revision": found.mod_revision,
+        "create_index": entry.create_index,
+        "mod_index": entry.mod_index,
+        "version": entry.version,
+        "create_revision": entry.create_revision,
+        "mod_revision": entry.mod_revision,
     }
 
 
-def named(name: str, encoding_name: str, content: bytes) -> dict[str, str]:
+def bytes_field(name: str, encoding_name: str, content: bytes) -> dict[str, str]:
     """Return a JSON field for these bytes, plus an encoding field unless they are UTF-8."""
-    text, encoding = text_of(content)
+    text, encoding = bytes_to_text(content)
     return {name: text} if encoding == "utf-8" else {name: text, encoding_name: encoding}
 
 
-def text_of(content: bytes) -> tuple[str, str]:
+def bytes_to_text(content: bytes) -> tuple[str, str]:
     """Return bytes as text, and the encoding used: UTF-8 if possible, otherwise base64."""
     try:
         return content.decode("utf-8"), "utf-8"

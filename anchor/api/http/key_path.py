@@ -30,7 +30,7 @@ def origin_form(target: bytes) -> bytes:
     return target
 
 
-def key_of(target: bytes, max_key_bytes: int) -> bytes:
+def parse_key(target: bytes, max_key_bytes: int) -> bytes:
     """Return the key in an origin-form target under ``/kv/``; raises Problem."""
     encoded = target[len(KEY_PREFIX) :]
     if _QUERY in encoded or _FRAGMENT in encoded:
@@ -42,11 +42,11 @@ def key_of(target: bytes, max_key_bytes: int) -> bytes:
     else:
         key = unquote_to_bytes(encoded)
     if not 0 < len(key) <= max_key_bytes:
-        raise wrong_key(key, max_key_bytes)
+        raise key_length_error(key, max_key_bytes)
     return key
 
 
-def wrong_key(key: bytes, max_key_bytes: int) -> Problem:
+def key_length_error(key: bytes, max_key_bytes: int) -> Problem:
     """Return the error for a key that is empty or too long."""
     if not key:
         return bad_request("the key is empty")

@@ -24,8 +24,8 @@ import ipaddress
 import re
 from typing import TYPE_CHECKING
 
-from anchor.api.http.request_headers import CONDITION_NAMES
-from anchor.api.http.responses import Answer, Problem, send
+from anchor.api.http.request_headers import CONDITION_HEADER_NAMES
+from anchor.api.http.responses import Problem, Response, send
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping
@@ -35,20 +35,20 @@ if TYPE_CHECKING:
 FOREIGN_PAGE = "foreign_page"
 """The error code of requests rejected here."""
 
-_LINKED = frozenset(
+_LINKABLE_PATHS = frozenset(
     {"/", "/health", "/leader", "/livez", "/members", "/metrics", "/readyz", "/status", "/version"}
 )
 """Paths that other sites may link to. They reveal nothing about keys, even by their status."""
 
-_SHOWN = (
+_EXPOSED_HEADERS = (
     "ETag, Retry-After, X-Applied-Index, X-Consistency, X-Raft-Leader, X-Raft-Term, X-Replayed, "
     "X-Revision"
 )
-_ALLOWED = (
+_PREFLIGHT_HEADERS = (
     b"Access-Control-Allow-Methods: GET, HEAD, PUT, POST, DELETE\r\n"
     b"Access-Control-Allow-Headers: %b\r\n"
     b"Access-Control-Max-Age: 7200\r\n"
-) % ", ".join(("Authorization", "Content-Type", "X-Consistency", *CONDITION_NAMES)).encode()
+) % ", ".join(("Authorization", "Content-Type", "X-Consistency", *CONDITION_HEADER_NAMES)).encode()
 
 
 def is_browser(environ: Mapping[str, str]) -> bool:
@@ -60,7 +60,7 @@ def is_browser(environ: Mapping[str, str]) -> bool:
     )
 
 
-class Browsers:
+class OriginPolicy:
     """Falcon middleware that rejects disallowed browser requests before any handler runs.
 
     ``names`` are the node's configured host names. ``origins`` are the allowed pages, such as
@@ -71,11 +71,11 @@ class Browsers:
         self,
         names: Collection[str] = (),
         origins: Collection[str] = (),
-        certified: Callable[[], Collection[str]] = frozenset,
+        certificate_names: Callable[[], Collection[str]] = frozenset,
     ) -> None:
         self._origins = frozenset(origins)
-        self._names = {"localhost", *map(str.lower, names), *map(_name_in, origins)}
-        self._certified = certified
+        self._names = {"localhost", *map(str.lower, names), *map(_host_name, origins)}
+        self._certificate_names = certificate_names
 
     def process_request(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Accept the request or respond to a CORS preflight; raises Problem otherwise."""
@@ -84,20 +84,20 @@ class Browsers:
             return
         if environ.get("HTTP_ORIGIN") in self._origins:
             if req.method == "OPTIONS" and "HTTP_ACCESS_CONTROL_REQUEST_METHOD" in environ:
-                send(Answer(204, _ALLOWED, b""), resp)
+                send(Response(204, _PREFLIGHT_HEADERS, b""), resp)
                 resp.complete = True
             return
         host = environ.get("HTTP_HOST", "").lower()
-        name = _name_in(host)
-        if not (_is_address(name) or self._knows(name)):
-            raise _refusal(
+        name = _host_name(host)
+        if not (_is_ip_address(name) or self._is_known_host(name)):
+            raise _forbidden(
                 f"a browser used the unknown host name {host[:100]} for this node; "
                 f"open it by its IP address, or start it with --allow-origin {req.scheme}://{host[:100]}"
             )
-        if _is_for_another_page(req, host):
+        if _is_cross_site(req, host):
             origin = environ.get("HTTP_ORIGIN", "null")[:100]
-            cure = "" if origin == "null" else f"; --allow-origin {origin} would allow it"
-            raise _refusal(f"this request came from another web page{cure}")
+            hint = "" if origin == "null" else f"; --allow-origin {origin} would allow it"
+            raise _forbidden(f"this request came from another web page{hint}")
 
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
@@ -108,18 +108,18 @@ class Browsers:
         origin = req.env.get("HTTP_ORIGIN", "")
         if origin in self._origins:
             resp.set_header("Access-Control-Allow-Origin", origin)
-            resp.set_header("Access-Control-Expose-Headers", _SHOWN)
+            resp.set_header("Access-Control-Expose-Headers", _EXPOSED_HEADERS)
             resp.append_header("Vary", "Origin")
         else:
             resp.set_header("Cross-Origin-Resource-Policy", "same-origin")
 
-    def _knows(self, name: str) -> bool:
-        certified = self._certified()
-        any_there = f"*.{name.partition('.')[2]}"
-        return name in self._names or name in certified or any_there in certified
+    def _is_known_host(self, name: str) -> bool:
+        certificate_names = self._certificate_names()
+        wildcard = f"*.{name.partition('.')[2]}"
+        return name in self._names or name in certificate_names or wildcard in certificate_names
 
 
-def _is_for_another_page(req: falcon.Request, host: str) -> bool:
+def _is_cross_site(req: falcon.Request, host: str) -> bool:
     environ = req.env
     site = environ.get("HTTP_SEC_FETCH_SITE")
     if site is None:
@@ -129,21 +129,21 @@ def _is_for_another_page(req: falcon.Request, host: str) -> bool:
         req.method in {"GET", "HEAD"}
         and environ.get("HTTP_SEC_FETCH_MODE") == "navigate"
         and environ.get("HTTP_SEC_FETCH_DEST") == "document"
-        and req.path in _LINKED
+        and req.path in _LINKABLE_PATHS
     )
     return site not in {"same-origin", "none"} and not is_link  # none: the user typed the URL
 
 
-def _refusal(detail: str) -> Problem:
+def _forbidden(detail: str) -> Problem:
     return Problem(403, FOREIGN_PAGE, detail)
 
 
-def _name_in(where: str) -> str:
+def _host_name(address: str) -> str:
     """Return the host name in ``host:port`` or in an origin."""
-    return re.sub(r":[0-9]*$", "", where.rpartition("://")[2]).removesuffix(".").lower()
+    return re.sub(r":[0-9]*$", "", address.rpartition("://")[2]).removesuffix(".").lower()
 
 
-def _is_address(name: str) -> bool:
+def _is_ip_address(name: str) -> bool:
     try:
         ipaddress.ip_address(name.strip("[]"))
     except ValueError:

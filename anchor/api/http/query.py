@@ -11,16 +11,16 @@ _SECONDS = re.compile(rb"([0-9]{1,9}(?:\.[0-9]{0,9})?)(ms|s|m|h)?")
 _UNITS = {b"ms": 0.001, b"s": 1.0, None: 1.0, b"m": 60.0, b"h": 3600.0}
 
 
-def revision_of(text: bytes, name: str) -> int:
+def parse_revision(text: bytes, name: str) -> int:
     """Parse a revision; raises Problem."""
     if not _REVISION.fullmatch(text) or not int(text):
         raise bad_request(f"{name} is not a positive integer")
     return int(text)
 
 
-def seconds_of(text: bytes, name: str) -> float:
+def parse_duration(text: bytes, name: str) -> float:
     """Parse a duration into seconds, the default unit; raises Problem."""
-    found = _SECONDS.fullmatch(text)
-    if found is None:
+    match = _SECONDS.fullmatch(text)
+    if match is None:
         raise bad_request(f"{name} is not a duration, such as 30s or 5m")
-    return float(found[1]) * _UNITS[found[2]]
+    return float(match[1]) * _UNITS[match[2]]

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
     from anchor.fsm import Condition
 
 
-class ConditionFields(NamedTuple):
+class ConditionHeaders(NamedTuple):
     """The raw precondition and idempotency headers. A missing header is None."""
 
     if_match: bytes | None = None
@@ -21,7 +21,7 @@ class ConditionFields(NamedTuple):
     idempotency_key: bytes | None = None
 
 
-CONDITION_NAMES = (
+CONDITION_HEADER_NAMES = (
     "If-Match",
     "If-None-Match",
     "X-Session",
@@ -32,7 +32,7 @@ CONDITION_NAMES = (
 """The header names, in the order of the fields of ``ConditionHeaders``."""
 
 
-class Asked(NamedTuple):
+class RequestHeaders(NamedTuple):
     """The headers that apply to ``/kv/`` requests, with surrounding whitespace removed.
 
     ``conditions`` is None if the request has no condition headers, which is the usual case.
@@ -40,7 +40,7 @@ class Asked(NamedTuple):
 
     consistency: bytes | None = None
     as_json: bool = False
-    conditions: ConditionFields | None = None
+    conditions: ConditionHeaders | None = None
 
 
 class WriteConditions(NamedTuple):
@@ -49,13 +49,13 @@ class WriteConditions(NamedTuple):
     condition: Condition | None
     session: bytes | None  # the session id
     sequence: int
-    kept: int  # how many results the session must retain
+    results_kept: int  # how many results the session must retain
     key_digest: bytes | None  # of the idempotency key
 
 
-AskedValues: TypeAlias = "tuple[bytes | None, bool, ConditionFields | WriteConditions | None]"
+HeaderValues: TypeAlias = "tuple[bytes | None, bool, ConditionHeaders | WriteConditions | None]"
 """``RequestHeaders`` as a cheaper plain tuple, in which session headers may already be parsed."""
 
 # Duplicated from the state machine, which the parent process must not import.
-named: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
+make_named_tuple: Callable[[type[Any], tuple[Any, ...]], Any] = tuple.__new__
 """Builds a NamedTuple from a tuple like ``_make``, in half the time."""

@@ -23,7 +23,7 @@ _STATUS_LINES = {
 }
 
 
-class Answer(NamedTuple):
+class Response(NamedTuple):
     """A complete response, used by both the fast path and Falcon.
 
     ``headers`` holds complete lines, each ending in CRLF. The sender adds framing and Date.
@@ -34,7 +34,7 @@ class Answer(NamedTuple):
     body: bytes
 
 
-class StreamedAnswer(NamedTuple):
+class StreamedResponse(NamedTuple):
     """A successful response whose body is produced in chunks. The sender closes ``body``."""
 
     headers: bytes
@@ -56,19 +56,19 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
         detail: str,
         *,
         retryable: bool = False,
-        lines: bytes = b"",
+        headers: bytes = b"",
     ) -> None:
         super().__init__(detail)
         self.status = status
         self.code = code
         self.retryable = retryable
-        self.lines = lines
-        self.more: Mapping[str, object] = {}
+        self.headers = headers
+        self.extra: Mapping[str, object] = {}
         self.revision = 0
 
-    def answer(self, leader_id: str | None) -> Answer:
+    def to_response(self, leader_id: str | None) -> Response:
         """Render as problem+json. The type is ``about:blank``; ``code`` identifies the error."""
-        headers = b"Content-Type: application/problem+json\r\n" + self.lines
+        headers = b"Content-Type: application/problem+json\r\n" + self.headers
         if self.retryable and self.status == HTTPStatus.SERVICE_UNAVAILABLE:
             headers += b"Retry-After: 1\r\n"
         body = {
@@ -79,20 +79,20 @@ class Problem(Exception):  # noqa: N818 - RFC 9457's own word
             "code": self.code,
             "leader": leader_id,
             "retryable": self.retryable,
-            **self.more,
+            **self.extra,
         }
-        return Answer(self.status, headers, json.dumps(body).encode() + b"\n")
+        return Response(self.status, headers, json.dumps(body).encode() + b"\n")
 
 
-def ok() -> Answer:
+def ok() -> Response:
     """Return a plain ``200 OK``."""
-    return Answer(200, b"Content-Type: text/plain; charset=utf-8\r\n", b"OK")
+    return Response(200, b"Content-Type: text/plain; charset=utf-8\r\n", b"OK")
 
 
-def json_answer(content: Mapping[str, object]) -> Answer:
+def json_response(content: Mapping[str, object]) -> Response:
     """Return an uncacheable JSON response."""
     headers = b"Content-Type: application/json\r\nCache-Control: no-store\r\n"
-    return Answer(200, headers, json.dumps(content).encode() + b"\n")
+    return Response(200, headers, json.dumps(content).encode() + b"\n")
 
 
 def bad_request(detail: str) -> Problem:
@@ -114,12 +114,14 @@ def not_found(detail: str) -> Problem:
 def method_not_allowed(method: str, allow: str) -> Problem:
     """Return a 405 error that lists the allowed methods."""
     detail = f"this path takes {allow}, not {method[:20]}"
-    return Problem(405, "method_not_allowed", detail, lines=f"Allow: {allow}\r\n".encode())
+    return Problem(405, "method_not_allowed", detail, headers=f"Allow: {allow}\r\n".encode())
 
 
-def on_the_wire(answer: Answer, date_line: bytes, *, without_body: bool, close: bool) -> bytes:
+def serialize_response(
+    response: Response, date_line: bytes, *, without_body: bool, close: bool
+) -> bytes:
     """Serialize a response as HTTP/1.1."""
-    status, headers, body = answer
+    status, headers, body = response
     connection = b"Connection: close\r\n" if close else b""
     if status == 304:  # RFC 9110 §15.4.5: a 304 has no body
         return b"%s%s%s%s\r\n" % (_STATUS_LINES[status], date_line, headers, connection)
@@ -133,23 +135,23 @@ def on_the_wire(answer: Answer, date_line: bytes, *, without_body: bool, close: 
     )
 
 
-def chunked_head(answer: StreamedAnswer, date_line: bytes, *, close: bool) -> bytes:
+def chunked_head(response: StreamedResponse, date_line: bytes, *, close: bool) -> bytes:
     """Return the head of an HTTP/1.1 response with a chunked body."""
     return b"%s%s%sTransfer-Encoding: chunked\r\n%s\r\n" % (
-        _STATUS_LINES[answer.status],
+        _STATUS_LINES[response.status],
         date_line,
-        answer.headers,
+        response.headers,
         b"Connection: close\r\n" if close else b"",
     )
 
 
-def send(answer: Answer | StreamedAnswer, resp: falcon.Response) -> None:
+def send(response: Response | StreamedResponse, resp: falcon.Response) -> None:
     """Copy a response into Falcon's response object."""
-    resp.status = f"{answer.status} {TITLES[answer.status]}"  # Falcon's reason phrases differ
-    for line in answer.headers.decode("latin-1").splitlines():
+    resp.status = f"{response.status} {TITLES[response.status]}"  # Falcon's reason phrases differ
+    for line in response.headers.decode("latin-1").splitlines():
         name, _, value = line.partition(": ")
         resp.set_header(name, value)
-    if isinstance(answer, StreamedAnswer):
-        resp.stream = answer.body
+    if isinstance(response, StreamedResponse):
+        resp.stream = response.body
     else:
-        resp.data = answer.body
+        resp.data = response.body

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.etcd.store import counts_revisions
+from anchor.etcd.store import ensure_revisions
 from anchor.replica.errors import UpgradeInProgress
 
 if TYPE_CHECKING:
     from anchor.api.store import Store
 
 
-def check_history(store: Store, timeout_seconds: float) -> None:
+def require_revisions(store: Store, timeout_seconds: float) -> None:
     """Raise NodeError unless all members support revisions. On success this node has a revision."""
-    if not counts_revisions(store, timeout_seconds):
+    if not ensure_revisions(store, timeout_seconds):
         raise UpgradeInProgress
 
 
-def revision_line(revision: int) -> bytes:
+def revision_header(revision: int) -> bytes:
     """Return the ``X-Revision`` header line, or b"" if there are no revisions yet."""
     return b"X-Revision: %d\r\n" % revision if revision else b""

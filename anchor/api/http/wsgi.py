@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 from anchor.api.http.body import read_body
 from anchor.api.http.key_json import wants_json
-from anchor.api.http.request_headers import CONDITION_NAMES, Asked, ConditionFields
+from anchor.api.http.request_headers import CONDITION_HEADER_NAMES, ConditionHeaders, RequestHeaders
 from anchor.api.http.responses import Problem
 
 if TYPE_CHECKING:
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     import falcon
 
-CERTIFIED = "anchor.user"
+CERT_USER = "anchor.user"
 """Environ key for the user in the client certificate, or "" if there is none."""
 
 CONNECTION = "anchor.connection"
@@ -23,30 +23,32 @@ CONNECTION = "anchor.connection"
 RERUN = "anchor.rerun"
 """Environ key that is set when a GET runs again after waiting for response memory."""
 
-TOLD = "anchor.json_body"
+JSON_BODY = "anchor.json_body"
 """Environ key for the JSON body, once it has been read."""
 
-_CONDITION_VARIABLES = [f"HTTP_{name.upper().replace('-', '_')}" for name in CONDITION_NAMES]
+_CONDITION_VARIABLES = [f"HTTP_{name.upper().replace('-', '_')}" for name in CONDITION_HEADER_NAMES]
 
 
-def asked_of(environ: Mapping[str, str]) -> Asked:
+def request_headers(environ: Mapping[str, str]) -> RequestHeaders:
     """Extract the headers that apply to ``/kv/`` requests."""
     consistency, accept, *conditions = (
         None if value is None else value.encode("latin-1")
         for value in map(environ.get, ("HTTP_X_CONSISTENCY", "HTTP_ACCEPT", *_CONDITION_VARIABLES))
     )
-    given = any(value is not None for value in conditions)
-    return Asked(consistency, wants_json(accept), ConditionFields(*conditions) if given else None)
+    has_conditions = any(value is not None for value in conditions)
+    return RequestHeaders(
+        consistency, wants_json(accept), ConditionHeaders(*conditions) if has_conditions else None
+    )
 
 
-def body_of(req: falcon.Request, too_large: Problem, limit: int) -> bytes:
+def read_request_body(req: falcon.Request, too_large: Problem, limit: int) -> bytes:
     """Read a whole request body; raises ``too_large`` if it exceeds the limit."""
     declared = req.env.get("CONTENT_LENGTH")
     return read_body(req.env["wsgi.input"], int(declared) if declared else None, too_large, limit)
 
 
-def json_body_of(req: falcon.Request, limit: int) -> bytes:
+def read_json_body(req: falcon.Request, limit: int) -> bytes:
     """Read a whole JSON body, which may be empty, without parsing it."""
     too_large = Problem(413, "body_too_large", f"the body may have at most {limit} bytes")
-    body = req.env[TOLD] = body_of(req, too_large, limit)
+    body = req.env[JSON_BODY] = read_request_body(req, too_large, limit)
     return body

@@ -31,7 +31,7 @@ class Channel:
         self._unsent: list[bytes] = []
         self._is_sending = False  # a greenlet sends what did not fit into the socket
 
-    def say(self, message: tuple[Any, ...]) -> None:
+    def send(self, message: tuple[Any, ...]) -> None:
         """Queue a message. Never blocks; if the peer has exited, ``listen`` returns."""
         payload = marshal.dumps(message)
         if not self._unsent and not self._is_sending:
@@ -62,15 +62,15 @@ class Channel:
         self._is_sending = False
         self.flush()
 
-    def listen(self, hear: Callable[..., None]) -> None:
+    def listen(self, on_message: Callable[..., None]) -> None:
         """Call ``on_message`` with the fields of each message, until the peer disconnects."""
-        buffer, wanted = bytearray(), _SIZE.size
+        buffer, needed = bytearray(), _SIZE.size
         readable = get_hub().loop.io(self._socket.fileno(), _READ)
         try:
             while received := self._receive(readable):
                 buffer += received
-                if len(buffer) >= wanted:
-                    wanted = self._take_messages(buffer, hear)
+                if len(buffer) >= needed:
+                    needed = self._dispatch_messages(buffer, on_message)
         finally:
             readable.close()
 
@@ -89,22 +89,22 @@ class Channel:
                 return b""
 
     @staticmethod
-    def _take_messages(buffer: bytearray, hear: Callable[..., None]) -> int:
+    def _dispatch_messages(buffer: bytearray, on_message: Callable[..., None]) -> int:
         """Dispatch the complete messages; return the buffer size that the next one needs."""
-        at, end = 0, len(buffer)
-        wanted = _SIZE.size
+        offset, end = 0, len(buffer)
+        needed = _SIZE.size
         with memoryview(buffer) as view:
-            while end - at >= _SIZE.size:
-                (size,) = _SIZE.unpack_from(view, at)
-                begins = at + _SIZE.size
-                if end - begins < size:
-                    wanted = _SIZE.size + size
+            while end - offset >= _SIZE.size:
+                (size,) = _SIZE.unpack_from(view, offset)
+                start = offset + _SIZE.size
+                if end - start < size:
+                    needed = _SIZE.size + size
                     break
-                message = marshal.loads(view[begins : begins + size])  # noqa: S302 - trusted peer
-                at = begins + size
-                hear(*message)
-        del buffer[:at]
-        return wanted
+                message = marshal.loads(view[start : start + size])  # noqa: S302 - trusted peer
+                offset = start + size
+                on_message(*message)
+        del buffer[:offset]
+        return needed
 
     def close(self) -> None:
         """Close the socket."""

@@ -17,7 +17,7 @@ _BY_CODE: dict[str, type[NodeError]] = {
         errors.Stopping,
         errors.Removed,
         errors.WrongCluster,
-        errors.RightsChanged,
+        errors.PermissionsChanged,
         NodeError,
     )
 }
@@ -31,13 +31,13 @@ _OWN_CODES: dict[type[Exception], str] = {
 _BY_CODE |= {code: kind for kind, code in _OWN_CODES.items() if issubclass(kind, NodeError)}
 
 
-def said(error: Exception) -> tuple[str, str]:
+def encode_error(error: Exception) -> tuple[str, str]:
     """Return the error's code and message."""
     code = error.code if isinstance(error, NodeError) and error.code in _BY_CODE else NodeError.code
     return _OWN_CODES.get(type(error), code), str(error)
 
 
-def error_of(failure: tuple[str, str]) -> NodeError:
+def decode_error(encoded: tuple[str, str]) -> NodeError:
     """Rebuild an error from its code and message."""
-    code, message = failure
+    code, message = encoded
     return _BY_CODE[code](message)

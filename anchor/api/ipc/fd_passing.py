@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
 _INLINE_BYTES = 32 << 10
 _MESSAGE_BYTES = 64 << 10
-_FILES_MAX = 2
+_MAX_FILES = 2
 _FILE_NUMBERS = array.array("i")
 
 
-class Passed(NamedTuple):
+class Handoff(NamedTuple):
     """A connection that another process has handed over.
 
     ``received`` is None if that process has not read from it. ``relay`` is the number of the
@@ -33,57 +33,65 @@ class Passed(NamedTuple):
     """
 
     sock: socket.socket
-    heard: bytes | None
+    received: bytes | None
     address: Any
     user: str
     served: int
     relay: int
-    stays: bool
+    pinned: bool
 
 
-class Passage:
+class HandoffSocket:
     """One end of the socket pair that carries connections."""
 
     def __init__(self, sock: socket.socket) -> None:
         self._socket = sock
-        self._turn = BoundedSemaphore()  # only one greenlet can wait for a socket
+        self._send_lock = BoundedSemaphore()  # only one greenlet can wait for a socket
 
-    def give(
+    def send(
         self,
         sock: socket.socket,
         connection: Connection,
-        heard: bytes,
+        received: bytes,
         relay: int = 0,
         *,
-        stays: bool = False,
+        pinned: bool = False,
     ) -> None:
         """Hand a connection over as ``sock``, which the caller then closes.
 
         Raises OSError if the other process has exited.
         """
         files = [sock.fileno()]
-        is_large = len(heard) > _INLINE_BYTES
+        is_large = len(received) > _INLINE_BYTES
         if is_large:
-            files.append(_file_with(heard))
-        inline = None if is_large else heard
-        facts = connection.address, connection.user, connection.served, relay, stays
+            files.append(_memfd_with(received))
+        inline = None if is_large else received
+        fields = connection.address, connection.user, connection.request_count, relay, pinned
         try:
-            with self._turn:
-                while not self._send((*facts, inline, is_large), files):
+            with self._send_lock:
+                while not self._send((*fields, inline, is_large), files):
                     wait_write(self._socket.fileno())
         finally:
             for file in files[1:]:
                 os.close(file)
 
-    def offer(self, connection: Connection, heard: bytes | None) -> bool:
+    def offer(self, connection: Connection, received: bytes | None) -> bool:
         """Like ``give``, but return False instead of blocking or sending many bytes.
 
         ``received`` is None if nothing has been read from the connection yet.
         """
-        if self._turn.locked() or (heard is not None and len(heard) > _INLINE_BYTES):
+        if self._send_lock.locked() or (received is not None and len(received) > _INLINE_BYTES):
             return False
-        facts = connection.address, connection.user, connection.served, 0, False, heard, False
-        return self._send(facts, [connection.sock.fileno()])
+        fields = (
+            connection.address,
+            connection.user,
+            connection.request_count,
+            0,
+            False,
+            received,
+            False,
+        )
+        return self._send(fields, [connection.sock.fileno()])
 
     def _send(self, message: tuple[Any, ...], files: list[int]) -> bool:
         try:
@@ -92,30 +100,30 @@ class Passage:
             return False
         return True
 
-    def take(self) -> Passed | None:
+    def receive(self) -> Handoff | None:
         """Wait for the next connection; return None once the other process has exited."""
         message, files = receive_files(self._socket)
         while message and not files:  # out of file descriptors: that connection is lost
             message, files = receive_files(self._socket)
         if not message:
             return None
-        address, user, served, relay, stays, heard, is_large = message
+        address, user, served, relay, pinned, received, is_large = message
         if is_large:
-            if len(files) < _FILES_MAX:
+            if len(files) < _MAX_FILES:
                 os.close(files[0])
-                return self.take()
+                return self.receive()
             with os.fdopen(files[1], "rb") as file:
                 file.seek(0)
-                heard = file.read()
+                received = file.read()
         sock = socket.socket(fileno=files[0])
-        return Passed(sock, heard, address, user, served, relay, stays)
+        return Handoff(sock, received, address, user, served, relay, pinned)
 
     def close(self) -> None:
         """Close the socket."""
         self._socket.close()
 
 
-def _file_with(content: bytes) -> int:
+def _memfd_with(content: bytes) -> int:
     file = os.memfd_create("received", os.MFD_CLOEXEC)
     with os.fdopen(os.dup(file), "wb") as writer:
         writer.write(content)
@@ -130,11 +138,13 @@ def send_files(sock: socket.socket, message: tuple[Any, ...], files: list[int]) 
 
 def receive_files(sock: socket.socket) -> tuple[tuple[Any, ...], list[int]]:
     """Receive a message with file descriptors. Both are empty if the peer has exited."""
-    room = socket.CMSG_SPACE(_FILES_MAX * _FILE_NUMBERS.itemsize)
+    ancillary_bytes = socket.CMSG_SPACE(_MAX_FILES * _FILE_NUMBERS.itemsize)
     payload = b""
     ancillary: list[tuple[int, int, bytes]] = []
     with suppress(ConnectionError):
-        payload, ancillary, *_ = sock.recvmsg(_MESSAGE_BYTES, room, socket.MSG_CMSG_CLOEXEC)
+        payload, ancillary, *_ = sock.recvmsg(
+            _MESSAGE_BYTES, ancillary_bytes, socket.MSG_CMSG_CLOEXEC
+        )
     numbers = array.array("i")
     for level, kind, content in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, socket.SCM_RIGHTS):

@@ -9,57 +9,59 @@ import socket
 import time
 from typing import TYPE_CHECKING
 
-from anchor.api.net.shared_counters import Board
+from anchor.api.net.shared_counters import SharedCounters
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
 _log = logging.getLogger("anchor.api")
 
-LEFT_ALONE = 70
+ORPHANED_STATUS = 70
 """The exit status of a frontend whose main process has exited. The parent will notice that soon."""
-SHORT_LIFE_SECONDS = 5.0
+RESTART_DELAY_SECONDS = 5.0
 """A frontend that exits sooner is restarted only after this time, to avoid a crash loop."""
 
 
-class FrontProcesses:
+class FrontendTable:
     """A fixed number of slots, each for one frontend."""
 
     def __init__(self, count: int) -> None:
-        self.board = Board(count)
+        self.shared_counters = SharedCounters(count)
         # A new frontend sends its sockets to the main process over this pair.
-        self.inside, self.outside = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._places: dict[int, int] = {}  # by process id
-        self._began: dict[int, float] = {}
-        self._next_at = 0.0
+        self.main_socket, self.frontend_socket = socket.socketpair(
+            socket.AF_UNIX, socket.SOCK_SEQPACKET
+        )
+        self._slots: dict[int, int] = {}  # by process id
+        self._started_at: dict[int, float] = {}
+        self._next_start_at = 0.0
 
     @property
     def count(self) -> int:
-        return len(self.board.fronts)
+        return len(self.shared_counters.frontends)
 
-    def vacancy(self, running: Collection[int]) -> int | None:
+    def free_slot(self, running: Collection[int]) -> int | None:
         """Return a free slot, unless restarts are being delayed."""
-        if time.monotonic() < self._next_at:
+        if time.monotonic() < self._next_start_at:
             return None
-        taken = {place for pid, place in self._places.items() if pid in running}
-        return next((place for place in range(self.count) if place not in taken), None)
+        taken = {slot for pid, slot in self._slots.items() if pid in running}
+        return next((slot for slot in range(self.count) if slot not in taken), None)
 
-    def began(self, pid: int, place: int) -> None:
+    def record_start(self, pid: int, slot: int) -> None:
         """Record that a frontend has started in a slot."""
-        self._places[pid] = place
-        self._began[pid] = time.monotonic()
+        self._slots[pid] = slot
+        self._started_at[pid] = time.monotonic()
 
-    def ended(self, pid: int, status: int, *, expected: bool) -> None:
+    def record_exit(self, pid: int, status: int, *, expected: bool) -> None:
         """Record that a frontend has exited, and free its slot."""
-        place, began = self._places.pop(pid), self._began.pop(pid)
-        self.board.fronts[place].vacate()
+        slot, started_at = self._slots.pop(pid), self._started_at.pop(pid)
+        self.shared_counters.frontends[slot].reset()
         if expected:
             return
-        if os.WIFEXITED(status) and os.WEXITSTATUS(status) == LEFT_ALONE:
-            self._next_at = time.monotonic() + SHORT_LIFE_SECONDS
+        if os.WIFEXITED(status) and os.WEXITSTATUS(status) == ORPHANED_STATUS:
+            self._next_start_at = time.monotonic() + RESTART_DELAY_SECONDS
             return
-        if time.monotonic() - began < SHORT_LIFE_SECONDS:
-            self._next_at = began + SHORT_LIFE_SECONDS
+        if time.monotonic() - started_at < RESTART_DELAY_SECONDS:
+            self._next_start_at = started_at + RESTART_DELAY_SECONDS
         how = f"with status {os.WEXITSTATUS(status)}"
         if os.WIFSIGNALED(status):
             how = f"by {signal.Signals(os.WTERMSIG(status)).name}"

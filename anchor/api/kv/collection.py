@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.http.request_headers import CONDITION_NAMES
+from anchor.api.http.request_headers import CONDITION_HEADER_NAMES
 from anchor.api.http.responses import Problem, bad_request, send
-from anchor.api.http.wsgi import asked_of
-from anchor.api.kv.bulk_import import Loads
-from anchor.api.kv.listing import Listing, parameters_of
-from anchor.api.kv.ndjson import PIECE_CHARACTERS, write_line, write_lines
+from anchor.api.http.wsgi import request_headers
+from anchor.api.kv.bulk_import import BulkImporter
+from anchor.api.kv.listing import Listing, parse_query
+from anchor.api.kv.ndjson import CHUNK_CHARACTERS, write_line, write_lines
 from anchor.api.kv.single_key import consistency_of
-from anchor.api.kv.transactions import Deletions
+from anchor.api.kv.transactions import PrefixDeleter
 from anchor.system.yielding import give_way
 
 if TYPE_CHECKING:
@@ -26,76 +26,76 @@ if TYPE_CHECKING:
 NDJSON = "application/x-ndjson"
 
 # Headers that make a write conditional or partial, which an import does not support.
-_CONDITIONS = (*CONDITION_NAMES, "Content-Range")
+_UNSUPPORTED_HEADERS = (*CONDITION_HEADER_NAMES, "Content-Range")
 
 
-class ManyKeys:
+class KeysResource:
     """``/kv``."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
         self._store = store
         self._timeout = limits.request_timeout
         self._list = Listing(store, limits)
-        self._load = Loads(store, limits)
-        self._delete = Deletions(store, limits.request_timeout)
+        self._import = BulkImporter(store, limits)
+        self._delete = PrefixDeleter(store, limits.request_timeout)
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
         """List keys, or export keys and values if the client accepts NDJSON."""
-        consistency = consistency_in(req)
+        consistency = request_consistency(req)
         if NDJSON in map(_media_type, req.accept.split(",")):
             self._export(req, resp, consistency)
         else:
-            send(self._list(query_of(req), consistency), resp)
+            send(self._list(raw_query(req), consistency), resp)
         resp.set_header("Cache-Control", "no-store")
         resp.set_header("Vary", "Accept")
         resp.set_header("X-Consistency", consistency.value)
-        self._say_state(resp)
+        self._set_raft_headers(resp)
 
     def _export(self, req: falcon.Request, resp: falcon.Response, consistency: Consistency) -> None:
-        asked = parameters_of(query_of(req), ("prefix", "revision"))
-        revision = self._list.revision_in(asked)
-        prefix = asked.get("prefix", b"")
+        parameters = parse_query(raw_query(req), ("prefix", "revision"))
+        revision = self._list.requested_revision(parameters)
+        prefix = parameters.get("prefix", b"")
         entries = self._store.entries(prefix, consistency, self._timeout, revision)
         resp.content_type = NDJSON
-        resp.set_header("X-Applied-Index", str(entries.moment.applied_index))
-        if entries.moment.revision:
-            resp.set_header("X-Revision", str(revision or entries.moment.revision))
-        resp.stream = EntryLines(entries)
+        resp.set_header("X-Applied-Index", str(entries.position.applied_index))
+        if entries.position.revision:
+            resp.set_header("X-Revision", str(revision or entries.position.revision))
+        resp.stream = ExportStream(entries)
         if req.method == "HEAD":
             entries.close()
             resp.stream = iter(())  # no stream at all would send Content-Length: 0
 
     def on_post(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Import the NDJSON lines in the body."""
-        parameters_of(query_of(req), ())
+        parse_query(raw_query(req), ())
         if _media_type(req.content_type or "") != NDJSON:
             raise Problem(415, "unsupported_media_type", f"many keys are written as {NDJSON}")
-        for name in _CONDITIONS:
+        for name in _UNSUPPORTED_HEADERS:
             if req.get_header(name) is not None:
                 raise Problem(501, "not_implemented", f"{name} is for one key; nothing was done")
-        send(self._load(req.env["wsgi.input"].read), resp)
+        send(self._import(req.env["wsgi.input"].read), resp)
         resp.set_header("X-Applied-Index", str(self._store.applied_index))
-        self._say_state(resp)
+        self._set_raft_headers(resp)
 
     def on_delete(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Delete the keys with a prefix, up to the limit of one command."""
-        asked = parameters_of(query_of(req), ("prefix", "all"))
-        prefix = asked.get("prefix", b"")
-        if asked.get("all", b"false") not in {b"true", b"false"} or (
-            bool(prefix) == (asked.get("all") == b"true")
+        parameters = parse_query(raw_query(req), ("prefix", "all"))
+        prefix = parameters.get("prefix", b"")
+        if parameters.get("all", b"false") not in {b"true", b"false"} or (
+            bool(prefix) == (parameters.get("all") == b"true")
         ):
             detail = "give the prefix of the keys to delete; use all=true to delete all keys"
             raise bad_request(f"{detail}; nothing was done")
-        send(self._delete(prefix, asked_of(req.env).conditions), resp)
+        send(self._delete(prefix, request_headers(req.env).conditions), resp)
         resp.set_header("X-Applied-Index", str(self._store.applied_index))
-        self._say_state(resp)
+        self._set_raft_headers(resp)
 
-    def _say_state(self, resp: falcon.Response) -> None:
+    def _set_raft_headers(self, resp: falcon.Response) -> None:
         resp.set_header("X-Raft-Leader", self._store.leader_id or "")
         resp.set_header("X-Raft-Term", str(self._store.term))
 
 
-class EntryLines:
+class ExportStream:
     """Streams keys and values as NDJSON."""
 
     def __init__(self, entries: Entries) -> None:
@@ -105,7 +105,7 @@ class EntryLines:
         """Yield batches of lines, or parts of a long line, letting other requests run between."""
         for entries in self._entries:
             *others, last = entries  # only the last entry of a batch can be large
-            if len(last[1]) <= PIECE_CHARACTERS:
+            if len(last[1]) <= CHUNK_CHARACTERS:
                 yield write_lines(entries)
                 continue
             if others:  # an empty chunk would end the response
@@ -124,13 +124,13 @@ def _media_type(element: str) -> str:
     return element.partition(";")[0].strip().lower()
 
 
-def consistency_in(req: falcon.Request) -> Consistency:
+def request_consistency(req: falcon.Request) -> Consistency:
     """Parse the X-Consistency header; raises Problem."""
-    asked = req.get_header("X-Consistency")
-    return consistency_of(None if asked is None else asked.encode("latin-1"))
+    header = req.get_header("X-Consistency")
+    return consistency_of(None if header is None else header.encode("latin-1"))
 
 
-def query_of(req: falcon.Request) -> bytes:
+def raw_query(req: falcon.Request) -> bytes:
     """Return the raw query string."""
     query: str = req.env["QUERY_STRING"]
     return query.encode("latin-1")

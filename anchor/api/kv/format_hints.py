@@ -8,12 +8,12 @@ from __future__ import annotations
 import json
 import re
 
-_CODE_PAGE = "it is not UTF-8; save the file as UTF-8"
+_NOT_UTF_8 = "it is not UTF-8; save the file as UTF-8"
 _UTF_16 = "it is UTF-16, as Windows writes it; save the file as UTF-8"
-_NO_TEXT = "it is not text; `anchor.pyz import --help` lists the accepted formats"
+_NOT_TEXT = "it is not text; `anchor.pyz import --help` lists the accepted formats"
 OLD_MAC = "it has old Mac (CR) line endings; save it with Unix or Windows line endings"
 _ARRAY = "it is a JSON array; convert it to one element per line: jq -c '.[]'"
-_SPREAD = "it spans several lines; convert it to one object per line: jq -c ."
+_MULTILINE = "it spans several lines; convert it to one object per line: jq -c ."
 # These formats need more than a jq one-liner, because of quoting, BOMs and line endings.
 _ENV = (
     "it looks like a .env file; `anchor.pyz import` takes those; a value with signs like $, # or "
@@ -28,13 +28,13 @@ _TYPES = {int: "a number", float: "a number", bool: "true or false"}
 _END_CHARACTERS = 1000  # Only the two ends of a longer line are examined.
 
 # The magic numbers of binary files.
-_FILES = (
+_BINARY_FORMATS = (
     (b"\x1f\x8b", "it is compressed; unpack it with gunzip"),
     (b"PK\x03\x04", "it is a workbook or another zip file; save the table as CSV, in UTF-8"),
     (b"\x89anchor", "it is a backup; `anchor.pyz snapshot restore` takes those"),
 )
 # Line patterns and their hints. The first match is used.
-_CURES = (
+_HINTS = (
     (r"\[", _ARRAY),
     (r"\{\s*[\u201c\u201d\u201e\u2018\u2019']", 'JSON is written with plain double quotes: "'),
     (
@@ -46,7 +46,7 @@ _CURES = (
         r'"[A-Z]\w+" : ',
         "it looks like etcdctl's fields; `anchor.pyz import` takes what -w json prints",
     ),
-    (r'[{}\]],?$|"[^"]*"\s*:', _SPREAD),  # part of pretty-printed JSON
+    (r'[{}\]],?$|"[^"]*"\s*:', _MULTILINE),  # part of pretty-printed JSON
     (r"\{.*,\s*\}?$", "there is a trailing comma"),
     (r"```|#|//|/\*", "JSON has neither comments nor fences; leave that line out"),
     (r"(export\s+)?[A-Za-z_][\w.-]*\s*=", _ENV),
@@ -55,24 +55,24 @@ _CURES = (
 )
 
 
-def cure_of_text(line: bytes) -> str:
+def hint_for_text(line: bytes) -> str:
     """Return a hint for a line that is not JSON, or "" if its format is not recognized."""
-    for beginning, cure in _FILES:
-        if line.startswith(beginning):
-            return cure
+    for magic, hint in _BINARY_FORMATS:
+        if line.startswith(magic):
+            return hint
     if is_utf_16(line):
         return _UTF_16
     if b"\0" in line:
-        return _NO_TEXT
+        return _NOT_TEXT
     try:
         text = line.decode().strip()
     except UnicodeDecodeError:
-        return _CODE_PAGE
+        return _NOT_UTF_8
     if "\r" in text:
         return OLD_MAC
     if len(text) > 2 * _END_CHARACTERS:  # The patterns take 200 bytes of memory per character.
         text = text[:_END_CHARACTERS] + text[-_END_CHARACTERS:]
-    return next((cure for looks, cure in _CURES if re.match(looks, text)), "")
+    return next((hint for pattern, hint in _HINTS if re.match(pattern, text)), "")
 
 
 def is_utf_16(text: bytes) -> bool:
@@ -83,7 +83,7 @@ def is_utf_16(text: bytes) -> bool:
     return 0 < len(text) <= 4 * text.count(b"\0") and b"\0\0" not in text
 
 
-def cure_of_fields(fields: dict[str, object], known: set[str]) -> str:
+def hint_for_fields(fields: dict[str, object], known: set[str]) -> str:
     """Return a hint for a JSON object that has the wrong fields."""
     if "kvs" in fields:
         return "it is what etcdctl prints; `anchor.pyz import` takes the file as it is"
@@ -96,21 +96,21 @@ def cure_of_fields(fields: dict[str, object], known: set[str]) -> str:
     if missing := sorted({"key", "value"} - fields.keys() if "delete" not in fields else ()):
         return f"there is no {json.dumps(missing[0])}"
     wrong = ((name, value) for name, value in fields.items() if not isinstance(value, str))
-    return next((_cure_of_value(name, value) for name, value in wrong), "")
+    return next((_hint_for_value(name, value) for name, value in wrong), "")
 
 
 def _is_map(fields: dict[str, object]) -> bool:
     """Return whether the object maps keys to values instead of using the import fields."""
     names = {name.lower() for name in fields}
-    is_plain = all(isinstance(value, str | int | float) for value in fields.values())
-    return bool(names) and is_plain and names.isdisjoint({"key", "value", "delete"})
+    is_scalar = all(isinstance(value, str | int | float) for value in fields.values())
+    return bool(names) and is_scalar and names.isdisjoint({"key", "value", "delete"})
 
 
-def _cure_of_value(name: str, value: object) -> str:
+def _hint_for_value(name: str, value: object) -> str:
     if value is None:
         return f'"{name}" is null, and has to be text; an empty one is ""'
-    what = _TYPES.get(type(value), "an object or a list")
+    type_name = _TYPES.get(type(value), "an object or a list")
     return (
-        f"\"{name}\" is {what}, and has to be text: jq -c '.{name} |= tostring' "
+        f"\"{name}\" is {type_name}, and has to be text: jq -c '.{name} |= tostring' "
         "(from jq 1.7 on; older ones round large numbers)"
     )

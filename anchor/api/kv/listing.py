@@ -8,23 +8,23 @@ from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import unquote_to_bytes
 
-from anchor.api.http.key_json import text_of
+from anchor.api.http.key_json import bytes_to_text
 from anchor.api.http.key_path import BAD_ESCAPE
-from anchor.api.http.query import revision_of
-from anchor.api.http.responses import Answer, bad_request
-from anchor.api.http.revision_header import check_history, revision_line
-from anchor.api.kv.ttl import described, described_now
-from anchor.fsm import KeyRange, ListedKey
+from anchor.api.http.query import parse_revision
+from anchor.api.http.responses import Response, bad_request
+from anchor.api.http.revision_header import require_revisions, revision_header
+from anchor.api.kv.ttl import describe_current_expiry, describe_expiry
+from anchor.fsm import ListedKey, ListQuery
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.api.limits import Limits
     from anchor.api.store import Store
-    from anchor.fsm import CommonPrefix, Ending
+    from anchor.fsm import CommonPrefix, Expiry
     from anchor.node.consistency import Consistency
 
-KEYS_MAX = 1000
+MAX_PAGE_SIZE = 1000
 _PARAMETERS = ("prefix", "after", "limit", "delimiter", "revision")
 _LIMIT = re.compile(rb"[1-9][0-9]{0,3}")
 
@@ -36,40 +36,44 @@ class Listing:
         self._store = store
         self._timeout = limits.request_timeout
 
-    def __call__(self, query: bytes, consistency: Consistency) -> Answer:
+    def __call__(self, query: bytes, consistency: Consistency) -> Response:
         """Return one page; raises Problem or NodeError."""
-        asked = parameters_of(query, _PARAMETERS)
-        keys = KeyRange(*(asked.get(name, b"") for name in ("prefix", "after", "delimiter")))
-        limit = limit_of(asked.get("limit", b"%d" % KEYS_MAX))
-        revision = self.revision_in(asked)
+        parameters = parse_query(query, _PARAMETERS)
+        keys = ListQuery(*(parameters.get(name, b"") for name in ("prefix", "after", "delimiter")))
+        limit = parse_limit(parameters.get("limit", b"%d" % MAX_PAGE_SIZE))
+        revision = self.requested_revision(parameters)
         page = self._store.keys(keys, limit, consistency, self._timeout, revision)
-        following, encoding = None, None
+        next_key, encoding = None, None
         if page.next_after is not None:
-            following, encoding = text_of(page.next_after)
-        ends_of = described if page.moment.as_of else partial(described_now, store=self._store)
+            next_key, encoding = bytes_to_text(page.next_after)
+        describe_expiry_of = (
+            describe_expiry
+            if page.position.as_of
+            else partial(describe_current_expiry, store=self._store)
+        )
         content = {
-            "entries": [_entry_of(each, ends_of) for each in page.keys],
-            "next": following,
+            "entries": [_describe_entry(listed, describe_expiry_of) for listed in page.keys],
+            "next": next_key,
             "next_encoding": encoding,
         }
         headers = b"Content-Type: application/json\r\nX-Applied-Index: %d\r\n%b" % (
-            page.moment.applied_index,
-            revision_line(page.moment.as_of or page.moment.revision),
+            page.position.applied_index,
+            revision_header(page.position.as_of or page.position.revision),
         )
-        return Answer(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
+        return Response(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
 
-    def revision_in(self, asked: dict[str, bytes]) -> int:
+    def requested_revision(self, parameters: dict[str, bytes]) -> int:
         """Return the requested revision, or 0 if there is none; raises Problem or NodeError."""
-        if "revision" not in asked:
+        if "revision" not in parameters:
             return 0
-        check_history(self._store, self._timeout)
-        return revision_of(asked["revision"], "revision")
+        require_revisions(self._store, self._timeout)
+        return parse_revision(parameters["revision"], "revision")
 
 
-def _entry_of(
-    listed: ListedKey | CommonPrefix, ends_of: Callable[[Ending], dict[str, object]]
+def _describe_entry(
+    listed: ListedKey | CommonPrefix, describe_expiry_of: Callable[[Expiry], dict[str, object]]
 ) -> dict[str, object]:
-    name, encoding = text_of(listed.name)
+    name, encoding = bytes_to_text(listed.name)
     if not isinstance(listed, ListedKey):
         return {"prefix": name, "key_encoding": encoding}
     entry: dict[str, object] = {
@@ -81,17 +85,17 @@ def _entry_of(
         "create_revision": listed.create_revision,
         "mod_revision": listed.mod_revision,
     }
-    return entry if listed.ending is None else {**entry, **ends_of(listed.ending)}
+    return entry if listed.expiry is None else {**entry, **describe_expiry_of(listed.expiry)}
 
 
-def limit_of(text: bytes) -> int:
+def parse_limit(text: bytes) -> int:
     """Parse the ``limit`` parameter; raises Problem."""
-    if not _LIMIT.fullmatch(text) or int(text) > KEYS_MAX:
-        raise bad_request(f"limit is not a whole number from 1 to {KEYS_MAX}")
+    if not _LIMIT.fullmatch(text) or int(text) > MAX_PAGE_SIZE:
+        raise bad_request(f"limit is not a whole number from 1 to {MAX_PAGE_SIZE}")
     return int(text)
 
 
-def parameters_of(query: bytes, known: Sequence[str]) -> dict[str, bytes]:
+def parse_query(query: bytes, known: Sequence[str]) -> dict[str, bytes]:
     """Parse a form-encoded query, in which a plus is a space; raises Problem."""
     parameters: dict[str, bytes] = {}
     for field in filter(None, query.split(b"&")):

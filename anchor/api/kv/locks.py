@@ -5,24 +5,24 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import text_of
-from anchor.api.http.responses import Answer, send
-from anchor.api.http.revision_header import revision_line
-from anchor.api.kv.collection import consistency_in, query_of
-from anchor.api.kv.listing import KEYS_MAX, limit_of, parameters_of
-from anchor.api.kv.ttl import described_now
-from anchor.fsm import KeyRange
+from anchor.api.http.key_json import bytes_to_text
+from anchor.api.http.responses import Response, send
+from anchor.api.http.revision_header import revision_header
+from anchor.api.kv.collection import raw_query, request_consistency
+from anchor.api.kv.listing import MAX_PAGE_SIZE, parse_limit, parse_query
+from anchor.api.kv.ttl import describe_current_expiry
+from anchor.fsm import ListQuery
 
 if TYPE_CHECKING:
     import falcon
 
     from anchor.api.limits import Limits
     from anchor.api.store import Store
-    from anchor.fsm import Lock, PlaceInLine
+    from anchor.fsm import Lock, LockQueueEntry
     from anchor.node.consistency import Consistency
 
 
-class Locks:
+class LocksResource:
     """``/locks``."""
 
     def __init__(self, store: Store, limits: Limits) -> None:
@@ -30,41 +30,43 @@ class Locks:
         self._timeout = limits.request_timeout
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
-        consistency = consistency_in(req)
-        send(self._list(query_of(req), consistency), resp)
+        consistency = request_consistency(req)
+        send(self._list(raw_query(req), consistency), resp)
         resp.set_header("Cache-Control", "no-store")
         resp.set_header("X-Consistency", consistency.value)
 
-    def _list(self, query: bytes, consistency: Consistency) -> Answer:
-        asked = parameters_of(query, ("prefix", "after", "limit"))
-        names = KeyRange(asked.get("prefix", b""), asked.get("after", b""))
-        limit = limit_of(asked.get("limit", b"%d" % KEYS_MAX))
+    def _list(self, query: bytes, consistency: Consistency) -> Response:
+        parameters = parse_query(query, ("prefix", "after", "limit"))
+        names = ListQuery(parameters.get("prefix", b""), parameters.get("after", b""))
+        limit = parse_limit(parameters.get("limit", b"%d" % MAX_PAGE_SIZE))
         page = self._store.locks(names, limit, consistency, self._timeout)
-        following, encoding = (None, None) if page.next_after is None else text_of(page.next_after)
+        next_name, encoding = (
+            (None, None) if page.next_after is None else bytes_to_text(page.next_after)
+        )
         content = {
-            "locks": [self._lock(each) for each in page.locks],
-            "next": following,
+            "locks": [self._describe_lock(lock) for lock in page.locks],
+            "next": next_name,
             "next_encoding": encoding,
         }
         headers = b"Content-Type: application/json\r\nX-Applied-Index: %d\r\n%b" % (
-            page.moment.applied_index,
-            revision_line(page.moment.revision),
+            page.position.applied_index,
+            revision_header(page.position.revision),
         )
-        return Answer(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
+        return Response(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
 
-    def _lock(self, lock: Lock) -> dict[str, object]:
-        name, encoding = text_of(lock.name)
-        holder, *waiting = map(self._place, lock.line)
+    def _describe_lock(self, lock: Lock) -> dict[str, object]:
+        name, encoding = bytes_to_text(lock.name)
+        holder, *waiting = map(self._describe_queue_entry, lock.queue)
         return {"name": name, "name_encoding": encoding, "holder": holder, "waiting": waiting}
 
-    def _place(self, place: PlaceInLine) -> dict[str, object]:
-        key, key_encoding = text_of(place.key)
-        value, encoding = (None, None) if place.value is None else text_of(place.value)
+    def _describe_queue_entry(self, entry: LockQueueEntry) -> dict[str, object]:
+        key, key_encoding = bytes_to_text(entry.key)
+        value, encoding = (None, None) if entry.value is None else bytes_to_text(entry.value)
         return {
             "key": key,
             "key_encoding": key_encoding,
             "value": value,
             "encoding": encoding,
-            "token": place.token,
-            **described_now(place.ending, self._store),
+            "token": entry.token,
+            **describe_current_expiry(entry.expiry, self._store),
         }

@@ -22,14 +22,14 @@ from binascii import a2b_base64
 from typing import TYPE_CHECKING, TypeAlias, cast
 
 from anchor.api.http.body import MAX_JSON_DEPTH, MAX_JSON_VALUES
-from anchor.api.http.key_json import named
-from anchor.api.http.key_path import wrong_key
+from anchor.api.http.key_json import bytes_field
+from anchor.api.http.key_path import key_length_error
 from anchor.api.http.responses import Problem, bad_request
-from anchor.api.kv.format_hints import cure_of_fields, cure_of_text
+from anchor.api.kv.format_hints import hint_for_fields, hint_for_text
 from anchor.api.kv.single_key import value_too_large
-from anchor.api.kv.ttl import NAMES as ENDING_NAMES
-from anchor.api.kv.ttl import ends_of_texts
-from anchor.fsm import encode_delete, encode_ends, encode_put
+from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
+from anchor.api.kv.ttl import parse_expiry_fields
+from anchor.fsm import encode_delete, encode_lifetime, encode_put
 from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
@@ -39,18 +39,20 @@ if TYPE_CHECKING:
 
 _Pairs: TypeAlias = tuple[tuple[str, object], ...]
 
-_FORMS = 'it is not {"key", "value"} or {"delete"}, perhaps with "key_encoding" and "encoding"'
-_FIELDS_OF_PUT = {"key", "value", "key_encoding", "encoding", *ENDING_NAMES}
-_FIELDS_OF_DELETE = {"delete", "key_encoding"}
+_EXPECTED_FORMS = (
+    'it is not {"key", "value"} or {"delete"}, perhaps with "key_encoding" and "encoding"'
+)
+_PUT_FIELDS = {"key", "value", "key_encoding", "encoding", *ENDING_NAMES}
+_DELETE_FIELDS = {"delete", "key_encoding"}
 
-PIECE_CHARACTERS = 512 << 10
+CHUNK_CHARACTERS = 512 << 10
 _UNCHECKED_BYTES = 128 << 10  # A block is longer only if it has a long line.
 
 _decode = json.JSONDecoder(object_pairs_hook=tuple).decode
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
-class Lines:
+class NdjsonReader:
     """Parses lines into commands.
 
     ``count`` lines were valid so far, ``deleted`` of them deletes.
@@ -62,7 +64,7 @@ class Lines:
         self.max_line_bytes = 6 * (limits.max_key_bytes + limits.max_value_bytes) + 128
         self.count = 0
         self.deleted = 0
-        self.some_end = False  # whether any key so far has a TTL or session
+        self.has_expiring_keys = False  # whether any key so far has a TTL or session
 
     def read(self, block: bytes) -> Iterator[bytes]:
         """Yield the commands for these lines; raises Problem at the first invalid one."""
@@ -77,60 +79,60 @@ class Lines:
                 yield from self._read_each(block)
                 return
             for pairs in objects:
-                write = self._write_of(pairs)
+                command = self._to_command(pairs)
                 self.count += 1
-                yield write
+                yield command
         except Problem as problem:
-            raise self.refusal(problem) from None
+            raise self.with_line_number(problem) from None
 
-    def refusal(self, problem: Problem) -> Problem:
+    def with_line_number(self, problem: Problem) -> Problem:
         """Return the problem prefixed with the number of the line after the last valid one."""
         return Problem(problem.status, problem.code, f"line {self.count + 1}: {problem}")
 
-    def too_long(self) -> Problem:
+    def line_too_long(self) -> Problem:
         """Return the error for an unfinished line that already exceeds the limit."""
-        return self.refusal(bad_request(f"it has more than {self.max_line_bytes} bytes"))
+        return self.with_line_number(bad_request(f"it has more than {self.max_line_bytes} bytes"))
 
     def _read_each(self, block: bytes) -> Iterator[bytes]:
         for line in block.split(b"\n")[:-1]:
             # Concatenated files may have a BOM in the middle.
             text = line.removeprefix(codecs.BOM_UTF8)
-            write = self._write_of(_parse(text)) if text.strip() else None
+            command = self._to_command(_parse(text)) if text.strip() else None
             self.count += 1
-            if write is not None:
-                yield write
+            if command is not None:
+                yield command
 
-    def _write_of(self, pairs: _Pairs) -> bytes:
+    def _to_command(self, pairs: _Pairs) -> bytes:
         if len(pairs) == 2:  # the common case
             (first, key), (second, value) = pairs
             if first == "key" and second == "value" and type(key) is type(value) is str:
-                return self._put(_encoded(key), _encoded(value))
+                return self._put(_encode_utf8(key), _encode_utf8(value))
         fields = dict(pairs)
         if len(fields) != len(pairs) or not all(type(value) is str for value in fields.values()):
-            raise _no_write(fields)
+            raise _invalid_fields(fields)
         texts = cast("dict[str, str]", fields)
-        if {"key", "value"} <= texts.keys() <= _FIELDS_OF_PUT:
-            value = bytes_of(texts["value"], texts.get("encoding"))
-            put = self._put(bytes_of(texts["key"], texts.get("key_encoding")), value)
-            ends = ends_of_texts(texts)
-            if ends is None:
+        if {"key", "value"} <= texts.keys() <= _PUT_FIELDS:
+            value = text_to_bytes(texts["value"], texts.get("encoding"))
+            put = self._put(text_to_bytes(texts["key"], texts.get("key_encoding")), value)
+            expiry = parse_expiry_fields(texts)
+            if expiry is None:
                 return put
-            self.some_end = True
-            return put + encode_ends(ends)
-        if {"delete"} <= texts.keys() <= _FIELDS_OF_DELETE:
-            key = self._checked(bytes_of(texts["delete"], texts.get("key_encoding")))
+            self.has_expiring_keys = True
+            return put + encode_lifetime(expiry)
+        if {"delete"} <= texts.keys() <= _DELETE_FIELDS:
+            key = self._check_key(text_to_bytes(texts["delete"], texts.get("key_encoding")))
             self.deleted += 1
             return encode_delete(key)
-        raise _no_write(fields)
+        raise _invalid_fields(fields)
 
     def _put(self, key: bytes, value: bytes) -> bytes:
         if len(value) > self._limits.max_value_bytes:
             raise value_too_large(self._limits.max_value_bytes)
-        return encode_put(self._checked(key), value)
+        return encode_put(self._check_key(key), value)
 
-    def _checked(self, key: bytes) -> bytes:
+    def _check_key(self, key: bytes) -> bytes:
         if not 0 < len(key) <= self._limits.max_key_bytes:
-            raise wrong_key(key, self._limits.max_key_bytes)
+            raise key_length_error(key, self._limits.max_key_bytes)
         return key
 
 
@@ -153,39 +155,39 @@ def _parse(line: bytes) -> _Pairs:
         check_json_limits(line, MAX_JSON_DEPTH, MAX_JSON_VALUES)
         parsed = _decode(line.decode())
     except JsonLimitError as error:
-        why = f"it {error}"
+        reason = f"it {error}"
     except json.JSONDecodeError as error:
-        what = error.msg.removesuffix(" at")  # some messages end in " at"
-        why = f"it is not JSON: {what} at character {error.pos + 1}"
+        message = error.msg.removesuffix(" at")  # some messages end in " at"
+        reason = f"it is not JSON: {message} at character {error.pos + 1}"
     except ValueError as error:
-        why = f"it is not JSON: {error}"
+        reason = f"it is not JSON: {error}"
     else:
         if type(parsed) is tuple:
             return parsed
-        why = _FORMS
-    raise bad_request(_with(why, cure_of_text(line)))
+        reason = _EXPECTED_FORMS
+    raise bad_request(_with_hint(reason, hint_for_text(line)))
 
 
-def _no_write(fields: dict[str, object]) -> Problem:
-    known = _FIELDS_OF_DELETE if "delete" in fields else _FIELDS_OF_PUT
-    return bad_request(_with(_FORMS, cure_of_fields(fields, known)))
+def _invalid_fields(fields: dict[str, object]) -> Problem:
+    known = _DELETE_FIELDS if "delete" in fields else _PUT_FIELDS
+    return bad_request(_with_hint(_EXPECTED_FORMS, hint_for_fields(fields, known)))
 
 
-def _with(why: str, cure: str) -> str:
-    return f"{why}; {cure}" if cure else why
+def _with_hint(reason: str, hint: str) -> str:
+    return f"{reason}; {hint}" if hint else reason
 
 
-def _encoded(text: str) -> bytes:
+def _encode_utf8(text: str) -> bytes:
     try:
         return text.encode()
     except UnicodeEncodeError:  # "\ud800" is valid JSON but an unpaired surrogate
         raise bad_request("the text cannot be encoded as UTF-8; use base64") from None
 
 
-def bytes_of(text: str, encoding: str | None) -> bytes:
+def text_to_bytes(text: str, encoding: str | None) -> bytes:
     """Convert text in an encoding, UTF-8 by default, to bytes; raises Problem."""
     if encoding in {None, "utf-8"}:
-        return _encoded(text)
+        return _encode_utf8(text)
     if encoding != "base64":
         raise bad_request("an encoding is utf-8 or base64")
     try:
@@ -196,24 +198,27 @@ def bytes_of(text: str, encoding: str | None) -> bytes:
 
 def write_lines(entries: Iterable[tuple[bytes, bytes]]) -> bytes:
     """Encode keys and values, one line each, in the format that ``NdjsonReader`` reads."""
-    return b"".join(map(_line_of, entries))
+    return b"".join(map(_encode_line, entries))
 
 
 def write_line(entry: tuple[bytes, bytes]) -> Iterator[bytes]:
     """Encode the line of a large value in chunks, because each MiB takes 3 ms."""
-    fields = _fields_of(entry)
+    fields = _entry_fields(entry)
     text, fields["value"] = fields["value"], ""
     before, after = _encode(fields).encode().split(b'"value":""', 1)
     yield before + b'"value":"'
-    for begin in range(0, len(text), PIECE_CHARACTERS):
-        yield _encode(text[begin : begin + PIECE_CHARACTERS])[1:-1].encode()
+    for start in range(0, len(text), CHUNK_CHARACTERS):
+        yield _encode(text[start : start + CHUNK_CHARACTERS])[1:-1].encode()
     yield b'"' + after + b"\n"
 
 
-def _line_of(entry: tuple[bytes, bytes]) -> bytes:
-    return _encode(_fields_of(entry)).encode() + b"\n"
+def _encode_line(entry: tuple[bytes, bytes]) -> bytes:
+    return _encode(_entry_fields(entry)).encode() + b"\n"
 
 
-def _fields_of(entry: tuple[bytes, bytes]) -> dict[str, str]:
-    key, value = named("key", "key_encoding", entry[0]), named("value", "encoding", entry[1])
+def _entry_fields(entry: tuple[bytes, bytes]) -> dict[str, str]:
+    key, value = (
+        bytes_field("key", "key_encoding", entry[0]),
+        bytes_field("value", "encoding", entry[1]),
+    )
     return {"key": "", "value": "", **key, **value}  # encodings come last

@@ -7,18 +7,29 @@ import re
 from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.api.auth.authorized_store import JudgedStore
-from anchor.api.http.etags import read_conditions_of
-from anchor.api.http.key_json import document_of
-from anchor.api.http.key_path import key_of
-from anchor.api.http.request_headers import named
-from anchor.api.http.responses import Answer, Problem, bad_request, method_not_allowed, not_found
-from anchor.api.http.revision_header import check_history, revision_line
-from anchor.api.kv.listing import parameters_of
-from anchor.api.kv.preconditions import REPLAYED_LINE, command_on, refusal_on, write_conditions_of
-from anchor.api.kv.ttl import NAMES, described, described_now, ends_of, why_not
-from anchor.api.sessions import check_spoken
-from anchor.fsm import Result, Status, encode_delete, encode_ends, encode_put
+from anchor.api.auth.authorized_store import AuthorizedStore
+from anchor.api.http.etags import parse_read_conditions
+from anchor.api.http.key_json import encode_key_json
+from anchor.api.http.key_path import parse_key
+from anchor.api.http.request_headers import make_named_tuple
+from anchor.api.http.responses import Problem, Response, bad_request, method_not_allowed, not_found
+from anchor.api.http.revision_header import require_revisions, revision_header
+from anchor.api.kv.listing import parse_query
+from anchor.api.kv.preconditions import (
+    REPLAYED_HEADER,
+    parse_write_conditions,
+    result_to_problem,
+    with_conditions,
+)
+from anchor.api.kv.ttl import (
+    EXPIRY_PARAMETERS,
+    attach_error,
+    describe_current_expiry,
+    describe_expiry,
+    parse_expiry,
+)
+from anchor.api.sessions import require_sessions
+from anchor.fsm import Result, Status, encode_delete, encode_lifetime, encode_put
 from anchor.node.consistency import Consistency
 from anchor.replica.errors import NodeError, Unauthenticated
 
@@ -26,10 +37,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.api.http.etags import ReadConditions
-    from anchor.api.http.request_headers import AskedValues, ConditionFields, WriteConditions
+    from anchor.api.http.request_headers import ConditionHeaders, HeaderValues, WriteConditions
     from anchor.api.limits import Limits
     from anchor.api.store import Store
-    from anchor.fsm import Ends, KeyValue, SessionResult
+    from anchor.fsm import KeyValue, Lifetime, SessionResult
 
 _log = logging.getLogger("anchor.api")
 
@@ -45,7 +56,7 @@ _JSON_LINE = b"Content-Type: application/json\r\n"
 _READ_LINES = (
     b'%sCache-Control: no-store\r\nVary: Accept\r\nETag: "%d"\r\nX-Applied-Index: %d\r\n%s%s'
 )
-_DONE, _IMPOSSIBLE = Status.DONE, Status.IMPOSSIBLE
+_DONE, _IMPOSSIBLE = Status.DONE, Status.ABORTED
 _NOT_IN_A_HEADER = re.compile(r"[^\x21-\x7e]")
 
 
@@ -59,8 +70,8 @@ class KeyValues:
     def __init__(self, store: Store, limits: Limits) -> None:
         self._store = store
         # What all answers say of the node is no secret, and asked for with each: without a detour.
-        self._node = store.node if isinstance(store, JudgedStore) else store
-        self.judge = store.judge if isinstance(store, JudgedStore) else None
+        self._node = store.node if isinstance(store, AuthorizedStore) else store
+        self.judge = store.authorizer if isinstance(store, AuthorizedStore) else None
         self.limits = limits
         self.is_spoken = False  # once all members know of conditions, they do for good
         self._leader: tuple[str | None, int] = (None, -1)
@@ -71,9 +82,9 @@ class KeyValues:
         self,
         method: bytes,
         target: bytes,
-        asked: AskedValues,
+        asked: HeaderValues,
         read_body: Callable[[], bytes],
-    ) -> Answer:
+    ) -> Response:
         """Answer a request for a ``/kv/`` target in origin form; never raises.
 
         ``read_body`` is called for a write whose target and fields make sense; it may raise a
@@ -100,25 +111,25 @@ class KeyValues:
         self,
         result: Result | SessionResult,
         conditions: WriteConditions | None,
-        ends: Ends | None = None,
-    ) -> Answer:
+        ends: Lifetime | None = None,
+    ) -> Response:
         """Answer a write of a value that was applied; raises a Problem if it did nothing."""
         if result.status is _IMPOSSIBLE and isinstance(result, Result):
-            raise why_not(result.version, ends, self._store)
+            raise attach_error(result.version, ends, self._store)
         return self._written(result, conditions, tagged=True)
 
-    def refuse_read(self, error: Exception, consistency: Consistency) -> Answer:
+    def refuse_read(self, error: Exception, consistency: Consistency) -> Response:
         """Do what ``refuse`` does, and say what was asked for."""
         answer = self.refuse(error)
         return answer._replace(headers=answer.headers + _CONSISTENCY_LINES[consistency])
 
-    def refuse(self, error: Exception) -> Answer:
+    def refuse(self, error: Exception) -> Response:
         """Turn an exception into an answer that gives nothing away but what it means."""
         store = self._store
         problem = as_problem(error)
-        if self.judge is not None and self.judge.rights() is None:
-            return problem.answer(None)  # who is not known is told nothing of the cluster
-        answer = problem.answer(store.leader_id)
+        if self.judge is not None and self.judge.permissions() is None:
+            return problem.to_response(None)  # who is not known is told nothing of the cluster
+        answer = problem.to_response(store.leader_id)
         state = b"X-Applied-Index: %d\r\n%s" % (
             store.applied_index,
             self._state_lines(problem.revision or store.revision),
@@ -129,13 +140,13 @@ class KeyValues:
         self,
         target: bytes,
         consistency: Consistency,
-        fields: ConditionFields | WriteConditions | None,
+        fields: ConditionHeaders | WriteConditions | None,
         *,
         as_json: bool,
-    ) -> Answer:
+    ) -> Response:
         store = self._store
-        key = key_of(target, self.limits.max_key_bytes)
-        conditions = None if fields is None else read_conditions_of(fields)
+        key = parse_key(target, self.limits.max_key_bytes)
+        conditions = None if fields is None else parse_read_conditions(fields)
         found = store.read(key, consistency, self.limits.request_timeout)
         wanted = conditions, as_json, consistency
         return self.answer_with(key, found, wanted, self._revision_read())
@@ -146,18 +157,22 @@ class KeyValues:
 
     def answer_with(
         self, key: bytes, found: KeyValue | None, wanted: Wanted, revision: int
-    ) -> Answer:
+    ) -> Response:
         """Answer with what a key is, or was at a revision; raises a Problem if it is nothing."""
         conditions, as_json, consistency = wanted
         if found is None:  # RFC 9110 §13.2.1: whatever the conditions
             raise not_found("there is no such key")
         status, type_line, body = 200, _RAW_LINE, found.value
-        if conditions is not None and not conditions.want(found.mod_index):
+        if conditions is not None and not conditions.should_send(found.mod_index):
             status, type_line, body = 304, b"", b""
         elif as_json:
             is_now = revision == self._store.revision
-            ends = described_now(found.ending, self._store) if is_now else described(found.ending)
-            type_line, body = _JSON_LINE, document_of(key, found, ends)
+            ends = (
+                describe_current_expiry(found.expiry, self._store)
+                if is_now
+                else describe_expiry(found.expiry)
+            )
+            type_line, body = _JSON_LINE, encode_key_json(key, found, ends)
         headers = _READ_LINES % (
             type_line,
             found.mod_index,
@@ -165,76 +180,76 @@ class KeyValues:
             self._state_lines(revision),
             _CONSISTENCY_LINES[consistency],
         )
-        answer: Answer = named(Answer, (status, headers, body))
+        answer: Response = make_named_tuple(Response, (status, headers, body))
         return answer
 
     def _put_ending(
         self,
         target: bytes,
-        fields: ConditionFields | WriteConditions | None,
+        fields: ConditionHeaders | WriteConditions | None,
         read_body: Callable[[], bytes],
-    ) -> Answer:
+    ) -> Response:
         path, _, query = target.partition(b"?")
         ends = _ends_in(query)
         if ends is None:
             raise bad_request("give either ttl or session; a ? in a key is written %3F")
-        check_history(self._store, self.limits.request_timeout)
+        require_revisions(self._store, self.limits.request_timeout)
         return self._put(path, fields, read_body, ends)
 
     def _put(
         self,
         target: bytes,
-        fields: ConditionFields | WriteConditions | None,
+        fields: ConditionHeaders | WriteConditions | None,
         read_body: Callable[[], bytes],
-        ends: Ends | None = None,
-    ) -> Answer:
-        key = key_of(target, self.limits.max_key_bytes)
-        conditions = None if fields is None else write_conditions_of(fields)
+        ends: Lifetime | None = None,
+    ) -> Response:
+        key = parse_key(target, self.limits.max_key_bytes)
+        conditions = None if fields is None else parse_write_conditions(fields)
         value = read_body()
         if len(value) > self.limits.max_value_bytes:
             raise value_too_large(self.limits.max_value_bytes)
         command = encode_put(key, value)
-        ending = b"" if ends is None else encode_ends(ends)
+        ending = b"" if ends is None else encode_lifetime(ends)
         if conditions is not None:
             self._check_spoken()
-            command = command_on(conditions, command, ending)
+            command = with_conditions(conditions, command, ending)
         elif ending:
             command += ending
         result = self._store.write(command, key, self.limits.request_timeout)
         return self.answer_put(result, conditions, ends)
 
-    def _delete(self, target: bytes, fields: ConditionFields | WriteConditions | None) -> Answer:
-        key = key_of(target, self.limits.max_key_bytes)
-        conditions = None if fields is None else write_conditions_of(fields)
+    def _delete(self, target: bytes, fields: ConditionHeaders | WriteConditions | None) -> Response:
+        key = parse_key(target, self.limits.max_key_bytes)
+        conditions = None if fields is None else parse_write_conditions(fields)
         command = encode_delete(key)
         if conditions is not None:
             self._check_spoken()
-            command = command_on(conditions, command)
+            command = with_conditions(conditions, command)
         result = self._store.write(command, key, self.limits.request_timeout)
         return self._written(result, conditions, tagged=False)
 
     def _check_spoken(self) -> None:
         if not self.is_spoken:
-            check_spoken(self._store, self.limits.request_timeout)
+            require_sessions(self._store, self.limits.request_timeout)
             self.is_spoken = True
 
     def _written(
         self, result: Result | SessionResult, conditions: WriteConditions | None, *, tagged: bool
-    ) -> Answer:
+    ) -> Response:
         if not isinstance(result, Result):
             raise TypeError(f"a write was answered {result}")
         _, _, mod_index, _, status, replayed, revision, _ = result
         if conditions is not None and status is not _DONE:
-            raise refusal_on(conditions, result, self._store)
+            raise result_to_problem(conditions, result, self._store)
         more_lines = b'ETag: "%d"\r\n' % mod_index if tagged else b""
         if replayed:
-            more_lines += REPLAYED_LINE
+            more_lines += REPLAYED_HEADER
         headers = b"Content-Type: text/plain; charset=utf-8\r\n%sX-Applied-Index: %d\r\n%s" % (
             more_lines,
             self._node.applied_index,
             self._state_lines(revision),
         )
-        answer: Answer = named(Answer, (200, headers, b"OK"))
+        answer: Response = make_named_tuple(Response, (200, headers, b"OK"))
         return answer
 
     def _state_lines(self, revision: int) -> bytes:
@@ -246,15 +261,15 @@ class KeyValues:
             self._leader_lines = f"X-Raft-Leader: {name}\r\nX-Raft-Term: {leader[1]}\r\n".encode()
             self._leader, self._revision = leader, -1
         if revision != self._revision:
-            self._lines = revision_line(revision) + self._leader_lines
+            self._lines = revision_header(revision) + self._leader_lines
             self._revision = revision
         return self._lines
 
 
 @lru_cache(maxsize=1024)
-def _ends_in(query: bytes) -> Ends | None:
+def _ends_in(query: bytes) -> Lifetime | None:
     """Say when a key shall end by this query; who keeps keys alive asks for the same each time."""
-    return ends_of(parameters_of(query, NAMES))
+    return parse_expiry(parse_query(query, EXPIRY_PARAMETERS))
 
 
 def consistency_of(value: bytes | None) -> Consistency:
@@ -274,9 +289,9 @@ def as_problem(error: Exception) -> Problem:
         return error
     if isinstance(error, NodeError):
         problem = Problem(error.status, error.code, str(error), retryable=error.retryable)
-        problem.more = error.more
+        problem.extra = error.details
         if isinstance(error, Unauthenticated):
-            problem.lines = b"WWW-Authenticate: Bearer\r\n"  # RFC 9110 §11.6.1
+            problem.headers = b"WWW-Authenticate: Bearer\r\n"  # RFC 9110 §11.6.1
         return problem
     _log.error("a request failed unexpectedly: %r", error, exc_info=error)
     return Problem(500, "internal", "something went wrong here; the node's log says what")

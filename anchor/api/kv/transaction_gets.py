@@ -6,9 +6,9 @@ import json
 from itertools import islice
 from typing import TYPE_CHECKING
 
-from anchor.api.http.key_json import named
-from anchor.api.kv.watch_format import fields_of
-from anchor.fsm import decode_value, span_of
+from anchor.api.http.key_json import bytes_field
+from anchor.api.kv.watch_format import value_fields
+from anchor.fsm import decode_value, key_range_of
 from anchor.node.reads.context import INLINE_BYTES
 from anchor.node.reads.stream import ResponseStream
 
@@ -27,7 +27,7 @@ class LargeGet(dict[str, object]):
     """The result of a get without its value. ``blocks`` reads the value when it is sent."""
 
     def __init__(self, store: Store, key: bytes, revision: int, context: ReadContext) -> None:
-        super().__init__(named("get", "key_encoding", key))
+        super().__init__(bytes_field("get", "key_encoding", key))
         self._store = store
         self._key = key
         self._revision = revision
@@ -35,8 +35,8 @@ class LargeGet(dict[str, object]):
 
     def read(self) -> KeyValue | None:
         """Read the value. This may wait for a scan slot, and raises a NodeError."""
-        span = span_of(self._key, b"")
-        for _, record in self._store.between(span, self._revision, self._context):
+        key_range = key_range_of(self._key, b"")
+        for _, record in self._store.between(key_range, self._revision, self._context):
             return decode_value(record)
         return None
 
@@ -45,11 +45,11 @@ class LargeGet(dict[str, object]):
         return islice(enumerate(self._blocks(), 1), position, None)
 
     def _blocks(self) -> Iterator[bytes]:
-        found = self.read()
-        if found is None:
+        entry = self.read()
+        if entry is None:
             raise LookupError(f"a key is missing from revision {self._revision}")
-        fields = fields_of(found)
-        del found
+        fields = value_fields(entry)
+        del entry
         text = str(fields.pop("value"))
         yield json.dumps(self).encode()[:-1] + b', "value": "'
         # A byte can take six in JSON, so that a whole value could take too long.
@@ -58,34 +58,36 @@ class LargeGet(dict[str, object]):
         yield b'", ' + json.dumps(fields).encode()[1:]
 
 
-def result_of_get(
+def get_result(
     store: Store, key: bytes, revision: int, context: ReadContext | None
 ) -> dict[str, object]:
     """Return the result of a get. Without a context it always contains the value."""
     if context is None:
-        found = store.get_as_of(key, revision)
+        entry = store.get_as_of(key, revision)
     else:
-        context.turns.take_turns()
+        context.yielder.take_turns()
         large = LargeGet(store, key, revision, context)
-        found = large.read()
-        if found is not None:
-            if context.inline_bytes + len(found.value) > INLINE_BYTES:
-                context.cached_bytes = max(context.cached_bytes, len(found.value))
-                del found
+        entry = large.read()
+        if entry is not None:
+            if context.inline_bytes + len(entry.value) > INLINE_BYTES:
+                context.cached_bytes = max(context.cached_bytes, len(entry.value))
+                del entry
                 context.checkpoint()
                 return large
-            context.inline_bytes += len(found.value)
-    fields = {"value": None} if found is None else fields_of(found)
-    return {**named("get", "key_encoding", key), **fields}
+            context.inline_bytes += len(entry.value)
+    fields = {"value": None} if entry is None else value_fields(entry)
+    return {**bytes_field("get", "key_encoding", key), **fields}
 
 
-def stream_of(
+def stream_results(
     content: Mapping[str, object], results: list[dict[str, object]], context: ReadContext
 ) -> ResponseStream:
     """Return the chunks of a JSON object with this content and these ``results``."""
     sections: list[Section] = [json.dumps(content).encode()[:-1] + b', "results": [']
-    for number, each in enumerate(results):
+    for number, result in enumerate(results):
         sections.append(b", " if number else b"")
-        sections.append(each.blocks if isinstance(each, LargeGet) else json.dumps(each).encode())
+        sections.append(
+            result.blocks if isinstance(result, LargeGet) else json.dumps(result).encode()
+        )
     sections.append(b"]}\n")
     return ResponseStream(context, sections)

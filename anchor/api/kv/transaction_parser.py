@@ -18,20 +18,20 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, cast
 
-from anchor.api.http.key_path import wrong_key
+from anchor.api.http.key_path import key_length_error
 from anchor.api.http.responses import Problem, bad_request
-from anchor.api.kv.ndjson import bytes_of
+from anchor.api.kv.ndjson import text_to_bytes
 from anchor.api.kv.single_key import value_too_large
-from anchor.api.kv.ttl import NAMES as ENDING_NAMES
-from anchor.api.kv.ttl import ends_of_texts
+from anchor.api.kv.ttl import EXPIRY_PARAMETERS as ENDING_NAMES
+from anchor.api.kv.ttl import parse_expiry_fields
 from anchor.fsm import (
-    MOST_OPERATIONS,
+    MAX_OPERATIONS,
     Comparison,
     DeleteRange,
     InvalidTransactionError,
+    Put,
     Range,
     Relation,
-    Store,
     Target,
     Transaction,
     check_transaction,
@@ -65,65 +65,66 @@ _FIELDS = {
     "delete": {"delete", "prefix", "key_encoding"},
     "get": {"get", "key_encoding"},
 }
-_NUMBER_MAX = 2**63 - 1
-_NAMES = {"comparisons": "if", "success": "then", "failure": "else"}
+_MAX_NUMBER = 2**63 - 1
+_JSON_NAMES = {"comparisons": "if", "success": "then", "failure": "else"}
 
 
-class Reading:
+class TransactionParser:
     """Parses transactions and enforces the key and value size limits."""
 
     def __init__(self, limits: Limits) -> None:
         self._limits = limits
 
-    def transaction_of(self, parsed: object) -> Transaction:
+    def parse(self, parsed: object) -> Transaction:
         """Convert parsed JSON to a transaction; raises Problem."""
         if not isinstance(parsed, dict):
             raise bad_request("a transaction is a JSON object with if, then and else")
-        _check_fields(parsed, set(_NAMES.values()))
-        comparisons = _each(parsed, "if", self._comparisons_of)
+        _check_fields(parsed, set(_JSON_NAMES.values()))
+        comparisons = _parse_list(parsed, "if", self._parse_comparisons)
         transaction = Transaction(
-            tuple(comparison for some in comparisons for comparison in some),
-            tuple(_each(parsed, "then", self._operation_of)),
-            tuple(_each(parsed, "else", self._operation_of)),
+            tuple(comparison for group in comparisons for comparison in group),
+            tuple(_parse_list(parsed, "then", self._parse_operation)),
+            tuple(_parse_list(parsed, "else", self._parse_operation)),
         )
         try:
             check_transaction(transaction)
         except InvalidTransactionError as error:
-            name, *rest = error.place
-            place = _NAMES[str(name)] + "".join(f"[{number}]" for number in rest)
-            raise bad_request(f"{place}: {error.why}; nothing was done") from None
+            name, *rest = error.path
+            position = _JSON_NAMES[str(name)] + "".join(f"[{number}]" for number in rest)
+            raise bad_request(f"{position}: {error.reason}; nothing was done") from None
         _check_deletions("then", transaction.success)
         _check_deletions("else", transaction.failure)
         return transaction
 
-    def _comparisons_of(self, fields: dict[str, object]) -> list[Comparison]:
+    def _parse_comparisons(self, fields: dict[str, object]) -> list[Comparison]:
         _check_fields(fields, {"key", "key_encoding", "encoding", "prefix", *_TARGETS})
-        key = self._key_of(fields, "key")
+        key = self._parse_key(fields, "key")
         range_end = prefix_end(key) if _is_prefix(fields) else b""
         targets = [name for name in fields if name in _TARGETS]
         if not targets:
             raise bad_request(f"there is nothing to compare: none of {', '.join(_TARGETS)}")
         return [
-            self._comparison_of(key, name, fields)._replace(range_end=range_end) for name in targets
+            self._parse_comparison(key, name, fields)._replace(range_end=range_end)
+            for name in targets
         ]
 
-    def _comparison_of(self, key: bytes, name: str, fields: dict[str, object]) -> Comparison:
-        target, relation, wanted = _TARGETS[name], "=", fields[name]
-        if isinstance(wanted, dict):
-            if len(wanted) != 1 or next(iter(wanted)) not in _RELATIONS:
+    def _parse_comparison(self, key: bytes, name: str, fields: dict[str, object]) -> Comparison:
+        target, relation, operand = _TARGETS[name], "=", fields[name]
+        if isinstance(operand, dict):
+            if len(operand) != 1 or next(iter(operand)) not in _RELATIONS:
                 raise bad_request(f'"{name}" is compared by one of =, !=, < and >')
-            ((relation, wanted),) = wanted.items()
+            ((relation, operand),) = operand.items()
         if target is Target.VALUE:
-            if not isinstance(wanted, str):
+            if not isinstance(operand, str):
                 raise bad_request('"value" is compared to text')
-            found: int | bytes = bytes_of(wanted, _text(fields, "encoding"))
-        elif type(wanted) is int and 0 <= wanted <= _NUMBER_MAX:
-            found = wanted
+            value: int | bytes = text_to_bytes(operand, _encoding(fields, "encoding"))
+        elif type(operand) is int and 0 <= operand <= _MAX_NUMBER:
+            value = operand
         else:
             raise bad_request(f'"{name}" is compared to a whole number')
-        return Comparison(key, target, _RELATIONS[relation], found)
+        return Comparison(key, target, _RELATIONS[relation], value)
 
-    def _operation_of(self, fields: dict[str, object]) -> Operation:
+    def _parse_operation(self, fields: dict[str, object]) -> Operation:
         kinds = [kind for kind in _FIELDS if kind in fields]
         if len(kinds) != 1:
             raise bad_request("an operation is one of put, delete and get")
@@ -133,43 +134,43 @@ class Reading:
             value = fields.get("value")
             if not isinstance(value, str):
                 raise bad_request('a put needs a "value", which is text')
-            content = bytes_of(value, _text(fields, "encoding"))
+            content = text_to_bytes(value, _encoding(fields, "encoding"))
             if len(content) > self._limits.max_value_bytes:
                 raise value_too_large(self._limits.max_value_bytes)
-            return Store(self._key_of(fields, "put"), content, ends_of_texts(fields))
-        key = self._key_of(fields, kind)
+            return Put(self._parse_key(fields, "put"), content, parse_expiry_fields(fields))
+        key = self._parse_key(fields, kind)
         if kind == "get":
             return Range(key)
         return DeleteRange(key, prefix_end(key) if _is_prefix(fields) else b"")
 
-    def _key_of(self, fields: dict[str, object], name: str) -> bytes:
+    def _parse_key(self, fields: dict[str, object], name: str) -> bytes:
         if not isinstance(fields.get(name), str):
             raise bad_request(f'there is no "{name}", which is a key, as text')
-        key = bytes_of(cast("str", fields[name]), _text(fields, "key_encoding"))
+        key = text_to_bytes(cast("str", fields[name]), _encoding(fields, "key_encoding"))
         if not 0 < len(key) <= self._limits.max_key_bytes:
-            raise wrong_key(key, self._limits.max_key_bytes)
+            raise key_length_error(key, self._limits.max_key_bytes)
         return key
 
 
-def _each(
-    parsed: dict[str, object], name: str, read: Callable[[dict[str, object]], _T]
+def _parse_list(
+    parsed: dict[str, object], name: str, parse_element: Callable[[dict[str, object]], _T]
 ) -> list[_T]:
     """Parse each element of a list. A Problem is prefixed with the element's position."""
     elements = parsed.get(name, [])
     if not isinstance(elements, list):
         raise bad_request(f'"{name}" is not a list')
-    if len(elements) > MOST_OPERATIONS:
-        raise bad_request(f'"{name}" has more than {MOST_OPERATIONS} elements; nothing was done')
-    found = []
+    if len(elements) > MAX_OPERATIONS:
+        raise bad_request(f'"{name}" has more than {MAX_OPERATIONS} elements; nothing was done')
+    results = []
     for number, element in enumerate(elements):
         try:
             if not isinstance(element, dict):
                 raise bad_request("it is not a JSON object")
-            found.append(read(element))
+            results.append(parse_element(element))
         except Problem as problem:
             detail = f"{name}[{number}]: {problem}; nothing was done"
             raise Problem(problem.status, problem.code, detail) from None
-    return found
+    return results
 
 
 def _check_deletions(name: str, operations: tuple[Operation, ...]) -> None:
@@ -178,8 +179,8 @@ def _check_deletions(name: str, operations: tuple[Operation, ...]) -> None:
     for number, operation in enumerate(operations):
         if isinstance(operation, DeleteRange):
             if operation in deletions:
-                why = "another operation deletes the same keys; nothing was done"
-                raise bad_request(f"{name}[{number}]: {why}")
+                reason = "another operation deletes the same keys; nothing was done"
+                raise bad_request(f"{name}[{number}]: {reason}")
             deletions.add(operation)
 
 
@@ -196,7 +197,7 @@ def _is_prefix(fields: dict[str, object]) -> bool:
     return is_prefix
 
 
-def _text(fields: dict[str, object], name: str) -> str | None:
+def _encoding(fields: dict[str, object], name: str) -> str | None:
     value = fields.get(name)
     if value is not None and not isinstance(value, str):
         raise bad_request(f'"{name}" is utf-8 or base64')

@@ -9,9 +9,9 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.api.http.key_json import named, numbers_of
-from anchor.api.kv.ttl import described
-from anchor.fsm import KEY_PREFIX, decode_value, has_ended
+from anchor.api.http.key_json import bytes_field, metadata_fields
+from anchor.api.kv.ttl import describe_expiry
+from anchor.fsm import KEY_PREFIX, decode_value, has_expired
 from anchor.node.watch.fan_out import in_steps
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
 
 class ChangeFormat(NamedTuple):
-    """The :class:`anchor.node.watch.fan_out.Format` of HTTP watches.
+    """The :class:`anchor.node.watch.fan_out.WatchFormat` of HTTP watches.
 
     ``previous`` adds the previous value to each event. ``as_events`` selects server-sent events.
     ``chunked`` frames each batch as an HTTP chunk (RFC 9112 §7.1).
@@ -41,54 +41,59 @@ class ChangeFormat(NamedTuple):
             if lines:
                 yield b""
             for change in step:
-                document, following = self._document_of(change), len(lines) + 1
-                if following < len(changes) and changes[following][0] == change[0]:
+                document, next_index = self._event_fields(change), len(lines) + 1
+                if next_index < len(changes) and changes[next_index][0] == change[0]:
                     document["more"] = True
-                lines.append(self._written(document))
+                lines.append(self._encode_event(document))
         if self.chunked and lines:
             lines = [b"%x\r\n" % sum(map(len, lines)), *lines, b"\r\n"]
         yield from lines
 
-    def reached(self, revision: int) -> bytes:
+    def progress(self, revision: int) -> bytes:
         """Encode a progress event: all changes up to this revision have been sent."""
         if self.as_events:
-            return self.framed(
+            return self.frame(
                 b'event: progress\nid: %d\ndata: {"revision":%d}\n\n' % ((revision,) * 2)
             )
-        return self.framed(b'{"revision":%d}\n' % revision)
+        return self.frame(b'{"revision":%d}\n' % revision)
 
-    def awaited(self, revision: int) -> bytes:
+    def keepalive(self, revision: int) -> bytes:
         """Encode a keep-alive for a watch whose start revision this node has not reached yet.
 
         It carries no event: whitespace before a JSON line (RFC 8259 §2), or an SSE comment with the
         id from which a browser resumes.
         """
-        return self.framed(b":\nid: %d\n" % revision if self.as_events else b" ")
+        return self.frame(b":\nid: %d\n" % revision if self.as_events else b" ")
 
-    def ended(self, why: NodeError) -> bytes:
+    def error_event(self, error: NodeError) -> bytes:
         """Encode the error that ends the stream."""
-        document = {"error": why.code, "detail": str(why), "retryable": why.retryable, **why.more}
+        document = {
+            "error": error.code,
+            "detail": str(error),
+            "retryable": error.retryable,
+            **error.details,
+        }
         line = _encode(document).encode()
-        return self.framed(b"event: end\ndata: %b\n\n" % line if self.as_events else line + b"\n")
+        return self.frame(b"event: end\ndata: %b\n\n" % line if self.as_events else line + b"\n")
 
-    def framed(self, payload: bytes) -> bytes:
+    def frame(self, payload: bytes) -> bytes:
         """Frame the payload as an HTTP chunk if the response is chunked."""
         return b"%x\r\n%b\r\n" % (len(payload), payload) if self.chunked and payload else payload
 
-    def _document_of(self, change: Change) -> dict[str, object]:
+    def _event_fields(self, change: Change) -> dict[str, object]:
         revision, stored_key, after, before = change
         kind = "put"
         if after is None:
-            kind = "expire" if before is not None and has_ended(before) else "delete"
+            kind = "expire" if before is not None and has_expired(before) else "delete"
         document: dict[str, object] = {"revision": revision, "type": kind}
-        document |= named("key", "key_encoding", stored_key[len(KEY_PREFIX) :])
+        document |= bytes_field("key", "key_encoding", stored_key[len(KEY_PREFIX) :])
         if after is not None:
-            document |= fields_of(decode_value(after))
+            document |= value_fields(decode_value(after))
         if self.previous and before is not None:
-            document["previous"] = fields_of(decode_value(before))
+            document["previous"] = value_fields(decode_value(before))
         return document
 
-    def _written(self, document: dict[str, object]) -> bytes:
+    def _encode_event(self, document: dict[str, object]) -> bytes:
         line = _encode(document).encode()
         if not self.as_events:
             return line + b"\n"
@@ -97,7 +102,7 @@ class ChangeFormat(NamedTuple):
         return f"id: {document['revision']}\ndata: ".encode() + line + b"\n\n"
 
 
-def fields_of(found: KeyValue) -> dict[str, object]:
+def value_fields(entry: KeyValue) -> dict[str, object]:
     """Return the JSON fields for a value, its metadata and its expiry."""
-    value = named("value", "encoding", found.value)
-    return {**value, **numbers_of(found), **described(found.ending)}
+    value = bytes_field("value", "encoding", entry.value)
+    return {**value, **metadata_fields(entry), **describe_expiry(entry.expiry)}

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
-class _Waiting(NamedTuple):
+class _Waiter(NamedTuple):
     """A queued request; ``outcome`` is True if it was admitted and False if it timed out."""
 
     size: int
@@ -27,52 +27,52 @@ class _Waiting(NamedTuple):
     outcome: AsyncResult[bool]
 
 
-class Capacity:
+class BodyBudget:
     """Limits the bytes in use. ``clock`` returns seconds; call ``expire`` periodically."""
 
     def __init__(self, limit_bytes: int, clock: Callable[[], float]) -> None:
         self._limit_bytes = limit_bytes
         self._clock = clock
-        self._taken_bytes = 0
-        self._line: deque[_Waiting] = deque()
+        self._used_bytes = 0
+        self._queue: deque[_Waiter] = deque()
 
     @property
     def is_contended(self) -> bool:
         """Whether any request is waiting."""
-        return bool(self._line)
+        return bool(self._queue)
 
-    def take(self, size: int, patience_seconds: float = 0.0) -> None:
+    def acquire(self, size: int, timeout_seconds: float = 0.0) -> None:
         """Reserve ``size`` bytes; raises Problem (503) if they are not free within the timeout.
 
         A size above the limit is admitted when nothing else is reserved.
         """
-        if not self._line and self._has(size):
-            self._taken_bytes += size
+        if not self._queue and self._fits(size):
+            self._used_bytes += size
             return
-        waiting = _Waiting(size, self._clock() + patience_seconds, AsyncResult())
-        if patience_seconds:
-            self._line.append(waiting)
-        if not patience_seconds or not waiting.outcome.get():
+        waiter = _Waiter(size, self._clock() + timeout_seconds, AsyncResult())
+        if timeout_seconds:
+            self._queue.append(waiter)
+        if not timeout_seconds or not waiter.outcome.get():
             detail = "too many large values are in flight on this node; nothing was done"
             raise Problem(503, "overloaded", detail, retryable=True)
 
-    def give_back(self, size: int) -> None:
+    def release(self, size: int) -> None:
         """Release ``size`` bytes and admit waiting requests in order."""
-        self._taken_bytes -= size
-        self._serve()
+        self._used_bytes -= size
+        self._admit_waiters()
 
     def expire(self) -> None:
         """Reject the waiting requests whose timeout has passed."""
         now = self._clock()
-        while self._line and self._line[0].deadline <= now:
-            self._line.popleft().outcome.set(False)
-        self._serve()
+        while self._queue and self._queue[0].deadline <= now:
+            self._queue.popleft().outcome.set(False)
+        self._admit_waiters()
 
-    def _serve(self) -> None:
-        while self._line and self._has(self._line[0].size):
-            waiting = self._line.popleft()
-            self._taken_bytes += waiting.size
-            waiting.outcome.set(True)
+    def _admit_waiters(self) -> None:
+        while self._queue and self._fits(self._queue[0].size):
+            waiter = self._queue.popleft()
+            self._used_bytes += waiter.size
+            waiter.outcome.set(True)
 
-    def _has(self, size: int) -> bool:
-        return not self._taken_bytes or self._taken_bytes + size <= self._limit_bytes
+    def _fits(self, size: int) -> bool:
+        return not self._used_bytes or self._used_bytes + size <= self._limit_bytes

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 
-class Paced:
+class ChunkedBody:
     """Iterates over the chunks of a response, with a send deadline for each.
 
     Any error aborts the connection: the head has been sent, so truncation is the only way to report
@@ -24,27 +24,27 @@ class Paced:
     a TCP reset, even if this process dies. Gunicorn always calls ``close``.
     """
 
-    def __init__(self, pieces: Iterable[bytes], connection: Connection) -> None:
-        self._pieces = pieces
+    def __init__(self, chunks: Iterable[bytes], connection: Connection) -> None:
+        self._chunks = chunks
         self._connection = connection
 
     def __iter__(self) -> Iterator[bytes]:
         """Yield each chunk after the previous one has been sent."""
         connection = self._connection
-        connection.end_by_reset(True)
+        connection.set_reset_on_close(True)
         try:
-            for piece in self._pieces:
-                connection.allow_to_send(len(piece))
-                yield piece
+            for chunk in self._chunks:
+                connection.set_send_deadline(len(chunk))
+                yield chunk
                 connection.deadline = NEVER  # generating the next chunk is not the client's time
         except Exception as error:  # noqa: BLE001 - every error aborts the connection
             _log.error("a streamed response was aborted: %s", error)
             raise ConnectionAbortedError from None
-        connection.end_by_reset(False)
-        connection.allow_to_send(0)
+        connection.set_reset_on_close(False)
+        connection.set_send_deadline(0)
 
     def close(self) -> None:
         """Release the source of the chunks."""
-        close = getattr(self._pieces, "close", None)
+        close = getattr(self._chunks, "close", None)
         if close is not None:
             close()

@@ -11,13 +11,13 @@ from anchor.api.net.connections import NEVER
 if TYPE_CHECKING:
     from anchor.api.net.connections import Connection
 
-HTTP2_BEGINS = b"PRI *"  # RFC 9113 §3.4 and §11.6: no HTTP/1.1 request starts like this
+HTTP2_PREFIX = b"PRI *"  # RFC 9113 §3.4 and §11.6: no HTTP/1.1 request starts like this
 
 # A watching client may be silent for days. These options detect a dead one within 90 s.
 _OPTIONS = {"TCP_NODELAY": 1, "TCP_KEEPIDLE": 60, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
 
 
-def notice_its_end(sock: socket.socket) -> None:
+def enable_tcp_keepalive(sock: socket.socket) -> None:
     """Enable TCP keepalive on a socket."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     for name, value in _OPTIONS.items():
@@ -25,7 +25,7 @@ def notice_its_end(sock: socket.socket) -> None:
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
 
-class GrpcLine:
+class GrpcSocket:
     """An :class:`anchor.etcd.grpc.Line`."""
 
     __slots__ = ("_connection", "_connections", "flush_soon", "host", "socket", "user")
@@ -38,19 +38,19 @@ class GrpcLine:
         self.flush_soon = self._connections.flush_soon
         # otherwise a frontend holds the TCP connection
         if connection.sock.family != socket.AF_UNIX:
-            notice_its_end(connection.sock)
-        self.is_idle()
+            enable_tcp_keepalive(connection.sock)
+        self.mark_idle()
 
-    def is_idle(self) -> None:
+    def mark_idle(self) -> None:
         """Start the idle timeout, which is shorter when connections are scarce."""
         connection = self._connection
         connection.serving = False
         connection.deadline = self._connections.now + self._connections.limits.idle_timeout
 
-    def is_busy(self) -> None:
+    def mark_busy(self) -> None:
         """Clear the idle timeout; each call has its own deadline."""
         connection = self._connection
-        connection.served += 1
+        connection.request_count += 1
         connection.serving = True
         if not connection.sending:
             connection.deadline = NEVER
@@ -58,28 +58,30 @@ class GrpcLine:
     def send(self, payload: bytes) -> None:
         """Send the whole payload within the usual send deadline; raises OSError."""
         connection = self._connection
-        connection.allow_to_send(len(payload))
+        connection.set_send_deadline(len(payload))
         try:
             connection.sock.sendall(payload)
         except OSError:
-            connection.end_by_reset(True)  # or the kernel would keep the data and retry
+            connection.set_reset_on_close(True)  # or the kernel would keep the data and retry
             raise
         connection.sending = False
         if connection.serving:
             connection.deadline = NEVER
         else:
-            self.is_idle()
+            self.mark_idle()
 
-    def take_in(self, size_bytes: int) -> bool:
+    def reserve_memory(self, size_bytes: int) -> bool:
         """Wait for the request body budget that is shared with HTTP; False on timeout."""
         try:
-            self._connections.bodies.take(size_bytes, self._connections.limits.request_timeout)
+            self._connections.request_budget.acquire(
+                size_bytes, self._connections.limits.request_timeout
+            )
         except Problem:
             return False
         return True
 
-    def took_in(self, size_bytes: int) -> None:
-        self._connections.bodies.give_back(size_bytes)
+    def release_memory(self, size_bytes: int) -> None:
+        self._connections.request_budget.release(size_bytes)
 
     def is_memory_contended(self) -> bool:
-        return self._connections.bodies.is_contended
+        return self._connections.request_budget.is_contended

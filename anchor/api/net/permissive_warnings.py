@@ -14,25 +14,27 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.api")
 
-AGAIN_SECONDS = 3600.0
-MOST_PLACES = 1000
+REPEAT_SECONDS = 3600.0
+MAX_ADDRESSES = 1000
 
 
-class Unready:
+class PermissiveModeWarner:
     """Logs clients with one shortcoming, such as "sends no token", once an hour per address."""
 
-    def __init__(self, lack: str, clock: Callable[[], float] = time.monotonic) -> None:
-        self._lack = lack
+    def __init__(self, shortcoming: str, clock: Callable[[], float] = time.monotonic) -> None:
+        self._shortcoming = shortcoming
         self._clock = clock
-        self._said: dict[str, float] = {}  # by address, least recently warned first
+        self._next_warning_at: dict[str, float] = {}  # by address, least recently warned first
 
-    def note(self, place: str) -> None:
+    def warn(self, address: str) -> None:
         """Log a warning about this address, unless one was logged in the last hour."""
         now = self._clock()
-        if now < self._said.get(place, now):
+        if now < self._next_warning_at.get(address, now):
             return
-        self._said.pop(place, None)
-        self._said[place] = now + AGAIN_SECONDS
-        if len(self._said) > MOST_PLACES:
-            del self._said[next(iter(self._said))]
-        _log.warning("%s %s yet: it will be rejected once no node is permissive", place, self._lack)
+        self._next_warning_at.pop(address, None)
+        self._next_warning_at[address] = now + REPEAT_SECONDS
+        if len(self._next_warning_at) > MAX_ADDRESSES:
+            del self._next_warning_at[next(iter(self._next_warning_at))]
+        _log.warning(
+            "%s %s yet: it will be rejected once no node is permissive", address, self._shortcoming
+        )

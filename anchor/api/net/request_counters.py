@@ -17,44 +17,44 @@ if TYPE_CHECKING:
     import falcon
 
     from anchor.api.net.connections import Connections
-    from anchor.api.net.shared_counters import Board
-    from anchor.api.net.watch_limit import Places
-    from anchor.etcd.grpc import Door
+    from anchor.api.net.shared_counters import SharedCounters
+    from anchor.api.net.watch_limit import WatchLimit
+    from anchor.etcd.grpc import GrpcServer
 
 NO_ROUTE = "none"  # unknown path, unsupported method or malformed request
 
 
-class Traffic:
+class RequestCounters:
     """The counters of one worker. Also the Falcon middleware that counts Falcon's responses."""
 
     def __init__(self) -> None:
         self.by_status: MutableSequence[int] = [0] * 600  # single-key fast path
-        self._others: Counter[tuple[str, int]] = Counter()
+        self._by_route: Counter[tuple[str, int]] = Counter()
         self.connections: Connections | None = None
-        self.door: Door | None = None
-        self.places: Places | None = None  # counts the watch streams of all APIs
-        self.board: Board | None = None  # the counters of the frontends
+        self.grpc_server: GrpcServer | None = None
+        self.watch_limit: WatchLimit | None = None  # counts the watch streams of all APIs
+        self.shared: SharedCounters | None = None  # the counters of the frontends
 
-    def answered(self, route: str, status: int) -> None:
-        self._others[route, status] += 1
+    def record(self, route: str, status: int) -> None:
+        self._by_route[route, status] += 1
 
     def process_response(
         self, req: falcon.Request, resp: falcon.Response, _resource: object, _succeeded: object
     ) -> None:
         """Count a response from Falcon."""
-        self.answered(req.uri_template or NO_ROUTE, resp.status_code)
+        self.record(req.uri_template or NO_ROUTE, resp.status_code)
 
-    def answers(self) -> dict[tuple[str, int], int]:
+    def totals(self) -> dict[tuple[str, int], int]:
         """Return the number of responses by route and status.
 
         For a gRPC call, the route is the method path and the status is that of the JSON gateway.
         """
         from anchor.etcd.gateway import http_status  # noqa: PLC0415 - keeps the parent process small
 
-        found = Counter({(KEY_ROUTE, i): count for i, count in enumerate(self.by_status) if count})
-        for row in () if self.board is None else self.board.fronts:
-            found += Counter({(KEY_ROUTE, i): n for i, n in enumerate(row.by_status) if n})
-        if self.door is not None:
-            for path, code, count in self.door.ended():
-                found[path or NO_ROUTE, http_status(code)] += count
-        return found + self._others
+        counts = Counter({(KEY_ROUTE, i): count for i, count in enumerate(self.by_status) if count})
+        for row in () if self.shared is None else self.shared.frontends:
+            counts += Counter({(KEY_ROUTE, i): n for i, n in enumerate(row.by_status) if n})
+        if self.grpc_server is not None:
+            for path, code, count in self.grpc_server.status_counts():
+                counts[path or NO_ROUTE, http_status(code)] += count
+        return counts + self._by_route

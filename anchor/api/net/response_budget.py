@@ -21,10 +21,10 @@ if TYPE_CHECKING:
 
     from anchor.api.net.connections import Connection
 
-_PIECE_BYTES = 32 << 10
+_CHUNK_BYTES = 32 << 10
 
 
-def reserve_at_once(connection: Connection, size: int) -> bool:
+def try_reserve(connection: Connection, size: int) -> bool:
     """Reserve memory for a large response if there is any, and let other requests run."""
     try:
         connection.reserve_response(size)
@@ -44,7 +44,7 @@ def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
         size = len(resp.data or b"")
         if size <= SMALL_BYTES or req.method != "GET" or connection is None:
             return
-        if reserve_at_once(connection, size):
+        if try_reserve(connection, size):
             return
         resp.data = None
         for name in resp.headers.keys() - earlier_headers.keys():
@@ -57,7 +57,7 @@ def within_budget(responder: Callable[..., None]) -> Callable[..., None]:
     return respond
 
 
-def charged(body: list[bytes], connection: Connection) -> Iterable[bytes]:
+def charge_body(body: list[bytes], connection: Connection) -> Iterable[bytes]:
     """Return a body for the server to send. The caller releases the connection's reservation."""
     size = sum(map(len, body))
     if size <= SMALL_BYTES:
@@ -69,13 +69,13 @@ def charged(body: list[bytes], connection: Connection) -> Iterable[bytes]:
             connection.reserve_response(size, wait=True)
         except Problem:  # An error response would claim that a write had no effect.
             raise ConnectionAbortedError from None
-    connection.allow_to_send(size)
-    return _pieces(body, connection)
+    connection.set_send_deadline(size)
+    return _chunks(body, connection)
 
 
-def _pieces(body: list[bytes], connection: Connection) -> Iterator[bytes]:
+def _chunks(body: list[bytes], connection: Connection) -> Iterator[bytes]:
     """Yield the body in chunks, so that the connection can detect a stalled client."""
     for part in body:
-        for start in range(0, len(part), _PIECE_BYTES):
+        for start in range(0, len(part), _CHUNK_BYTES):
             connection.last_sent_at = connection.connections.now
-            yield part[start : start + _PIECE_BYTES]
+            yield part[start : start + _CHUNK_BYTES]

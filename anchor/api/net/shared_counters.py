@@ -23,17 +23,17 @@ _CELL_BYTES = 8
 class _Cell:
     """A descriptor for one counter in a row."""
 
-    def __init__(self, place: int) -> None:
-        self._place = _STATUSES + place
+    def __init__(self, index: int) -> None:
+        self._index = _STATUSES + index
 
-    def __get__(self, row: Row, _: type[Row]) -> int:
-        return row.cells[self._place]
+    def __get__(self, row: ProcessCounters, _: type[ProcessCounters]) -> int:
+        return row.cells[self._index]
 
-    def __set__(self, row: Row, number: int) -> None:
-        row.cells[self._place] = number
+    def __set__(self, row: ProcessCounters, number: int) -> None:
+        row.cells[self._index] = number
 
 
-class Row:
+class ProcessCounters:
     """The counters of one process.
 
     ``active``: connections with a request since the last sweep. ``relayed_tls``: TLS connections of
@@ -42,12 +42,12 @@ class Row:
     """
 
     connections = _Cell(0)
-    asking = _Cell(1)
-    encrypted = _Cell(2)
+    active = _Cell(1)
+    relayed_tls = _Cell(2)
     failed_handshakes = _Cell(3)
-    serves = _Cell(4)
+    busy = _Cell(4)
     _cpu_us = _Cell(5)
-    _spent_us = _Cell(6)  # used by earlier processes in this slot
+    _earlier_cpu_us = _Cell(6)  # used by earlier processes in this slot
 
     def __init__(self, cells: memoryview) -> None:
         self.cells = cells
@@ -56,54 +56,54 @@ class Row:
     @property
     def cpu_seconds(self) -> float:
         """The CPU time of all processes that have had this slot."""
-        return (self._spent_us + self._cpu_us) / 1e6
+        return (self._earlier_cpu_us + self._cpu_us) / 1e6
 
-    def spend(self, cpu_seconds: float) -> None:
+    def set_cpu_seconds(self, cpu_seconds: float) -> None:
         """Record the total CPU time of the current process."""
         self._cpu_us = int(cpu_seconds * 1e6)
 
-    def vacate(self) -> None:
+    def reset(self) -> None:
         """Reset the row after its process has exited, keeping the accumulated CPU time."""
-        self.connections = self.asking = self.serves = 0
-        self._spent_us += self._cpu_us
+        self.connections = self.active = self.busy = 0
+        self._earlier_cpu_us += self._cpu_us
         self._cpu_us = 0
 
 
-class Board:
+class SharedCounters:
     """One row for each frontend and one for the main process."""
 
-    def __init__(self, fronts: int) -> None:
-        size = (fronts + 1) * _CELLS
+    def __init__(self, frontend_count: int) -> None:
+        size = (frontend_count + 1) * _CELLS
         cells = memoryview(mmap.mmap(-1, size * _CELL_BYTES)).cast("Q")
-        rows = [Row(cells[at : at + _CELLS]) for at in range(0, size, _CELLS)]
-        self.owner, self.fronts = rows[0], rows[1:]
+        rows = [ProcessCounters(cells[start : start + _CELLS]) for start in range(0, size, _CELLS)]
+        self.main, self.frontends = rows[0], rows[1:]
         self._rows = rows
 
     def count_connections(self) -> int:
         """Return the number of connections in all processes."""
         return sum([row.connections for row in self._rows])
 
-    def count_asking(self) -> int:
+    def count_active(self) -> int:
         """Return the number of connections with a request since the last sweep."""
-        return sum([row.asking for row in self._rows])
+        return sum([row.active for row in self._rows])
 
-    def any_serves(self) -> bool:
+    def any_busy(self) -> bool:
         """Return whether clients may be waiting for any process."""
-        return any(row.serves for row in self._rows)
+        return any(row.busy for row in self._rows)
 
 
 class SharedConnections(Connections):
     """The connections of one process. ``len`` counts those of all processes."""
 
-    def __init__(self, limits: Limits, board: Board, row: Row) -> None:
+    def __init__(self, limits: Limits, shared: SharedCounters, row: ProcessCounters) -> None:
         super().__init__(limits)
-        self.board = board
+        self.shared = shared
         self.row = row
         self.offered = 0  # connections offered to the main process since the last sweep
-        row.serves = True
+        row.busy = True
 
     def __len__(self) -> int:
-        return self.board.count_connections()
+        return self.shared.count_connections()
 
     def add(self, connection: Connection) -> None:
         super().add(connection)
@@ -116,15 +116,15 @@ class SharedConnections(Connections):
     def sweep(self, elapsed_seconds: float) -> None:
         """Sweep, and count the connections with a request since the previous sweep."""
         super().sweep(elapsed_seconds)
-        asking = 0
-        for each in self._open:
-            if each.served != each.served_before:
-                each.served_before = each.served
-                asking += 1
-        self.row.asking = asking
+        active = 0
+        for connection in self._open:
+            if connection.request_count != connection.swept_request_count:
+                connection.swept_request_count = connection.request_count
+                active += 1
+        self.row.active = active
         self.offered = 0
 
     def any_serving(self) -> bool:
         """Return whether any process has a request in progress, so that all stop together."""
-        self.row.serves = super().any_serving()
-        return self.board.any_serves()
+        self.row.busy = super().any_serving()
+        return self.shared.any_busy()

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from anchor.api.net.connections import Connection
 
 
-class Endless(Protocol):
+class ResponseStreamer(Protocol):
     """Sends the body of a streaming response."""
 
     chunked: bool
@@ -27,11 +27,11 @@ class Endless(Protocol):
         """Release all resources. Always called."""
 
 
-class TakenOver:
+class StreamHandoff:
     """A placeholder body that carries a stream through Falcon; it is not meant to be iterated."""
 
-    def __init__(self, endless: Endless) -> None:
-        self.endless = endless
+    def __init__(self, streamer: ResponseStreamer) -> None:
+        self.streamer = streamer
 
     def __iter__(self) -> Iterator[bytes]:
         """Yield nothing, so that another WSGI server sends an empty body."""
@@ -39,10 +39,10 @@ class TakenOver:
 
     def close(self) -> None:
         """Close the stream, which no server has taken over."""
-        self.endless.close()
+        self.streamer.close()
 
 
-def head_of(
+def streaming_head(
     status: str, headers: list[tuple[str, str]], date_line: bytes, *, chunked: bool
 ) -> bytes:
     """Serialize the status line and headers of a streaming response."""

@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 
     from anchor.node.events import Event, Events
 
-MAX_LISTENERS = 1000
-LOOK_SECONDS = 2.0  # how often to check whether a client is still connected
+MAX_SUBSCRIBERS = 1000
+DISCONNECT_POLL_SECONDS = 2.0  # how often to check whether a client is still connected
 
 
-class Listeners:
+class Subscribers:
     """Counts the clients that wait for a node's events."""
 
     def __init__(self, events: Events) -> None:
@@ -32,14 +32,14 @@ class Listeners:
         self.count = 0
 
 
-class Listener:
+class Subscriber:
     """Holds a slot for one waiting client until ``close``. Raises Problem if none is free."""
 
-    def __init__(self, listeners: Listeners, environ: Mapping[str, Any]) -> None:
-        if listeners.count >= MAX_LISTENERS:
+    def __init__(self, subscribers: Subscribers, environ: Mapping[str, Any]) -> None:
+        if subscribers.count >= MAX_SUBSCRIBERS:
             raise Problem(503, "overloaded", "too many clients wait for events", retryable=True)
-        listeners.count += 1
-        self._listeners = listeners
+        subscribers.count += 1
+        self._subscribers = subscribers
         self._closed = False
         self._sock: socket.socket | None = environ.get("gunicorn.socket")
 
@@ -53,21 +53,23 @@ class Listener:
         """Release the slot."""
         if not self._closed:
             self._closed = True
-            self._listeners.count -= 1
+            self._subscribers.count -= 1
 
     def await_after(self, since: int, seconds: float) -> list[Event]:
         """Wait for the events after number ``since``. Return an empty list on timeout."""
         deadline = time.monotonic() + seconds
         while True:
             remaining = deadline - time.monotonic()
-            found = self._listeners.events.await_after(since, min(remaining, LOOK_SECONDS))
-            if found or remaining <= LOOK_SECONDS or self.is_done:
-                return found
+            new_events = self._subscribers.events.await_after(
+                since, min(remaining, DISCONNECT_POLL_SECONDS)
+            )
+            if new_events or remaining <= DISCONNECT_POLL_SECONDS or self.is_done:
+                return new_events
 
     @property
     def is_done(self) -> bool:
         """Whether the event log has ended or the client has disconnected."""
-        return self._listeners.events.has_ended or has_hung_up(self._sock)
+        return self._subscribers.events.has_ended or has_hung_up(self._sock)
 
 
 def has_hung_up(sock: socket.socket | None) -> bool:

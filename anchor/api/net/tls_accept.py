@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.api.net.permissive_warnings import Unready
-from anchor.security.credentials import LOOK_SECONDS
-from anchor.security.handshakes import BEGINS, SECONDS, shake_hands
+from anchor.api.net.permissive_warnings import PermissiveModeWarner
+from anchor.security.credentials import RELOAD_SECONDS
+from anchor.security.handshakes import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
 from anchor.security.names import user_in
 from anchor.security.tls import RECORD_BYTES
 
@@ -25,15 +25,15 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.api")
 
 
-class Entrance:
+class TlsAcceptor:
     """Accepts client connections. ``address`` is named in the error sent to plain HTTP clients."""
 
     def __init__(self, credentials: Credentials, address: str, *, is_permissive: bool) -> None:
         self._credentials = credentials
         self._is_permissive = is_permissive
-        self._plain = Unready("does not use TLS")
+        self._plaintext_warner = PermissiveModeWarner("does not use TLS")
         line = f"this port requires TLS: https://{address}\n".encode()
-        self._refusal = (
+        self._tls_required_response = (
             b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n"
             b"Connection: close\r\n\r\n%b" % (len(line), line)
         )
@@ -43,48 +43,48 @@ class Entrance:
         """The number of failed handshakes, by the kind of peer expected."""
         return self._credentials.failed_handshakes
 
-    def keep_looking(self) -> None:
+    def reload_forever(self) -> None:
         """Reload the certificates whenever their files change. Runs forever."""
         while True:
-            gevent.sleep(LOOK_SECONDS)
-            self._credentials.look()
+            gevent.sleep(RELOAD_SECONDS)
+            self._credentials.reload_if_changed()
 
-    def admit(self, connection: Connection) -> bytes | None:
+    def accept(self, connection: Connection) -> bytes | None:
         """Do the handshake; return the request bytes read so far, or None to close.
 
         Raises OSError.
         """
         if self._is_permissive:  # a plain client may stay idle before its first request
-            connection.allow(connection.connections.limits.idle_timeout)
+            connection.set_timeout(connection.connections.limits.idle_timeout)
         else:
             connection.sending = True  # so that a timeout closes both directions
-            connection.allow(SECONDS)
-        heard = connection.sock.recv(RECORD_BYTES)
-        if not heard:
+            connection.set_timeout(HANDSHAKE_TIMEOUT_SECONDS)
+        received = connection.sock.recv(RECORD_BYTES)
+        if not received:
             self._credentials.failed_handshakes["client"] += connection.expired
             return None
-        if not heard.startswith(BEGINS):
+        if not received.startswith(HANDSHAKE_PREFIX):
             if self._is_permissive:
-                self._plain.note(connection.host)
-                return heard
+                self._plaintext_warner.warn(connection.host)
+                return received
             self._credentials.failed_handshakes["client"] += 1
-            connection.send(self._refusal)
+            connection.send(self._tls_required_response)
             connection.linger()
             return None
         if self._is_permissive:
             connection.sending = True
-            connection.allow(SECONDS)
-        return self._shake_hands(connection, heard)
+            connection.set_timeout(HANDSHAKE_TIMEOUT_SECONDS)
+        return self._handshake(connection, received)
 
-    def _shake_hands(self, connection: Connection, heard: bytes) -> bytes | None:
+    def _handshake(self, connection: Connection, received: bytes) -> bytes | None:
         current = self._credentials.current
         try:
-            secured = shake_hands(
+            handshake = run_handshake(
                 connection.sock,
-                current.for_client(heard),
-                heard,
+                current.for_client(received),
+                received,
                 lambda: connection.expired,
-                is_quick=current.is_quick,
+                has_fast_key=current.has_fast_key,
             )
         except OSError as error:
             self._credentials.failed_handshakes["client"] += 1
@@ -94,7 +94,7 @@ class Entrance:
                 "TLS handshake with %s failed: %s", connection.address, error.reason or error
             )
             return None
-        stream, heard = secured.over(connection.raw)
-        connection.encrypt(stream)
-        connection.user = user_in(secured.uris)
-        return heard
+        stream, received = handshake.into_stream(connection.raw)
+        connection.start_tls(stream)
+        connection.user = user_in(handshake.uris)
+        return received

@@ -5,11 +5,11 @@ from __future__ import annotations
 from anchor.api.http.responses import Problem
 
 
-class Places:
+class WatchLimit:
     """Counts watches. ``with`` takes a slot, and raises Problem if none is free."""
 
-    def __init__(self, most: int) -> None:
-        self.limit = most
+    def __init__(self, limit: int) -> None:
+        self.limit = limit
         self.taken = 0
 
     def check(self) -> None:

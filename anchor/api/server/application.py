@@ -26,15 +26,15 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Callable
 
-    from anchor.api.auth.authorizer import Judge
-    from anchor.api.etcd_gateway import Calls
-    from anchor.api.http.origin_policy import Browsers
-    from anchor.api.ipc.process_table import FrontProcesses
+    from anchor.api.auth.authorizer import Authorizer
+    from anchor.api.etcd_gateway import UnaryGateway
+    from anchor.api.http.origin_policy import OriginPolicy
+    from anchor.api.ipc.process_table import FrontendTable
     from anchor.api.kv.single_key import KeyValues
     from anchor.api.limits import Limits
-    from anchor.api.net.request_counters import Traffic
-    from anchor.api.net.shared_counters import Board
-    from anchor.api.net.tls_accept import Entrance
+    from anchor.api.net.request_counters import RequestCounters
+    from anchor.api.net.shared_counters import SharedCounters
+    from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.store import Store
     from anchor.etcd.methods import Service
 
@@ -46,15 +46,15 @@ GRACEFUL_SECONDS = 4  # then the worker is killed, so that a shutdown takes at m
 RESERVED_FILES = 1024
 
 
-class Guards(NamedTuple):
+class ClientSecurity(NamedTuple):
     """The security settings of the client port.
 
     ``tls_acceptor`` enables TLS. ``origin_policy`` lists the host names and web origins that
     browsers may use; without it, only the node's own addresses are allowed.
     """
 
-    entrance: Entrance | None = None
-    browsers: Browsers | None = None
+    tls_acceptor: TlsAcceptor | None = None
+    origin_policy: OriginPolicy | None = None
 
 
 def serve(  # noqa: PLR0913, PLR0917 - what a command line brings together
@@ -62,23 +62,25 @@ def serve(  # noqa: PLR0913, PLR0917 - what a command line brings together
     start_node: Callable[[], Store],
     listener: socket.socket,
     directory: str = "",
-    guards: Guards | None = None,
-    fronts: int = 0,
+    security: ClientSecurity | None = None,
+    frontends: int = 0,
 ) -> int:
     """Serve until stopped and return the exit status. Takes ownership of the bound socket.
 
     ``directory`` must be writable; it is the last resort for temporary files.
     """
     limits = raise_file_limit(limits)
-    application = NodeApplication(limits, start_node, listener, directory, guards or Guards())
-    if fronts:
-        from anchor.api.ipc.process_table import FrontProcesses  # noqa: PLC0415 - not all have them
+    application = NodeApplication(
+        limits, start_node, listener, directory, security or ClientSecurity()
+    )
+    if frontends:
+        from anchor.api.ipc.process_table import FrontendTable  # noqa: PLC0415 - not all have them
 
-        application.have_fronts(FrontProcesses(fronts))
+        application.add_frontends(FrontendTable(frontends))
     try:
         application.run()
-    except SystemExit as ended:
-        return ended.code if isinstance(ended.code, int) else 1
+    except SystemExit as exit_error:
+        return exit_error.code if isinstance(exit_error.code, int) else 1
     return 0
 
 
@@ -94,17 +96,17 @@ def raise_file_limit(limits: Limits) -> Limits:
     import resource  # noqa: PLC0415
 
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = limits.max_connections + RESERVED_FILES
+    needed = limits.max_connections + RESERVED_FILES
     if hard != resource.RLIM_INFINITY:
-        wanted = min(wanted, hard)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
+        needed = min(needed, hard)
+    if soft != resource.RLIM_INFINITY and soft < needed:
         with contextlib.suppress(OSError, ValueError):
-            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-            soft = wanted
+            resource.setrlimit(resource.RLIMIT_NOFILE, (needed, hard))
+            soft = needed
     if soft == resource.RLIM_INFINITY:
         return limits
-    room = max(soft - RESERVED_FILES, soft // 2)
-    return dataclasses.replace(limits, max_connections=min(limits.max_connections, room))
+    available = max(soft - RESERVED_FILES, soft // 2)
+    return dataclasses.replace(limits, max_connections=min(limits.max_connections, available))
 
 
 class NodeApplication(BaseApplication):  # type: ignore[misc]
@@ -112,11 +114,11 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
     store: Store
     key_values: KeyValues
-    traffic: Traffic
+    traffic: RequestCounters
     etcd: Service
-    calls: Calls
-    judge: Judge | None  # of its clients, if the store has one
-    fronts: FrontProcesses | None = None
+    calls: UnaryGateway
+    judge: Authorizer | None  # of its clients, if the store has one
+    frontends: FrontendTable | None = None
 
     def __init__(
         self,
@@ -124,26 +126,26 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
         start_node: Callable[[], Store],
         listener: socket.socket,
         directory: str,
-        guards: Guards,
+        security: ClientSecurity,
     ) -> None:
         self.limits = limits
-        self.guards = guards
+        self.security = security
         self._start_node = start_node
         self._listener = listener
         self._directory = directory
         super().__init__()
 
-    def have_fronts(self, fronts: FrontProcesses) -> None:
+    def add_frontends(self, frontends: FrontendTable) -> None:
         """Add front-end processes to the worker that hosts the node."""
-        self.fronts = fronts
-        self.cfg.set("workers", 1 + fronts.count)
-        self.cfg.set("worker_class", "anchor.api.frontend.workers.OwnerWorker")
+        self.frontends = frontends
+        self.cfg.set("workers", 1 + frontends.count)
+        self.cfg.set("worker_class", "anchor.api.frontend.workers.MainWorker")
 
     @property
-    def board(self) -> Board:
+    def shared_counters(self) -> SharedCounters:
         """The counters that the node shares with its front-end processes."""
-        assert self.fronts is not None  # noqa: S101 - narrows the type
-        return self.fronts.board
+        assert self.frontends is not None  # noqa: S101 - narrows the type
+        return self.frontends.shared_counters
 
     def load_config(self) -> None:
         """Set every relevant option explicitly, so that no environment variable changes it."""
@@ -161,31 +163,36 @@ class NodeApplication(BaseApplication):  # type: ignore[misc]
 
     def _load(self) -> object:
         from anchor.api.app import create_app, etcd_service  # noqa: PLC0415 - Falcon: the worker's
-        from anchor.api.auth.authorized_store import JudgedStore  # noqa: PLC0415
-        from anchor.api.etcd_gateway import Calls  # noqa: PLC0415
+        from anchor.api.auth.authorized_store import AuthorizedStore  # noqa: PLC0415
+        from anchor.api.etcd_gateway import UnaryGateway  # noqa: PLC0415
         from anchor.api.kv.single_key import KeyValues  # noqa: PLC0415
-        from anchor.api.net.request_counters import Traffic  # noqa: PLC0415
+        from anchor.api.net.request_counters import RequestCounters  # noqa: PLC0415
 
         self.store = self._start_node()
-        self.judge = self.store.judge if isinstance(self.store, JudgedStore) else None
+        self.judge = self.store.authorizer if isinstance(self.store, AuthorizedStore) else None
         self.etcd = etcd_service(self.store, self.limits)
         self.key_values = KeyValues(self.store, self.limits)
-        self.calls = Calls(self.etcd, self.key_values.refuse)
-        self.traffic = Traffic()
+        self.calls = UnaryGateway(self.etcd, self.key_values.refuse)
+        self.traffic = RequestCounters()
         return create_app(
-            self.store, self.limits, self.key_values, self.traffic, self.etcd, self.guards.browsers
+            self.store,
+            self.limits,
+            self.key_values,
+            self.traffic,
+            self.etcd,
+            self.security.origin_policy,
         )
 
     def run(self) -> None:
-        if self.fronts is None:
+        if self.frontends is None:
             NodeArbiter(self).run()
         else:
-            from anchor.api.frontend.arbiter import FrontsArbiter  # noqa: PLC0415 - not all have them
+            from anchor.api.frontend.arbiter import FrontendArbiter  # noqa: PLC0415 - not all have them
 
-            FrontsArbiter(self, self.fronts).run()
+            FrontendArbiter(self, self.frontends).run()
 
 
-def place_for_a_file(directory: str) -> str | None:
+def temporary_directory(directory: str) -> str | None:
     """Return a directory for Gunicorn's unlinked heartbeat file, preferably in memory."""
     if os.access("/dev/shm", os.W_OK):  # noqa: S108 - the file is unlinked at once
         return "/dev/shm"  # noqa: S108 - as above
@@ -202,7 +209,7 @@ def options(listener_fd: int, directory: str = "") -> dict[str, Any]:
         "backlog": BACKLOG,
         "workers": 1,
         "worker_class": "anchor.api.server.worker.NodeWorker",
-        "worker_tmp_dir": place_for_a_file(directory),
+        "worker_tmp_dir": temporary_directory(directory),
         "control_socket_disable": True,  # the sockets of two nodes on one host would collide
         "preload_app": False,
         "max_requests": 0,
@@ -219,12 +226,12 @@ def options(listener_fd: int, directory: str = "") -> dict[str, Any]:
         "forwarder_headers": "",
         "secure_scheme_headers": {},
         "proc_name": "anchor",
-        "logger_class": QuietLog,
+        "logger_class": QuietLogger,
         "accesslog": None,
     }
 
 
-class QuietLog(Logger):  # type: ignore[misc]
+class QuietLogger(Logger):  # type: ignore[misc]
     """Forwards Gunicorn's warnings, and demotes its informational messages to debug level."""
 
     def __init__(self, cfg: object) -> None:
@@ -266,10 +273,10 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
         gc_tuning.spare_what_is_inherited()
         try:
             pid: int = super().spawn_worker()
-        except SystemExit as ended:
+        except SystemExit as exit_error:
             if os.getpid() == parent:
                 raise
-            end_process(ended.code if isinstance(ended.code, int) else 1)
+            end_process(exit_error.code if isinstance(exit_error.code, int) else 1)
         gc_tuning.look_at_what_comes()
         return pid
 
@@ -277,17 +284,17 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
         """Collect the exit status of the workers that have exited."""
         for pid in list(self.WORKERS):
             with contextlib.suppress(ChildProcessError):
-                ended, status = os.waitpid(pid, os.WNOHANG)
-                if not ended:
+                exited, status = os.waitpid(pid, os.WNOHANG)
+                if not exited:
                     continue
                 self.WORKERS.pop(pid).tmp.close()
-                self.worker_ended(pid, status)
+                self.on_worker_exit(pid, status)
 
-    def worker_ended(self, pid: int, status: int) -> None:
+    def on_worker_exit(self, pid: int, status: int) -> None:
         """Halt the parent if the worker exited unexpectedly."""
         if not self.is_stopping:
             code = os.WEXITSTATUS(status) if os.WIFEXITED(status) else 1
-            raise HaltServer(_how_it_ended(pid, status), code or 1)
+            raise HaltServer(_describe_exit(pid, status), code or 1)
 
     def stop(self, graceful: bool = True) -> None:  # noqa: FBT001, FBT002 - Gunicorn's signature
         """Stop the worker and wait for it."""
@@ -318,7 +325,7 @@ class NodeArbiter(Arbiter):  # type: ignore[misc]
     handle_ttou = handle_winch = handle_usr1 = handle_usr2 = handle_ttin
 
 
-def _how_it_ended(pid: int, status: int) -> str | None:
+def _describe_exit(pid: int, status: int) -> str | None:
     """Describe an unexpected exit; return None if the worker has logged the reason itself."""
     if os.WIFSIGNALED(status):
         name = signal.Signals(os.WTERMSIG(status)).name

@@ -15,22 +15,22 @@ from typing import TYPE_CHECKING, Protocol, TypeAlias
 
 from gevent import get_hub
 
-from anchor.api.http.fast_parser import IncompleteError, recognise
-from anchor.api.http.key_path import KEY_PREFIX, key_of
+from anchor.api.http.fast_parser import IncompleteError, parse_head
+from anchor.api.http.key_path import KEY_PREFIX, parse_key
 from anchor.api.http.responses import Problem
-from anchor.api.kv.preconditions import command_on, write_conditions_of
+from anchor.api.kv.preconditions import parse_write_conditions, with_conditions
 from anchor.api.kv.single_key import consistency_of
 from anchor.fsm import decode_value, encode_put
 from anchor.node.requests.callbacks import Asked
-from anchor.replica.errors import RightsChanged
-from anchor.security.access_policy import current
+from anchor.replica.errors import PermissionsChanged
+from anchor.security.access_policy import current_caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.api.auth.authorizer import Judge
+    from anchor.api.auth.authorizer import Authorizer
     from anchor.api.http.request_headers import WriteConditions
-    from anchor.api.http.responses import Answer
+    from anchor.api.http.responses import Response
     from anchor.api.kv.single_key import KeyValues, Wanted
     from anchor.api.net.connections import Connection
     from anchor.fsm import Result
@@ -72,7 +72,7 @@ class SingleKeys:
         self,
         key_values: KeyValues,
         server: Server,
-        answer: Callable[[Connection, Answer], None],
+        answer: Callable[[Connection, Response], None],
         *,
         only_raw: bool = False,
     ) -> None:
@@ -98,7 +98,9 @@ class SingleKeys:
             return False
         if self._judge is None:
             request = _Request(self, connection, key, heard, wanted)
-        elif caller := self._judge.caller_who_may(token, connection.user, key, writes=writes):
+        elif caller := self._judge.authorize_key_locally(
+            token, connection.user, key, writes=writes
+        ):
             request = _JudgedRequest(self, connection, key, heard, wanted)
             request.judged_by(self._judge, caller)
         else:
@@ -109,13 +111,13 @@ class SingleKeys:
         self._large.discard(key)
         command, request.conditions = encode_put(key, value), conditions
         if conditions is not None:
-            command = command_on(conditions, command)
+            command = with_conditions(conditions, command)
         return self._server.write(request, command, timeout)
 
     def _understand(self, heard: bytes) -> _Said | None:
         """Say what is asked; None: it is more than the usual."""
         try:
-            plain = recognise(heard, self._most_bytes)
+            plain = parse_head(heard, self._most_bytes)
             if plain is None or not plain[1].startswith(KEY_PREFIX):
                 return None
             method, target, (fresh, as_json, fields), body_bytes, head_bytes, close, token = plain
@@ -126,8 +128,8 @@ class SingleKeys:
             if fields is not None:
                 if not (method in _WRITES and self._judge is None and self.key_values.is_spoken):
                     return None
-                conditions = write_conditions_of(fields)
-            key = key_of(target, self._limits.max_key_bytes)
+                conditions = parse_write_conditions(fields)
+            key = parse_key(target, self._limits.max_key_bytes)
             consistency = consistency_of(fresh)
         except (IncompleteError, Problem):
             return None
@@ -176,7 +178,7 @@ class _Request(Asked):
 
     def ask_alone(self) -> None:
         # Not at once: the greenlet may have more applied, and others are yet to be told.
-        get_hub().loop.run_callback(self._connection.go_on, self._heard)
+        get_hub().loop.run_callback(self._connection.resume, self._heard)
 
     def done(self, result: Result) -> None:
         single_keys = self._single_keys
@@ -188,7 +190,7 @@ class _Request(Asked):
 
     def failed(self, error: NodeError) -> None:
         key_values, answer = self._single_keys.key_values, self._single_keys.answer
-        if isinstance(error, RightsChanged):  # nothing was done: it is judged anew
+        if isinstance(error, PermissionsChanged):  # nothing was done: it is judged anew
             self.ask_alone()
         elif self.writes:
             answer(self._connection, key_values.refuse(error))
@@ -196,7 +198,7 @@ class _Request(Asked):
             answer(self._connection, key_values.refuse_read(error, self._wanted[-1]))
 
     def broke(self) -> None:
-        get_hub().loop.run_callback(self._connection.go_on, b"")  # it ends
+        get_hub().loop.run_callback(self._connection.resume, b"")  # it ends
 
 
 class _JudgedRequest(_Request):
@@ -204,7 +206,7 @@ class _JudgedRequest(_Request):
 
     __slots__ = ("_access_version", "_caller", "_judge")
 
-    def judged_by(self, judge: Judge, caller: Caller) -> None:
+    def judged_by(self, judge: Authorizer, caller: Caller) -> None:
         """Note who asks, and as of which rights he may."""
         self._judge, self._caller, self._access_version = judge, caller, caller.version
 
@@ -221,8 +223,8 @@ class _JudgedRequest(_Request):
         self._as_caller(super().failed, error)
 
     def _as_caller(self, tell: Callable[..., None], *what: object) -> None:
-        was = current.set(self._caller)
+        was = current_caller.set(self._caller)
         try:
             tell(*what)
         finally:
-            current.reset(was)
+            current_caller.reset(was)

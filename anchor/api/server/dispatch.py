@@ -21,31 +21,37 @@ import gevent
 from gunicorn.http import errors as refused
 from gunicorn.http.parser import RequestParser
 
-from anchor.api.http.body import whole
+from anchor.api.http.body import complete_body
 from anchor.api.http.fast_parser import (
-    CALL_PREFIX,
-    CALL_ROUTE,
+    GATEWAY_PREFIX,
+    GATEWAY_ROUTE,
     MAX_HEAD_BYTES,
     IncompleteError,
-    Plain,
-    recognise,
+    RequestHead,
+    parse_head,
 )
-from anchor.api.http.responses import Answer, Problem, StreamedAnswer, chunked_head, on_the_wire
-from anchor.api.http.wsgi import CERTIFIED, CONNECTION
-from anchor.api.net.body_limits import GuardedBody, Source, what_was_refused
-from anchor.api.net.chunked import Paced
+from anchor.api.http.responses import (
+    Problem,
+    Response,
+    StreamedResponse,
+    chunked_head,
+    serialize_response,
+)
+from anchor.api.http.wsgi import CERT_USER, CONNECTION
+from anchor.api.net.body_limits import LimitedBody, ParserSource, parse_error_to_problem
+from anchor.api.net.chunked import ChunkedBody
 from anchor.api.net.connections import (
     NEVER,
     RECEIVE_BYTES,
     SMALL_BYTES,
     Connection,
     Connections,
-    place,
+    client_address,
 )
-from anchor.api.net.grpc_socket import HTTP2_BEGINS, GrpcLine
+from anchor.api.net.grpc_socket import HTTP2_PREFIX, GrpcSocket
 from anchor.api.net.request_counters import NO_ROUTE
-from anchor.api.net.response_budget import charged, reserve_at_once
-from anchor.api.net.streaming import TakenOver, head_of
+from anchor.api.net.response_budget import charge_body, try_reserve
+from anchor.api.net.streaming import StreamHandoff, streaming_head
 from anchor.system.requester import current_requester
 from anchor.system.yielding import give_way, line_up
 
@@ -55,11 +61,11 @@ if TYPE_CHECKING:
 
     from gunicorn.http.message import Request
 
-    from anchor.api.auth.authorizer import Judge
-    from anchor.api.net.tls_accept import Entrance
+    from anchor.api.auth.authorizer import Authorizer
+    from anchor.api.net.tls_accept import TlsAcceptor
     from anchor.api.server.application import NodeApplication
     from anchor.api.server.callback_path import Server
-    from anchor.etcd.grpc import Door
+    from anchor.etcd.grpc import GrpcServer
 
 _log = logging.getLogger("anchor.api")
 
@@ -67,10 +73,10 @@ LARGE_RECEIVE_BYTES = 256 << 10
 # Larger bodies are received and processed one per event-loop iteration: each takes milliseconds.
 PACED_BODY_BYTES = 256 << 10
 # A client that pipelines requests never blocks, so its greenlet yields after this many.
-TURN_REQUESTS = 64
-TOGETHER_BYTES = 16 << 10  # responses up to this size are flushed together with others
+YIELD_EVERY_REQUESTS = 64
+MAX_COALESCED_BYTES = 16 << 10  # responses up to this size are flushed together with others
 
-_SPELLINGS = {
+_HEADER_NAMES = {
     name.lower(): name
     for name in (
         "Allow",
@@ -104,26 +110,26 @@ class GunicornWorker(Protocol):
         """Call the application. Raises StopIteration if the connection must close."""
 
 
-class Conversations:
+class Dispatcher:
     """Serves all client connections of a worker process."""
 
     def __init__(
         self,
         worker: GunicornWorker,
         connections: Connections,
-        door: Door,
-        entrance: Entrance | None = None,
+        grpc_server: GrpcServer,
+        tls_acceptor: TlsAcceptor | None = None,
     ) -> None:
         self._worker = worker
-        self._entrance = entrance
+        self._tls_acceptor = tls_acceptor
         self._key_values = worker.app.key_values
-        self._judge = worker.app.judge
-        self._calls = worker.app.calls
+        self._authorizer = worker.app.judge
+        self._gateway = worker.app.calls
         self.connections = connections
         self._limits = connections.limits
-        self._traffic = worker.app.traffic
-        self._door = door
-        self._answered = self._traffic.by_status
+        self._counters = worker.app.traffic
+        self._grpc_server = grpc_server
+        self._status_counts = self._counters.by_status
         self._date_line = b""
         self._take: Callable[[Connection, bytes], bool] | None = None
 
@@ -135,13 +141,13 @@ class Conversations:
             self._key_values, server, self._answer_taken, only_raw=only_raw
         ).take
 
-    def _answer_taken(self, connection: Connection, answer: Answer) -> None:
-        self._answered[answer.status] += 1
+    def _answer_taken(self, connection: Connection, response: Response) -> None:
+        self._status_counts[response.status] += 1
         close = not self._worker.alive
-        payload = on_the_wire(answer, self._date_line, without_body=False, close=close)
-        connection.answer_taken(payload, close=close)
+        payload = serialize_response(response, self._date_line, without_body=False, close=close)
+        connection.finish_request(payload, close=close)
 
-    def keep_date(self) -> None:
+    def refresh_date(self) -> None:
         """Refresh the Date header of all responses once a second (RFC 9110 §6.6.1).
 
         Never returns.
@@ -150,27 +156,29 @@ class Conversations:
             self._date_line = f"Date: {formatdate(usegmt=True)}\r\n".encode()
             gevent.sleep(1 - time.time() % 1)
 
-    def hold(self, listener: socket.socket, client: socket.socket, address: object) -> None:
+    def serve(self, listener: socket.socket, client: socket.socket, address: object) -> None:
         """Serve a new connection until it closes."""
-        self._hold(listener, Connection(client, address, self.connections))
+        self._serve_connection(listener, Connection(client, address, self.connections))
 
-    def _hold(
-        self, listener: socket.socket, connection: Connection, heard: bytes | None = None
+    def _serve_connection(
+        self, listener: socket.socket, connection: Connection, received: bytes | None = None
     ) -> None:
         """Serve a connection. ``received`` is what another process has read from it, if any."""
-        place.set(connection.host)
+        client_address.set(connection.host)
         current_requester.set(connection)
         try:
-            if heard is None and len(self.connections) >= self._limits.max_connections:
+            if received is None and len(self.connections) >= self._limits.max_connections:
                 problem = Problem(503, "overloaded", "too many connections", retryable=True)
-                if self._entrance is None:  # a TLS client could not read a plaintext response
-                    self._refuse(connection, problem)
+                if self._tls_acceptor is None:  # a TLS client could not read a plaintext response
+                    self._reject(connection, problem)
                 return
             self.connections.add(connection)
-            if heard is None:
-                heard = b"" if self._entrance is None else self._entrance.admit(connection)
-            if heard is not None:
-                self._converse(listener, connection, heard)
+            if received is None:
+                received = (
+                    b"" if self._tls_acceptor is None else self._tls_acceptor.accept(connection)
+                )
+            if received is not None:
+                self._serve_requests(listener, connection, received)
         except OSError:
             pass  # the client has disconnected
         except Exception as error:  # noqa: BLE001 - one connection must not harm the others
@@ -179,15 +187,17 @@ class Conversations:
             self.connections.discard(connection)
             connection.close()
 
-    def _converse(self, listener: socket.socket, connection: Connection, heard: bytes) -> None:
-        buffer: bytes | None = heard
-        connection.serving = bool(heard)
+    def _serve_requests(
+        self, listener: socket.socket, connection: Connection, received: bytes
+    ) -> None:
+        buffer: bytes | None = received
+        connection.serving = bool(received)
         while buffer is not None:
             try:
                 buffer = self._serve_one(listener, connection, buffer)
             except Problem as problem:
                 if connection.serving:
-                    self._refuse(connection, problem)
+                    self._reject(connection, problem)
                 buffer = None
         if connection.sending:  # the client may still be reading its last response
             connection.linger()
@@ -204,122 +214,132 @@ class Conversations:
             if not buffer:
                 return None
             connection.serving = True
-        connection.served += 1
-        if connection.served % TURN_REQUESTS == 0:
+        connection.request_count += 1
+        if connection.request_count % YIELD_EVERY_REQUESTS == 0:
             give_way()
         try:
-            plain = recognise(buffer, self._limits.max_value_bytes)
+            head = parse_head(buffer, self._limits.max_value_bytes)
         except IncompleteError:
-            buffer, plain = self._await_head(connection, buffer)
-        if plain is None:
-            return self._serve_unusual(listener, connection, buffer)
-        return self._serve_plain(connection, buffer, plain)
+            buffer, head = self._await_head(connection, buffer)
+        if head is None:
+            return self._serve_other(listener, connection, buffer)
+        return self._serve_fast(connection, buffer, head)
 
-    def _serve_unusual(
+    def _serve_other(
         self, listener: socket.socket, connection: Connection, buffer: bytes
     ) -> bytes | None:
-        if connection.served == 1 and buffer.startswith(HTTP2_BEGINS):
-            self._door.converse(GrpcLine(connection), buffer)
+        if connection.request_count == 1 and buffer.startswith(HTTP2_PREFIX):
+            self._grpc_server.serve_connection(GrpcSocket(connection), buffer)
             connection.sending = True  # the server has just sent GOAWAY
             return None
-        return self._serve_gunicorns_way(listener, connection, buffer)
+        return self._serve_with_gunicorn(listener, connection, buffer)
 
-    def _await_head(self, connection: Connection, buffer: bytes) -> tuple[bytes, Plain | None]:
+    def _await_head(
+        self, connection: Connection, buffer: bytes
+    ) -> tuple[bytes, RequestHead | None]:
         connection.awaited = "the head of the request"
-        connection.allow(self._limits.head_timeout)
+        connection.set_timeout(self._limits.head_timeout)
         while len(buffer) < MAX_HEAD_BYTES:
             more = connection.recv(RECEIVE_BYTES)
             if not more:
                 break
             buffer += more
             try:
-                return buffer, recognise(buffer, self._limits.max_value_bytes)
+                return buffer, parse_head(buffer, self._limits.max_value_bytes)
             except IncompleteError:
                 continue
         return buffer, None
 
-    def _serve_plain(  # noqa: C901, PLR0912 - the hot path, where calls cost time
-        self, connection: Connection, buffer: bytes, plain: Plain
+    def _serve_fast(  # noqa: C901, PLR0912 - the hot path, where calls cost time
+        self, connection: Connection, buffer: bytes, head: RequestHead
     ) -> bytes | None:
-        method, target, asked, body_bytes, head_bytes, close, token = plain
+        method, target, options, body_bytes, head_bytes, close, token = head
         connection.deadline = NEVER
         end = head_bytes + body_bytes
         if len(buffer) < end:
             buffer = self._await_body(connection, buffer, end)
 
         def read_body() -> bytes:
-            return whole(buffer[head_bytes:end], body_bytes)
+            return complete_body(buffer[head_bytes:end], body_bytes)
 
-        is_call = target.startswith(CALL_PREFIX)
-        judge, refusal = self._judge, None
-        if judge is not None:
-            who_asks = judge.who_asks
+        is_gateway = target.startswith(GATEWAY_PREFIX)
+        authorizer, rejection = self._authorizer, None
+        if authorizer is not None:
+            who_asks = authorizer.get_caller
             caller = who_asks()
             if (  # usually the caller of this connection's previous request
                 caller.token is not token
-                or caller.version != judge.records.access_version
-                or caller.rights is None
+                or caller.version != authorizer.records.access_version
+                or caller.permissions is None
             ):
-                what = f"{method.decode()} {unquote(target.decode())}"
-                refusal = self._refusal(judge, connection, token, what, is_call=is_call)
-        answer: Answer | StreamedAnswer
-        if refusal is not None:
-            answer = refusal
-        elif is_call:
-            answer = self._calls.handle(target[len(CALL_PREFIX) :].decode(), read_body)
+                description = f"{method.decode()} {unquote(target.decode())}"
+                rejection = self._authenticate(
+                    authorizer, connection, token, description, is_gateway=is_gateway
+                )
+        response: Response | StreamedResponse
+        if rejection is not None:
+            response = rejection
+        elif is_gateway:
+            response = self._gateway.handle(target[len(GATEWAY_PREFIX) :].decode(), read_body)
         else:
-            answer = self._key_values.handle(method, target, asked, read_body)
-            if len(answer.body) > SMALL_BYTES and method == b"GET":
-                size = len(answer.body)
-                if not reserve_at_once(connection, size):
-                    del answer  # The request waits without the value, and reads it again.
-                    read = partial(self._key_values.handle, method, target, asked, read_body)
-                    answer = self._read_when_reserved(connection, size, read)
-        if is_call:
-            self._traffic.answered(CALL_ROUTE, answer.status)
+            response = self._key_values.handle(method, target, options, read_body)
+            if len(response.body) > SMALL_BYTES and method == b"GET":
+                size = len(response.body)
+                if not try_reserve(connection, size):
+                    del response  # The request waits without the value, and reads it again.
+                    read = partial(self._key_values.handle, method, target, options, read_body)
+                    response = self._read_when_reserved(connection, size, read)
+        if is_gateway:
+            self._counters.record(GATEWAY_ROUTE, response.status)
         else:
-            self._answered[answer.status] += 1
-        if connection.held_bytes:
-            connection.let_go()
+            self._status_counts[response.status] += 1
+        if connection.body_bytes:
+            connection.release_body()
         close = close or len(buffer) < end or not self._worker.alive
-        if isinstance(answer, StreamedAnswer):
-            self._stream(connection, answer, close=close)
+        if isinstance(response, StreamedResponse):
+            self._stream(connection, response, close=close)
             return None if close else buffer[end:]
-        payload = on_the_wire(answer, self._date_line, without_body=method == b"HEAD", close=close)
-        del answer  # A slow client must not keep a second copy of a large value alive.
-        if close or len(buffer) > end or len(payload) > TOGETHER_BYTES:
-            self._send(connection, payload, is_call=is_call)
+        payload = serialize_response(
+            response, self._date_line, without_body=method == b"HEAD", close=close
+        )
+        del response  # A slow client must not keep a second copy of a large value alive.
+        if close or len(buffer) > end or len(payload) > MAX_COALESCED_BYTES:
+            self._send(connection, payload, is_gateway=is_gateway)
         else:
             connection.send_soon(payload)
         return None if close else buffer[end:]
 
-    def _refusal(
+    def _authenticate(
         self,
-        judge: Judge,
+        authorizer: Authorizer,
         connection: Connection,
         token: bytes | None,
-        what: str,
+        description: str,
         *,
-        is_call: bool,
-    ) -> Answer | None:
+        is_gateway: bool,
+    ) -> Response | None:
         """Authenticate the caller. Return the error response if that fails."""
         try:
-            judge.admit(token, connection.user, what=what)
+            authorizer.authorize(token, connection.user, action=description)
         except Exception as error:  # noqa: BLE001 - every error becomes a response
-            return self._calls.refuse(error, token) if is_call else self._key_values.refuse(error)
+            return (
+                self._gateway.auth_error_response(error, token)
+                if is_gateway
+                else self._key_values.refuse(error)
+            )
         return None
 
-    def _send(self, connection: Connection, payload: bytes, *, is_call: bool) -> None:
+    def _send(self, connection: Connection, payload: bytes, *, is_gateway: bool) -> None:
         try:
             connection.send(payload)
         except Problem:
-            if is_call:
-                raise self._calls.untold() from None
+            if is_gateway:
+                raise self._gateway.unsent_response_error() from None
             raise
 
     def _read_when_reserved(
-        self, connection: Connection, size: int, read: Callable[[], Answer]
-    ) -> Answer:
+        self, connection: Connection, size: int, read: Callable[[], Response]
+    ) -> Response:
         """Wait until there is memory for a response of about this size, and then read it."""
         try:
             connection.reserve_response(size, wait=True)
@@ -328,17 +348,17 @@ class Conversations:
         line_up()
         is_large = False
         try:
-            answer = read()
-            is_large = len(answer.body) > SMALL_BYTES
-            return answer
+            response = read()
+            is_large = len(response.body) > SMALL_BYTES
+            return response
         finally:
             if not is_large:
                 connection.release_response()
 
-    def _stream(self, connection: Connection, answer: StreamedAnswer, *, close: bool) -> None:
+    def _stream(self, connection: Connection, response: StreamedResponse, *, close: bool) -> None:
         """Send a response in chunks, as fast as the client reads them. Raises OSError."""
-        with closing(Paced(answer.body, connection)) as chunks:
-            head = chunked_head(answer, self._date_line, close=close)
+        with closing(ChunkedBody(response.body, connection)) as chunks:
+            head = chunked_head(response, self._date_line, close=close)
             for chunk in chunks:
                 connection.sock.sendall(b"%b%x\r\n%b\r\n" % (head, len(chunk), chunk))
                 head = b""
@@ -346,52 +366,58 @@ class Conversations:
 
     def _await_body(self, connection: Connection, buffer: bytes, end: int) -> bytes:
         connection.awaited = "the body"
-        connection.hold(end)
+        connection.reserve_body(end)
         is_large = end > PACED_BODY_BYTES
         if is_large:
             line_up()
-        began = self.connections.now + self._limits.body_timeout
-        pieces, missing = [buffer], end - len(buffer)
+        body_deadline = self.connections.now + self._limits.body_timeout
+        chunks, missing = [buffer], end - len(buffer)
         while missing > 0:
-            connection.deadline = began + (end - missing) / self._limits.min_bytes_per_second
+            connection.deadline = (
+                body_deadline + (end - missing) / self._limits.min_bytes_per_second
+            )
             more = connection.recv(max(RECEIVE_BYTES, min(missing, LARGE_RECEIVE_BYTES)))
             if not more:
                 break
-            pieces.append(more)
+            chunks.append(more)
             missing -= len(more)
         connection.deadline = NEVER
         if is_large:
             line_up()
-        return b"".join(pieces)
+        return b"".join(chunks)
 
-    def _refuse(self, connection: Connection, problem: Problem) -> None:
+    def _reject(self, connection: Connection, problem: Problem) -> None:
         """Send the final error response for a request that could not be parsed."""
-        if self._judge is not None:
-            self._judge.forget()  # the current caller is that of the previous request
-        answer = self._key_values.refuse(problem)
-        self._traffic.answered(NO_ROUTE, answer.status)
-        connection.send(on_the_wire(answer, self._date_line, without_body=False, close=True))
+        if self._authorizer is not None:
+            self._authorizer.clear_caller()  # the current caller is that of the previous request
+        response = self._key_values.refuse(problem)
+        self._counters.record(NO_ROUTE, response.status)
+        connection.send(
+            serialize_response(response, self._date_line, without_body=False, close=True)
+        )
 
-    def _serve_gunicorns_way(
+    def _serve_with_gunicorn(
         self, listener: socket.socket, connection: Connection, buffer: bytes
     ) -> bytes | None:
-        parser = RequestParser(self._worker.cfg, Source(connection, buffer), connection.address)
+        parser = RequestParser(
+            self._worker.cfg, ParserSource(connection, buffer), connection.address
+        )
         parser.unreader.unread(buffer)
         connection.awaited = "the head of the request"
-        connection.allow(self._limits.head_timeout)
+        connection.set_timeout(self._limits.head_timeout)
         try:
             request = next(parser)
         except (StopIteration, refused.NoMoreData):
             return None
         except refused.ParseException as error:
-            raise what_was_refused(error, buffer) from None
+            raise parse_error_to_problem(error, buffer) from None
         # RFC 9110 §6.2: a later HTTP/1.x is treated as the latest supported version.
         request.version = min(request.version, (1, 1))
         if _wants_close(request):
             request.force_close()
-        parser.unreader.sock.head_left = None
+        parser.unreader.sock.head_bytes_left = None
         connection.deadline = NEVER
-        request.body = GuardedBody(request, connection)
+        request.body = LimitedBody(request, connection)
         request.proxy_protocol_info = {}
         try:
             self._worker.handle_request(
@@ -400,50 +426,54 @@ class Conversations:
         except StopIteration:
             return None
         finally:
-            connection.let_go()
+            connection.release_body()
             connection.release_response()
         connection.deadline = NEVER
-        if request.body.taken_over is not None:
-            self._serve_endlessly(connection, request.body)
+        if request.body.stream is not None:
+            self._serve_streaming(connection, request.body)
             return None
         rest: bytes = parser.unreader.take_buffered()
         return rest
 
-    def _serve_endlessly(self, connection: Connection, body: GuardedBody) -> None:
+    def _serve_streaming(self, connection: Connection, body: LimitedBody) -> None:
         """Continue a streaming response, after Gunicorn and Falcon have released their state."""
-        endless, body.taken_over = body.taken_over, None
-        assert endless is not None  # noqa: S101 - narrows the type
+        stream, body.stream = body.stream, None
+        assert stream is not None  # noqa: S101 - narrows the type
         try:
-            head = head_of(*body.head, self._date_line, chunked=endless.chunked)
+            head = streaming_head(*body.head, self._date_line, chunked=stream.chunked)
             connection.send(head)
-            endless.serve(connection)
+            stream.serve(connection)
         finally:
-            endless.close()
+            stream.close()
 
-    def call(
+    def call_wsgi(
         self,
         application: Callable[..., Iterable[bytes]],
         environ: dict[str, Any],
         start_response: Callable[..., Any],
     ) -> Iterable[bytes]:
         """Call the WSGI application, drain the request body and restore the case of header names."""
-        body: GuardedBody = environ["wsgi.input"]
-        environ[CERTIFIED] = body.user
+        body: LimitedBody = environ["wsgi.input"]
+        environ[CERT_USER] = body.user
         environ[CONNECTION] = body.connection
         if body.is_encrypted:
             environ["wsgi.url_scheme"] = "https"
 
         def start(status: str, headers: list[tuple[str, str]], *rest: object) -> object:
-            body.before_answer(close=not self._worker.alive)
-            spelled = [(_SPELLINGS.get(name, name), value) for name, value in headers]
-            body.head = status, spelled
-            return start_response(status, spelled, *rest)
+            body.prepare_response(close=not self._worker.alive)
+            named_headers = [(_HEADER_NAMES.get(name, name), value) for name, value in headers]
+            body.head = status, named_headers
+            return start_response(status, named_headers, *rest)
 
-        answer = application(environ, start)
-        if isinstance(answer, TakenOver):
-            body.taken_over = answer.endless
-            return answer
-        return charged(answer, body.connection) if isinstance(answer, list) else body.paced(answer)
+        response = application(environ, start)
+        if isinstance(response, StreamHandoff):
+            body.stream = response.streamer
+            return response
+        return (
+            charge_body(response, body.connection)
+            if isinstance(response, list)
+            else body.with_deadlines(response)
+        )
 
 
 def _wants_close(request: Request) -> bool:

@@ -20,8 +20,8 @@ from gevent.monkey import MonkeyPatchWarning
 from gunicorn.workers.ggevent import GeventWorker
 
 from anchor.api.net.connections import Connections
-from anchor.api.net.streaming import TakenOver
-from anchor.api.server.dispatch import Conversations
+from anchor.api.net.streaming import StreamHandoff
+from anchor.api.server.dispatch import Dispatcher
 from anchor.replica.errors import Stopping
 from anchor.system import aligned_timers, gc_tuning
 from anchor.system.acceptor import Acceptor
@@ -36,9 +36,9 @@ _log = logging.getLogger("anchor.api")
 
 POLL_SECONDS = 0.2
 # The longest wait of a TLS handshake thread for the GIL while the event loop is busy.
-SWITCH_SECONDS = 0.001
+GIL_SWITCH_SECONDS = 0.001
 # Limits new TLS connections per loop iteration, so that existing clients are still served.
-ACCEPTED_A_TURN = 16
+MAX_ACCEPTS_PER_ITERATION = 16
 # The 5 s allowed for a shutdown: the time for pending requests before the node stops, the time for
 # the node itself, and the total.
 DRAIN_SECONDS = 0.5
@@ -68,33 +68,39 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def is_already_handled(self, respiter: object) -> bool:
         """Whether a streaming response has taken the connection over from Gunicorn."""
-        return isinstance(respiter, TakenOver)
+        return isinstance(respiter, StreamHandoff)
 
     def load_wsgi(self) -> None:
         """Start the node and create the servers for HTTP and gRPC."""
-        from anchor.api.auth.authorizer import admit_to_call  # noqa: PLC0415 - as the next one
-        from anchor.etcd.grpc import Door  # noqa: PLC0415 - the parent imports this module too
+        from anchor.api.auth.authorizer import authorize_grpc_call  # noqa: PLC0415 - as the next one
+        from anchor.etcd.grpc import GrpcServer  # noqa: PLC0415 - the parent imports this module too
 
         application = self.app.wsgi()
-        connections = self.app.traffic.connections = self._connections()
-        judge = self.app.judge
-        admit = None if judge is None else partial(admit_to_call, judge)
+        connections = self.app.traffic.connections = self._create_connections()
+        authorizer = self.app.judge
+        admit = None if authorizer is None else partial(authorize_grpc_call, authorizer)
         others = self._among_others()
-        self.door = self.app.traffic.door = Door(
-            self.app.etcd, self.app.store, admit, self._single_keys(others), self.app.traffic.places
+        self.grpc_server = self.app.traffic.grpc_server = GrpcServer(
+            self.app.etcd,
+            self.app.store,
+            admit,
+            self._single_keys(others),
+            self.app.traffic.watch_limit,
         )
-        served = self._conversations()
-        self.conversations = served(self, connections, self.door, self.app.guards.entrance)
+        served = self._dispatcher_class()
+        self.dispatcher = served(
+            self, connections, self.grpc_server, self.app.security.tls_acceptor
+        )
         if others is not None:
-            self.conversations.serve_together(others)
-        self.wsgi = partial(self.conversations.call, application)
+            self.dispatcher.serve_together(others)
+        self.wsgi = partial(self.dispatcher.call_wsgi, application)
 
     def _among_others(self) -> AmongOthers | None:
         """Give what serves many clients at a time."""
-        from anchor.api.auth.authorized_store import JudgedStore  # noqa: PLC0415 - as the door
+        from anchor.api.auth.authorized_store import AuthorizedStore  # noqa: PLC0415 - as the door
 
         store = self.app.store
-        node = store.node if isinstance(store, JudgedStore) else store
+        node = store.node if isinstance(store, AuthorizedStore) else store
         together = getattr(node, "together", None)  # stores of tests have none
         return None if together is None else together.among_others
 
@@ -107,23 +113,23 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
         limits = self.app.limits
         return SingleKeys(self.app.store, others, limits.request_timeout, limits.max_value_bytes)
 
-    def _connections(self) -> Connections:
+    def _create_connections(self) -> Connections:
         """Create the registry of open connections."""
         return Connections(self.app.limits)
 
-    def _conversations(self) -> type[Conversations]:
+    def _dispatcher_class(self) -> type[Dispatcher]:
         """Return the class that serves connections."""
-        return Conversations
+        return Dispatcher
 
     def run(self) -> None:
         """Serve until signalled to stop."""
         gc_tuning.look_at_what_comes()
-        gevent.spawn(self.conversations.connections.sweep_for_ever)
-        gevent.spawn(self.conversations.keep_date)
-        gevent.spawn(self.door.sweep_for_ever)
-        if self.app.guards.entrance is not None:
-            gevent.spawn(self.app.guards.entrance.keep_looking)
-            sys.setswitchinterval(SWITCH_SECONDS)
+        gevent.spawn(self.dispatcher.connections.sweep_forever)
+        gevent.spawn(self.dispatcher.refresh_date)
+        gevent.spawn(self.grpc_server.run_sweeper)
+        if self.app.security.tls_acceptor is not None:
+            gevent.spawn(self.app.security.tls_acceptor.reload_forever)
+            sys.setswitchinterval(GIL_SWITCH_SECONDS)
         servers = self.accept()
         while self.alive:
             self.notify()
@@ -134,32 +140,34 @@ class NodeWorker(GeventWorker):  # type: ignore[misc]
 
     def accept(self) -> list[Acceptor]:
         """Start accepting connections."""
-        hold = self.conversations.hold
+        hold = self.dispatcher.serve
         servers = [
             Acceptor(listener, handle=partial(hold, listener), spawn="default")
             for listener in self.sockets
         ]
         for server in servers:
-            if self.app.guards.entrance is not None:
-                server.max_accept = ACCEPTED_A_TURN
+            if self.app.security.tls_acceptor is not None:
+                server.max_accept = MAX_ACCEPTS_PER_ITERATION
             server.start()
         return servers
 
     def _stop(self) -> None:
         _log.info("shutdown requested")
-        began = time.monotonic()
-        self.door.stop()
+        started_at = time.monotonic()
+        self.grpc_server.stop()
         self.app.store.events.end()  # releases long polls, which would delay the shutdown
-        self.app.store.watches.end(Stopping("the node is stopping; continue with another node"))
-        self._drain(began + DRAIN_SECONDS)
+        self.app.store.watches.cancel_all(
+            Stopping("the node is stopping; continue with another node")
+        )
+        self._drain(started_at + DRAIN_SECONDS)
         try:
             self.app.store.stop(NODE_STOP_SECONDS)
         except Exception as error:  # noqa: BLE001 - the process exits in any case
             _log.error("the node did not stop cleanly: %r", error, exc_info=error)
-        self._drain(began + STOP_SECONDS)
+        self._drain(started_at + STOP_SECONDS)
 
-    def _drain(self, until: float) -> None:
-        while self.conversations.connections.any_serving() and time.monotonic() < until:
+    def _drain(self, deadline: float) -> None:
+        while self.dispatcher.connections.any_serving() and time.monotonic() < deadline:
             gevent.sleep(0.01)
 
     # ----------------------------------------------------------------- signals

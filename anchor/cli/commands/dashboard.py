@@ -15,7 +15,7 @@ import time
 from typing import TYPE_CHECKING, Self
 
 from anchor.cli.config.value_types import printable
-from anchor.cli.local_cluster import node_command
+from anchor.cli.local_cluster import self_command
 from anchor.cli.parse import RunCluster, RunNode
 from anchor.cli.preflight import StartError
 from anchor.cli.process.children import Child, describe_exit
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 
 OK, ERROR = 0, 1
 
-FIRST_ANSWER_SECONDS = 15.0
+START_SECONDS = 15.0
 """How long to wait for the node's first response before showing the dashboard anyway."""
 
 STOP_SECONDS = 15.0
@@ -46,54 +46,54 @@ POLL_SECONDS = 0.1
 
 def run(plan: RunDashboard) -> int:
     """Run the dashboard until the user quits, and return the exit code."""
-    if why := why_not(os.environ):
-        raise StartError(f"dashboard: {why}. Use the status and members subcommands instead.")
+    if reason := why_not(os.environ):
+        raise StartError(f"dashboard: {reason}. Use the status and members subcommands instead.")
     live = LiveDashboard(plan.endpoints, save_backup, is_read_only=plan.is_read_only)
-    if plan.behind is None:
+    if plan.background is None:
         _show(plan, live)
         return OK
-    with Behind(plan.behind, plan.arguments) as behind:
-        behind.await_answer(plan.endpoints)
-        behind.when_ended(live.leave)
-        if isinstance(plan.behind, RunNode):
-            live.dashboard.stops = plan.behind.settings.node_id
+    with BackgroundProcess(plan.background, plan.arguments) as background:
+        background.wait_until_responding(plan.endpoints)
+        background.on_exit(live.leave)
+        if isinstance(plan.background, RunNode):
+            live.dashboard.stops = plan.background.settings.node_id
         _show(plan, live)
-        behind.check()
+        background.check_running()
     return OK
 
 
 def _show(plan: RunDashboard, live: LiveDashboard) -> None:
     theme = plan.theme or ("mono" if os.environ.get("NO_COLOR") else "dark")
-    ascii_only = plan.ascii_only or not speaks_unicode(os.environ)
+    ascii_only = plan.ascii_only or not supports_unicode(os.environ)
     app.run(live, Terminal(theme, ascii_only=ascii_only))
 
 
-def speaks_unicode(environ: Mapping[str, str]) -> bool:
+def supports_unicode(environ: Mapping[str, str]) -> bool:
     """Return whether the locale and terminal type indicate Unicode support."""
     if environ.get("TERM") == "linux":  # the Linux console font lacks most of the glyphs
         return False
-    named = (environ.get(name) for name in ("LC_ALL", "LC_CTYPE", "LANG"))
-    _, dot, encoding = next((name for name in named if name), "").partition(".")
+    locales = (environ.get(name) for name in ("LC_ALL", "LC_CTYPE", "LANG"))
+    _, dot, encoding = next((name for name in locales if name), "").partition(".")
     return not dot or re.match(r"utf-?8", encoding, re.IGNORECASE) is not None
 
 
 def save_backup(file: str, endpoints: Sequence[str]) -> str:
     """Run ``snapshot save`` in a subprocess and return its output. Raises OSError on failure."""
     arguments = ["snapshot", "save", f"--endpoints={','.join(endpoints)}", "--", file]
-    done = subprocess.run(  # noqa: S603 - our own program
-        [*node_command(), *arguments],
+    result = subprocess.run(  # noqa: S603 - our own program
+        [*self_command(), *arguments],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         errors="replace",
         check=False,
     )
-    if done.returncode:
-        raise OSError(done.stderr.strip().removeprefix("anchor: "))
-    return done.stdout.strip()
+    if result.returncode:
+        raise OSError(result.stderr.strip().removeprefix("anchor: "))
+    return result.stdout.strip()
 
 
-class Behind:
+class BackgroundProcess:
     """A context manager that runs a node or cluster as a child process and logs to a file."""
 
     def __init__(self, plan: RunNode | RunCluster, arguments: Sequence[str]) -> None:
@@ -110,16 +110,16 @@ class Behind:
         try:
             self._log.parent.mkdir(parents=True, exist_ok=True)
             self._file = self._log.open("ab")
-            self._began_at = self._file.tell()  # earlier content is from previous runs
+            self._log_offset = self._file.tell()  # earlier content is from previous runs
         except OSError as error:
             raise StartError(f"{self._log}: cannot write the log: {error.strerror}.") from None
-        self._ended = threading.Event()
-        self._then: Callable[[], None] = _nothing
-        self._child = Child(name, [*node_command(), *arguments], environ)
+        self._exited = threading.Event()
+        self._exit_callback: Callable[[], None] = _do_nothing
+        self._child = Child(name, [*self_command(), *arguments], environ)
 
     def __enter__(self) -> Self:
-        _say(f"starting {self._child.name}; logging to {self._log}")
-        self._child.watch(self._note, self._end)
+        _print(f"starting {self._child.name}; logging to {self._log}")
+        self._child.watch(self._write_log_line, self._handle_exit)
         return self
 
     def __exit__(
@@ -130,56 +130,56 @@ class Behind:
     ) -> None:
         """Stop the child and wait for it to exit. Ctrl-C during the wait kills it."""
         try:
-            if not self._ended.is_set():
-                _say(f"stopping {self._child.name}")
+            if not self._exited.is_set():
+                _print(f"stopping {self._child.name}")
                 self._child.stop()
-                self._ended.wait(STOP_SECONDS)
+                self._exited.wait(STOP_SECONDS)
         finally:
             self._child.kill()
             self._child.finish_output(1.0)
             self._file.close()
 
-    def await_answer(self, endpoints: Sequence[str]) -> None:
+    def wait_until_responding(self, endpoints: Sequence[str]) -> None:
         """Wait a limited time for the first response. Raises StartError if the child exits."""
-        deadline = time.monotonic() + FIRST_ANSWER_SECONDS
+        deadline = time.monotonic() + START_SECONDS
         with Client(endpoints, sessions=False) as client:
-            while time.monotonic() < deadline and not self._ended.wait(POLL_SECONDS):
+            while time.monotonic() < deadline and not self._exited.wait(POLL_SECONDS):
                 with contextlib.suppress(ClientError):
                     client.status(endpoints[0], timeout=1.0)
                     return
-        self.check()
+        self.check_running()
 
-    def when_ended(self, then: Callable[[], None]) -> None:
+    def on_exit(self, callback: Callable[[], None]) -> None:
         """Register a callback for the child's exit; it may run in another thread."""
-        self._then = then
-        if self._ended.is_set():
-            then()
+        self._exit_callback = callback
+        if self._exited.is_set():
+            callback()
 
-    def check(self) -> None:
+    def check_running(self) -> None:
         """Raise StartError with the end of the log if the child has exited."""
-        if self._ended.is_set():
+        if self._exited.is_set():
             self._child.finish_output(1.0)
-            how = describe_exit(self._child.exit_code or 0)
-            log = self._log.read_bytes()[self._began_at :].decode(errors="replace")
-            said = [printable(line.removeprefix("anchor: ")) for line in log.splitlines()]
+            outcome = describe_exit(self._child.exit_code or 0)
+            log = self._log.read_bytes()[self._log_offset :].decode(errors="replace")
+            lines = [printable(line.removeprefix("anchor: ")) for line in log.splitlines()]
             raise StartError(
-                f"{self._child.name} {how}; last lines of {self._log}:", *said[-LOG_LINES:]
+                f"{self._child.name} {outcome}; last lines of {self._log}:", *lines[-LOG_LINES:]
             )
 
-    def _note(self, _child: Child, line: bytes) -> None:
+    def _write_log_line(self, _child: Child, line: bytes) -> None:
         with contextlib.suppress(OSError, ValueError):  # a full disk must not stop the node
             self._file.write(line + b"\n")
             self._file.flush()
 
-    def _end(self, _child: Child) -> None:
-        self._ended.set()
-        self._then()
+    def _handle_exit(self, _child: Child) -> None:
+        self._exited.set()
+        self._exit_callback()
 
 
-def _say(line: str) -> None:
+def _print(line: str) -> None:
     with contextlib.suppress(OSError):  # keep going if the terminal is gone
         print(f"anchor: {line}", flush=True)
 
 
-def _nothing() -> None:
+def _do_nothing() -> None:
     """The default exit callback."""

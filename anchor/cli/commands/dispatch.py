@@ -9,17 +9,17 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from anchor.cli.errors import fail, where_else
-from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, described
+from anchor.cli.errors import endpoints_hint, fail
+from anchor.cli.output import ERROR, NO_LEADER, NOT_FOUND, UNREACHABLE, describe_error
 from anchor.client import BadCredentials, Client, CommitUnknown, NoLeader, Refused, Unreachable
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
 
 # Each subcommand's function in anchor.cli.commands. Only the module in use is imported.
-VERBS = {
+HANDLERS = {
     "get": "keys.get", "put": "keys.put", "del": "keys.delete", "ls": "keys.list_keys",
     "watch": "watch.watch", "txn": "txn.transact", "lock": "lock.lock", "elect": "lock.elect",
     "import": "import_export.import_file", "export": "import_export.export_file",
@@ -34,44 +34,50 @@ VERBS = {
 }  # fmt: skip
 
 
-def function_of(verb: str) -> Callable[[Client, RunVerb], int]:
+def load_handler(subcommand: str) -> Callable[[Client, RunSubcommand], int]:
     """Import and return the function that implements a subcommand."""
-    module, _, name = VERBS[verb].partition(".")
-    found: Callable[[Client, RunVerb], int]
-    found = getattr(import_module(f"anchor.cli.commands.{module}"), name)
-    return found
+    module, _, name = HANDLERS[subcommand].partition(".")
+    handler: Callable[[Client, RunSubcommand], int]
+    handler = getattr(import_module(f"anchor.cli.commands.{module}"), name)
+    return handler
 
 
-def run(plan: RunVerb) -> int:
+def run(plan: RunSubcommand) -> int:
     """Run the subcommand and return the exit code."""
-    subject = " ".join((plan.verb, *plan.operands[:1]))
-    look = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}.get(
-        plan.verb, "the members"
+    subject = " ".join((plan.subcommand, *plan.operands[:1]))
+    affected = {"put": "the key", "del": "the key", "txn": "the keys", "import": "those keys"}.get(
+        plan.subcommand, "the members"
     )
-    timeout, patience = plan.timeout_ms / 1000, plan.patience_ms / 1000
-    stays, do = plan.verb in {"lock", "elect"}, function_of(plan.verb)
-    with Client(plan.endpoints, timeout=timeout, patience=patience, sessions=stays) as client:
+    timeout, connect_timeout = plan.timeout_ms / 1000, plan.connect_timeout_ms / 1000
+    uses_sessions, handler = plan.subcommand in {"lock", "elect"}, load_handler(plan.subcommand)
+    with Client(
+        plan.endpoints, timeout=timeout, patience=connect_timeout, sessions=uses_sessions
+    ) as client:
         try:
-            return do(client, plan)
+            return handler(client, plan)
         except NoLeader as error:
             return fail(subject, f"no leader: {error}", NO_LEADER)
         except Unreachable as error:
             if _is_leaderless(client):
                 # The node was still waiting for a leader when the client timed out.
                 return fail(subject, f"no leader: {error}", NO_LEADER)
-            why = f"unreachable: {error}{where_else(plan.endpoints, error)}"
-            return fail(subject, why, UNREACHABLE)
+            reason = f"unreachable: {error}{endpoints_hint(plan.endpoints, error)}"
+            return fail(subject, reason, UNREACHABLE)
         except CommitUnknown as error:
-            return fail(subject, f"outcome unknown: {error}; check {look} before retrying", ERROR)
+            return fail(
+                subject, f"outcome unknown: {error}; check {affected} before retrying", ERROR
+            )
         except (Refused, BadCredentials) as error:
             is_missing = isinstance(error, Refused) and error.status == 404
-            return fail(subject, described(error), NOT_FOUND if is_missing else ERROR)
+            return fail(subject, describe_error(error), NOT_FOUND if is_missing else ERROR)
 
 
 def _is_leaderless(client: Client) -> bool:
     """Return whether some nodes respond but none of them knows a leader."""
     from anchor.cli.commands import status  # noqa: PLC0415 - rarely needed
 
-    answers = status.statuses(client, min(client.timeout, status.LAST_QUESTION_SECONDS)).values()
-    known = [answer for answer in answers if isinstance(answer, dict)]
-    return bool(known) and not any(map(status.knows_leader, known))
+    results = status.fetch_statuses(
+        client, min(client.timeout, status.PROBE_TIMEOUT_SECONDS)
+    ).values()
+    responses = [result for result in results if isinstance(result, dict)]
+    return bool(responses) and not any(map(status.knows_leader, responses))

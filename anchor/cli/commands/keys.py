@@ -12,11 +12,11 @@ from anchor.cli.output import ERROR, NOT_FOUND, OK, USAGE, write
 from anchor.settings import MAX_VALUE_BYTES_LIMIT
 
 if TYPE_CHECKING:
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
     from anchor.client import Client
 
 
-def get(client: Client, plan: RunVerb) -> int:
+def get(client: Client, plan: RunSubcommand) -> int:
     """Print a value."""
     key = os.fsencode(plan.operands[0])
     value = client.get(key, consistency=plan.consistency, revision=plan.revision)
@@ -26,7 +26,7 @@ def get(client: Client, plan: RunVerb) -> int:
     return OK
 
 
-def put(client: Client, plan: RunVerb) -> int:
+def put(client: Client, plan: RunSubcommand) -> int:
     """Write a value."""
     if len(plan.operands) == 2 and plan.operands[1] != "-":
         value = os.fsencode(plan.operands[1])
@@ -42,7 +42,7 @@ def put(client: Client, plan: RunVerb) -> int:
     return OK
 
 
-def delete(client: Client, plan: RunVerb) -> int:
+def delete(client: Client, plan: RunSubcommand) -> int:
     """Delete a key, or all keys with a prefix."""
     key = os.fsencode(plan.operands[0])
     if plan.as_prefix:
@@ -53,7 +53,7 @@ def delete(client: Client, plan: RunVerb) -> int:
     return OK
 
 
-def list_keys(client: Client, plan: RunVerb) -> int:
+def list_keys(client: Client, plan: RunSubcommand) -> int:
     """Print keys, one per line. Control characters are escaped only on a terminal."""
     prefix = os.fsencode("".join(plan.operands))
     after: bytes | None = b""

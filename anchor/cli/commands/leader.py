@@ -9,21 +9,21 @@ from anchor.cli.output import OK, table, write, write_json
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
     from anchor.client import Client
 
 
-def leader(client: Client, plan: RunVerb) -> int:
+def leader(client: Client, plan: RunSubcommand) -> int:
     """Print the current leader."""
     return _show_leader(client.leader(), plan)
 
 
-def transfer(client: Client, plan: RunVerb) -> int:
+def transfer(client: Client, plan: RunSubcommand) -> int:
     """Transfer leadership and print the new leader."""
     return _show_leader(client.transfer_leadership(*plan.operands), plan)
 
 
-def _show_leader(leader: Mapping[str, Any], plan: RunVerb) -> int:
+def _show_leader(leader: Mapping[str, Any], plan: RunSubcommand) -> int:
     if plan.as_json:
         write_json(leader)
     else:

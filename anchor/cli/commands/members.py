@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.commands.status import LAST_QUESTION_SECONDS, statuses
+from anchor.cli.commands.status import PROBE_TIMEOUT_SECONDS, fetch_statuses
 from anchor.cli.errors import fail
 from anchor.cli.output import NO_LEADER, OK, table, write, write_json
 from anchor.client import Client, ClientError
@@ -13,16 +13,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from anchor.cli.output import Row
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
 
 
-def members(client: Client, plan: RunVerb) -> int:
+def members(client: Client, plan: RunSubcommand) -> int:
     """Print one row per member."""
-    found = client.members()
-    _add_versions(client, found)
+    member_list = client.members()
+    _add_versions(client, member_list)
     if plan.as_json:
-        write_json(found)
-        return _members_code(found)
+        write_json(member_list)
+        return _exit_code(member_list)
     rows = [
         (
             member.get("id"),
@@ -34,38 +34,40 @@ def members(client: Client, plan: RunVerb) -> int:
             member.get("http_address"),
             member.get("version"),
         )
-        for member in found
+        for member in member_list
     ]
     headings = ("ID", "ROLE", "CONNECTED", "MATCH", "LAG", "ADDRESS", "HTTP", "VERSION")
-    write(table(*_without_unknown(headings, rows)).encode())
-    return _members_code(found)
+    write(table(*_drop_empty_columns(headings, rows)).encode())
+    return _exit_code(member_list)
 
 
 def _add_versions(client: Client, members: Sequence[dict[str, Any]]) -> None:
     """Add the version of each member that is reachable from here."""
-    at = {str(each["http_address"]): each for each in members if each.get("http_address")}
-    if not at:
+    by_endpoint = {
+        str(member["http_address"]): member for member in members if member.get("http_address")
+    }
+    if not by_endpoint:
         return
-    for endpoint, status in statuses(client, LAST_QUESTION_SECONDS, at).items():
-        if isinstance(status, dict) and status.get("node_id") == at[endpoint].get("id"):
-            at[endpoint]["version"] = status.get("version")
+    for endpoint, status in fetch_statuses(client, PROBE_TIMEOUT_SECONDS, by_endpoint).items():
+        if isinstance(status, dict) and status.get("node_id") == by_endpoint[endpoint].get("id"):
+            by_endpoint[endpoint]["version"] = status.get("version")
 
 
-def _members_code(members: Sequence[Mapping[str, Any]]) -> int:
+def _exit_code(members: Sequence[Mapping[str, Any]]) -> int:
     """Return the exit code, and warn if the list does not come from a leader."""
     if any(member.get("role") == "leader" for member in members):
         return OK
     return fail("members", "no leader: this is one node's last known member list", NO_LEADER)
 
 
-def add(client: Client, plan: RunVerb) -> int:
+def add(client: Client, plan: RunSubcommand) -> int:
     """Add a node to the cluster."""
     client.join(plan.operands[0], plan.operands[1], voter=not plan.as_learner)
     write(b"OK\n")
     return OK
 
 
-def remove(client: Client, plan: RunVerb) -> int:
+def remove(client: Client, plan: RunSubcommand) -> int:
     """Remove a member from the cluster."""
     member_id, known = plan.operands[0], _known_ids(client)
     client.remove(member_id)
@@ -73,7 +75,7 @@ def remove(client: Client, plan: RunVerb) -> int:
     if known and member_id not in known:  # still exits with 0, so that scripts can retry
         return fail(
             f"member remove {member_id}",
-            f"no such member; the members are {_listed(known)}",
+            f"no such member; the members are {_join_sorted(known)}",
             OK,
         )
     return OK
@@ -82,23 +84,29 @@ def remove(client: Client, plan: RunVerb) -> int:
 def _known_ids(client: Client) -> set[str]:
     """Return the member IDs, or an empty set if they cannot be fetched quickly."""
     try:
-        return {str(member["id"]) for member in client.members(timeout=LAST_QUESTION_SECONDS)}
+        return {str(member["id"]) for member in client.members(timeout=PROBE_TIMEOUT_SECONDS)}
     except ClientError:
         return set()
 
 
-def _listed(ids: Iterable[str]) -> str:
+def _join_sorted(ids: Iterable[str]) -> str:
     return ", ".join(sorted(ids))
 
 
-def promote(client: Client, plan: RunVerb) -> int:
+def promote(client: Client, plan: RunSubcommand) -> int:
     """Promote a learner to voter."""
     client.promote(plan.operands[0])
     write(b"OK\n")
     return OK
 
 
-def _without_unknown(headings: Sequence[str], rows: Sequence[Row]) -> tuple[list[str], list[Row]]:
+def _drop_empty_columns(
+    headings: Sequence[str], rows: Sequence[Row]
+) -> tuple[list[str], list[Row]]:
     """Drop the columns that are None in every row."""
-    known = [at for at in range(len(headings)) if any(row[at] is not None for row in rows)]
-    return [headings[at] for at in known], [[row[at] for at in known] for row in rows]
+    known = [
+        column for column in range(len(headings)) if any(row[column] is not None for row in rows)
+    ]
+    return [headings[column] for column in known], [
+        [row[column] for column in known] for row in rows
+    ]

@@ -30,129 +30,129 @@ def run(plan: RunRecover) -> int:
     """Do it and return the exit code."""
     os.umask(0o077)
     try:
-        remains = examine(plan.directory)
+        state = examine(plan.directory)
         if plan.show:
-            print(_as_json(remains) if plan.as_json else _described(remains), flush=True)
+            print(_as_json(state) if plan.as_json else _describe(state), flush=True)
             return OK
-        if mistakes := mistakes_in(remains, plan.members):
-            return _fail(USAGE, (f"--members: {mistake}" for mistake in mistakes))
+        if errors := mistakes_in(state, plan.members):
+            return _fail(USAGE, (f"--members: {message}" for message in errors))
         if not plan.confirmed and not sys.stdin.isatty():
             return _fail(USAGE, ["it asks before it does anything: give --yes without a terminal"])
-        print(_described(remains), _warning(remains, plan), sep="\n\n", flush=True)
-        if not plan.confirmed and not _is_confirmed(remains):
+        print(_describe(state), _warning(state, plan), sep="\n\n", flush=True)
+        if not plan.confirmed and not _is_confirmed(state):
             return _fail(ERROR, ["not confirmed; nothing was changed"])
-        after = recover(remains, plan.members, uuid.uuid4().hex)
+        recovered = recover(state, plan.members, uuid.uuid4().hex)
     except StorageError as error:
         return _fail(ERROR, [str(error)])
-    print("\n" + _what_now(after), flush=True)
+    print("\n" + _next_steps(recovered), flush=True)
     return OK
 
 
-def _is_confirmed(remains: Remains) -> bool:
-    node_id = remains.identity.node_id
+def _is_confirmed(state: Remains) -> bool:
+    node_id = state.identity.node_id
     try:
         return input(f"\nType {node_id} to go on: ").strip() == node_id
     except EOFError:
         return False
 
 
-def _as_json(remains: Remains) -> str:
-    configuration = remains.configuration
+def _as_json(state: Remains) -> str:
+    configuration = state.configuration
     fields = {
-        "directory": str(remains.path),
-        "node_id": remains.identity.node_id,
-        "cluster_id": remains.identity.cluster_id,
-        "term": remains.term,
-        "last_log_term": remains.last_term,
-        "last_log_index": remains.last_index,
-        "first_log_index": remains.first_index,
-        "applied_index": remains.applied_index,
-        "configuration_index": remains.configuration_index,
+        "directory": str(state.path),
+        "node_id": state.identity.node_id,
+        "cluster_id": state.identity.cluster_id,
+        "term": state.term,
+        "last_log_term": state.last_term,
+        "last_log_index": state.last_index,
+        "first_log_index": state.first_index,
+        "applied_index": state.applied_index,
+        "configuration_index": state.configuration_index,
         "members": [
-            {"id": member.id, "address": member.address, "role": _role(remains, member.id)}
+            {"id": member.id, "address": member.address, "role": _role(state, member.id)}
             for _, member in sorted(configuration.members.items())
         ],
     }
     return json.dumps(fields, indent=2)
 
 
-def _role(remains: Remains, member_id: str) -> str:
-    configuration = remains.configuration
+def _role(state: Remains, member_id: str) -> str:
+    configuration = state.configuration
     if member_id in configuration.learners:
         return "learner"
     return "voter" if member_id in configuration.voters else "leaving"
 
 
-def _described(remains: Remains) -> str:
-    identity = remains.identity
+def _describe(state: Remains) -> str:
+    identity = state.identity
     members = [
         (
             member.id,
             member.address,
-            _role(remains, member.id),
+            _role(state, member.id),
             "this node" if member.id == identity.node_id else "",
         )
-        for _, member in sorted(remains.configuration.members.items())
+        for _, member in sorted(state.configuration.members.items())
     ]
-    certain = f"to {remains.applied_index} for certain"
+    committed = f"to {state.applied_index} for certain"
     return "\n".join(
         (
-            printable(f"{identity.node_id} of cluster {identity.cluster_id}, in {remains.path}"),
+            printable(f"{identity.node_id} of cluster {identity.cluster_id}, in {state.path}"),
             "",
             table(
                 ("LAST TERM", "LAST INDEX", "COMMITTED", "CURRENT TERM"),
-                [(remains.last_term, remains.last_index, certain, remains.term)],
+                [(state.last_term, state.last_index, committed, state.term)],
             ),
             table(("MEMBER", "ADDRESS", "PART", ""), members).rstrip(),
         )
     )
 
 
-def _warning(remains: Remains, plan: RunRecover) -> str:
+def _warning(state: Remains, plan: RunRecover) -> str:
     """What will be done, and what may be lost by it."""
-    index, term, certain = remains.last_index, remains.last_term, remains.applied_index
-    out = sorted(remains.configuration.members.keys() - plan.members.keys())
-    those = f"{_listed(out)} are out" if len(out) > 1 else f"{_listed(out)} is out"
+    index, term, committed = state.last_index, state.last_term, state.applied_index
+    removed = sorted(state.configuration.members.keys() - plan.members.keys())
+    removal = f"{_join(removed)} are out" if len(removed) > 1 else f"{_join(removed)} is out"
     lines = [
-        "From now on the members are " + _listed(f"{i} at {a}" for i, a in plan.members.items())
+        "From now on the members are " + _join(f"{i} at {a}" for i, a in plan.members.items())
         if len(plan.members) > 1
-        else f"From now on {remains.identity.node_id} is the only member, of a new cluster.",
+        else f"From now on {state.identity.node_id} is the only member, of a new cluster.",
         (
             f"LOST is every write after entry {index} of term {term}: others may hold more, and "
             "some of it may have been answered OK. Look at each node that is left with --show; "
             "take the one with the highest last term, of those the one with the highest last index."
         ),
     ]
-    if index > certain:
+    if index > committed:
         lines.append(
-            f"Entries {certain + 1} to {index} may never have been committed. They will be now."
+            f"Entries {committed + 1} to {index} may never have been committed. They will be now."
         )
-    if out and len(plan.members) > 1:
+    if removed and len(plan.members) > 1:
         lines.append(
-            f"{those}, and must NEVER be started again with the data they have: wipe them. "
+            f"{removal}, and must NEVER be started again with the data they have: wipe them. "
             "Recover none of the other members: they follow this one."
         )
-    elif out:
+    elif removed:
         lines.append(
-            f"{those}: they cannot get into the new cluster with the data they have. Wipe them, "
+            f"{removal}: they cannot get into the new cluster with the data they have. Wipe them, "
             "then let them join."
         )
     return "\n".join(textwrap.fill(line, WIDTH, break_long_words=False) for line in lines)
 
 
-def _what_now(after: Remains) -> str:
-    members = after.configuration.members
-    own = members[after.identity.node_id]
+def _next_steps(recovered: Remains) -> str:
+    members = recovered.configuration.members
+    own = members[recovered.identity.node_id]
     return textwrap.fill(
-        f"Done: {_listed(sorted(members))} in cluster {after.identity.cluster_id}, "
-        f"by entry {after.last_index} of term {after.last_term}. "
+        f"Done: {_join(sorted(members))} in cluster {recovered.identity.cluster_id}, "
+        f"by entry {recovered.last_index} of term {recovered.last_term}. "
         f"Start {own.id} so that others reach it at {own.address}.",
         WIDTH,
         break_long_words=False,
     )
 
 
-def _listed(words: Iterable[str]) -> str:
+def _join(words: Iterable[str]) -> str:
     return ", ".join(words)
 
 

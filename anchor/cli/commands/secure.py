@@ -11,14 +11,14 @@ from typing import TYPE_CHECKING
 from anchor.cli.errors import fail
 from anchor.cli.output import ERROR, OK
 from anchor.security import pki_directory
-from anchor.security.default_directory import remember, remembered
+from anchor.security.default_directory import linked_directory, set_default_directory
 from anchor.security.names import (
     ADMIN_HASH_FILE,
     ADMIN_TOKEN_FILE,
-    AUTHORITY_FILE,
-    AUTHORITY_KEY_FILE,
+    CA_FILE,
+    CA_KEY_FILE,
 )
-from anchor.security.users import hash_of_token, token_id
+from anchor.security.users import hash_token, token_id
 
 if TYPE_CHECKING:
     from anchor.cli.parse import RunSecure
@@ -29,49 +29,56 @@ def run(plan: RunSecure) -> int:
     directory = plan.directory
     try:
         if plan.action == "new":
-            made = pki_directory.create(directory, plan.nodes)
+            paths = pki_directory.create(directory, plan.nodes)
         elif plan.action == "add":
-            made = pki_directory.add(directory, plan.nodes, plan.users)
+            paths = pki_directory.add(directory, plan.nodes, plan.users)
         elif plan.action == "renew":
-            made = pki_directory.renew(directory)
+            paths = pki_directory.renew(directory)
         else:
-            made = pki_directory.replace_administrator(directory)
+            paths = pki_directory.replace_administrator(directory)
         warning = (
             pki_directory.ca_expiry_warning(directory) if plan.action in {"add", "renew"} else ""
         )
-    except pki_directory.FolderError as error:
+    except pki_directory.PkiError as error:
         return fail(f"secure {plan.action}", str(error), ERROR)
     except OSError as error:
-        why = f"{error.filename or directory}: {error.strerror or error}"
-        return fail(f"secure {plan.action}", why, ERROR)
-    said = "Renewed" if plan.action == "renew" else "Created"
+        reason = f"{error.filename or directory}: {error.strerror or error}"
+        return fail(f"secure {plan.action}", reason, ERROR)
+    action = "Renewed" if plan.action == "renew" else "Created"
     if plan.action == "admin":
-        print(_of_administrator(directory), flush=True)
+        print(_admin_token_message(directory), flush=True)
     else:
-        print(f"{said} {', '.join(map(_shown, made))}.", _what_now(plan), sep="\n", flush=True)
+        print(
+            f"{action} {', '.join(map(_display_path, paths))}.",
+            _next_steps(plan),
+            sep="\n",
+            flush=True,
+        )
     if warning:
         print(warning, file=sys.stderr, flush=True)
     return OK
 
 
-def _of_administrator(directory: Path) -> str:
+def _admin_token_message(directory: Path) -> str:
     token = directory / ADMIN_TOKEN_FILE
-    shown_id = token_id(hash_of_token(token.read_bytes().strip()))
-    lines = [f"The new administrator token is in {_shown(token)} (ID {shown_id} in 'token list')."]
-    if (directory / AUTHORITY_FILE).exists():
+    shown_id = token_id(hash_token(token.read_bytes().strip()))
+    lines = [
+        f"The new administrator token is in {_display_path(token)} (ID {shown_id} in 'token list')."
+    ]
+    if (directory / CA_FILE).exists():
         lines.append(
             f"To activate it, copy the new {ADMIN_HASH_FILE} to a running node's directory."
         )
-        lines += _remembered(directory)
+        lines += _make_default(directory)
     else:
         lines += [
-            f"To activate it, run a node with --secure {_shown(directory)} in addition to",
+            f"To activate it, run a node with --secure {_display_path(directory)} in addition to",
             f"--tls-cert, --tls-key and --tls-ca. Nodes need only {ADMIN_HASH_FILE}, not the token.",
         ]
     return "\n".join(lines)
 
 
-def _what_now(plan: RunSecure) -> str:
+def _next_steps(plan: RunSecure) -> str:
     if plan.action == "renew":
         return "Copy the files to their machines. Running nodes reload them automatically."
     if not plan.nodes:
@@ -84,38 +91,38 @@ def _what_now(plan: RunSecure) -> str:
         "  --secure DIR",
     ]
     if plan.action == "new":
-        files = [_shown(plan.directory / name) for name in
-                 (AUTHORITY_FILE, ADMIN_TOKEN_FILE, AUTHORITY_KEY_FILE)]  # fmt: skip
+        files = [_display_path(plan.directory / name) for name in
+                 (CA_FILE, ADMIN_TOKEN_FILE, CA_KEY_FILE)]  # fmt: skip
         lines += [
             f"Clients need {files[0]}. {files[1]} grants full access, and",
             f"{files[2]} can sign a certificate for any identity: keep both secret.",
         ]
-        lines += _remembered(plan.directory)
+        lines += _make_default(plan.directory)
     return "\n".join(lines)
 
 
-def _remembered(directory: Path) -> list[str]:
+def _make_default(directory: Path) -> list[str]:
     with contextlib.suppress(OSError):  # clients then need --ca and --token-file
-        before = remembered(os.environ)
-        remember(directory, os.environ)
+        previous = linked_directory(os.environ)
+        set_default_directory(directory, os.environ)
         lines = ["Your subcommands and Python clients on this machine now use these by default."]
-        if before is not None and _authority_of(before) != _authority_of(directory):
-            authority, token = (
-                _shown(before / name) for name in (AUTHORITY_FILE, ADMIN_TOKEN_FILE)
+        if previous is not None and _read_ca(previous) != _read_ca(directory):
+            ca_path, token = (
+                _display_path(previous / name) for name in (CA_FILE, ADMIN_TOKEN_FILE)
             )
             lines += [
-                f"The previous default was {_shown(before)}. To connect to that cluster, pass:",
-                f"  --ca {authority} --token-file {token}",
+                f"The previous default was {_display_path(previous)}. To connect to that cluster, pass:",
+                f"  --ca {ca_path} --token-file {token}",
             ]
         return lines
     return []
 
 
-def _authority_of(directory: Path) -> bytes:
-    return (directory / AUTHORITY_FILE).read_bytes()
+def _read_ca(directory: Path) -> bytes:
+    return (directory / CA_FILE).read_bytes()
 
 
-def _shown(path: Path) -> str:
+def _display_path(path: Path) -> str:
     with contextlib.suppress(OSError, ValueError):
         return f"./{path.absolute().relative_to(Path.cwd())}"
     return str(path)

@@ -13,10 +13,10 @@ import uuid
 from typing import TYPE_CHECKING
 
 from anchor.cli.config.value_types import printable
-from anchor.cli.errors import fail, where_else
-from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, described, table
-from anchor.cli.progress import Progress, size_text
-from anchor.cli.streams import destination, is_standard_output, size_of, source
+from anchor.cli.errors import endpoints_hint, fail
+from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, describe_error, table
+from anchor.cli.progress import Progress, format_size
+from anchor.cli.streams import file_size, is_standard_output, open_input, open_output
 from anchor.client import Client, ClientError, NoLeader, Unreachable
 from anchor.client.connections import Request
 from anchor.client.download import open_download
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import BinaryIO
 
-    from anchor.cli.parse import RunSnapshot, RunVerb
+    from anchor.cli.parse import RunSnapshot, RunSubcommand
     from anchor.client.sync_io import Download
     from anchor.settings import Settings
 
@@ -49,51 +49,53 @@ def run(plan: RunSnapshot) -> int:
         hint = "--consistency stale works without a leader"
         return fail(subject, f"no leader: {error}; {hint}", NO_LEADER)
     except Unreachable as error:
-        hint = where_else(plan.source.endpoints, error) if plan.source is not None else ""
+        hint = endpoints_hint(plan.source.endpoints, error) if plan.source is not None else ""
         return fail(subject, f"unreachable: {error}{hint}", UNREACHABLE)
     except ClientError as error:
-        return fail(subject, described(error), ERROR)
+        return fail(subject, describe_error(error), ERROR)
     except StorageError as error:
         return fail(subject, str(error), ERROR)
     except OSError as error:
-        where = f"{error.filename}: " if error.filename else ""
-        return fail(subject, f"{where}{error.strerror or error}", ERROR)
+        prefix = f"{error.filename}: " if error.filename else ""
+        return fail(subject, f"{prefix}{error.strerror or error}", ERROR)
     return OK
 
 
 # --------------------------------------------------------------------- save
 
 
-def _save(file: Path, asked: RunVerb) -> None:
+def _save(file: Path, connection: RunSubcommand) -> None:
     """Download a backup. The file appears only if the backup is complete and valid."""
-    request = Request("GET", "/snapshot", headers={"X-Consistency": asked.consistency})
-    timeout, patience = asked.timeout_ms / 1000, asked.patience_ms / 1000
+    request = Request("GET", "/snapshot", headers={"X-Consistency": connection.consistency})
+    timeout, connect_timeout = connection.timeout_ms / 1000, connection.connect_timeout_ms / 1000
     with (
-        Client(asked.endpoints, timeout=timeout, patience=patience, sessions=False) as client,
-        destination(str(file)) as written,
+        Client(
+            connection.endpoints, timeout=timeout, patience=connect_timeout, sessions=False
+        ) as client,
+        open_output(str(file)) as output,
         open_download(client, request) as download,
     ):
-        backup = _receive(download, written)
+        backup = _receive(download, output)
     header = backup.header
     # Keep the summary out of a backup that is written to standard output.
-    told = sys.stderr if is_standard_output(str(file)) else sys.stdout
+    summary_stream = sys.stderr if is_standard_output(str(file)) else sys.stdout
     print(
         f"{printable(str(file))}: all data as of entry {header.last_included_index} of cluster "
-        f"{header.cluster_id}, {backup.record_count} records, {size_text(backup.bytes_read)}",
-        file=told,
+        f"{header.cluster_id}, {backup.record_count} records, {format_size(backup.bytes_read)}",
+        file=summary_stream,
         flush=True,
     )
 
 
-def _receive(download: Download, written: BinaryIO) -> BackupReader:
+def _receive(download: Download, output: BinaryIO) -> BackupReader:
     """Verify the backup while writing it to ``output``."""
     with Progress("saving") as progress:
 
         def read(size: int) -> bytes:
-            piece = download.read(size)
-            written.write(piece)
-            progress.add(len(piece))
-            return piece
+            chunk = download.read(size)
+            output.write(chunk)
+            progress.add(len(chunk))
+            return chunk
 
         backup = BackupReader(read, download.endpoint)
         backup.verify()
@@ -105,8 +107,8 @@ def _receive(download: Download, written: BinaryIO) -> BackupReader:
 
 def _describe(file: Path, *, as_json: bool) -> None:
     key_count = 0
-    with source(str(file)) as content, _progress("checking", content) as progress:
-        backup = BackupReader(_counted(content, progress), file)
+    with open_input(str(file)) as stream, _progress("checking", stream) as progress:
+        backup = BackupReader(_counting_reader(stream, progress), file)
         for batch in backup.batches():
             key_count += sum(key[:1] == b"k" for key, _ in batch)
     header = backup.header
@@ -141,32 +143,32 @@ def _describe(file: Path, *, as_json: bool) -> None:
 
 
 def _restore(file: Path, settings: Settings) -> None:
-    founder = Founder(settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex)
-    with source(str(file)) as content, _progress("restoring", content) as progress:
-        backup = BackupReader(_counted(content, progress), file)
-        restore(backup, settings.directory, founder)
+    member = Founder(settings.node_id, settings.address, settings.http_address, uuid.uuid4().hex)
+    with open_input(str(file)) as stream, _progress("restoring", stream) as progress:
+        backup = BackupReader(_counting_reader(stream, progress), file)
+        restore(backup, settings.directory, member)
     users = (
         "\nThe backup's users and tokens were restored, even if revoked since; check 'token list'."
         if backup.has_users
         else ""
     )
     print(
-        f"{printable(str(settings.directory))}: {founder.node_id} is the only member of the new "
-        f"cluster {founder.cluster_id}, with all data as of entry "
+        f"{printable(str(settings.directory))}: {member.node_id} is the only member of the new "
+        f"cluster {member.cluster_id}, with all data as of entry "
         f"{backup.header.last_included_index}. Start it without --peers, where others reach it at "
-        f"{founder.address}.{users}",
+        f"{member.address}.{users}",
         flush=True,
     )
 
 
-def _progress(label: str, content: BinaryIO) -> Progress:
-    return Progress(label, size_of(content))
+def _progress(label: str, stream: BinaryIO) -> Progress:
+    return Progress(label, file_size(stream))
 
 
-def _counted(content: BinaryIO, progress: Progress) -> Callable[[int], bytes]:
+def _counting_reader(stream: BinaryIO, progress: Progress) -> Callable[[int], bytes]:
     def read(size: int) -> bytes:
-        piece = content.read(size)
-        progress.add(len(piece))
-        return piece
+        chunk = stream.read(size)
+        progress.add(len(chunk))
+        return chunk
 
     return read

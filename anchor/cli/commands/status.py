@@ -6,7 +6,7 @@ import threading
 import time
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.errors import fail, where_else
+from anchor.cli.errors import endpoints_hint, fail
 from anchor.cli.output import ERROR, NO_LEADER, OK, UNREACHABLE, table, write, write_json
 from anchor.client import Client, ClientError, Unreachable
 
@@ -14,104 +14,106 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from anchor.cli.output import Row
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
 
-LAST_QUESTION_SECONDS = 1.0
+PROBE_TIMEOUT_SECONDS = 1.0
 """The timeout for auxiliary requests, such as checking for a leader after a request timed out."""
 
-_READY_PAUSE_SECONDS = 0.1
+_READY_POLL_SECONDS = 0.1
 
 
-def status(client: Client, plan: RunVerb) -> int:
+def status(client: Client, plan: RunSubcommand) -> int:
     """Print one row per endpoint."""
-    answers = statuses(client)
+    results = fetch_statuses(client)
     if plan.as_json:
         shown = {
-            endpoint: {"error": str(answer)} if isinstance(answer, ClientError) else answer
-            for endpoint, answer in answers.items()
+            endpoint: {"error": str(result)} if isinstance(result, ClientError) else result
+            for endpoint, result in results.items()
         }
         write_json(shown)
     else:
-        rows = [_status_row(endpoint, answer) for endpoint, answer in answers.items()]
+        rows = [_status_row(endpoint, result) for endpoint, result in results.items()]
         write(table(_STATUS_HEADINGS, rows).encode())
-    for endpoint, answer in answers.items():
-        if isinstance(answer, dict) and (why := answer.get("wrong_cluster")):
-            fail("status", f"{endpoint}: {why}", ERROR)
-    errors = [answer for answer in answers.values() if isinstance(answer, ClientError)]
+    for endpoint, result in results.items():
+        if isinstance(result, dict) and (reason := result.get("wrong_cluster")):
+            fail("status", f"{endpoint}: {reason}", ERROR)
+    errors = [result for result in results.values() if isinstance(result, ClientError)]
     if unreachable := [error for error in errors if isinstance(error, Unreachable)]:
-        if hint := where_else(plan.endpoints, unreachable[0]):  # the table already shows the error
+        if hint := endpoints_hint(
+            plan.endpoints, unreachable[0]
+        ):  # the table already shows the error
             fail("status", f"unreachable: {unreachable[0]}{hint}", UNREACHABLE)
         return UNREACHABLE
     if errors:
         return ERROR
-    told = [answer for answer in answers.values() if isinstance(answer, dict)]
-    return OK if any(map(knows_leader, told)) else NO_LEADER
+    responses = [result for result in results.values() if isinstance(result, dict)]
+    return OK if any(map(knows_leader, responses)) else NO_LEADER
 
 
 _STATUS_HEADINGS = ("ENDPOINT", "NODE", "ROLE", "LEADER", "TERM", "COMMIT", "APPLIED", "MEMBERS",
                     "VERSION")  # fmt: skip
 
 
-def _status_row(endpoint: str, answer: dict[str, Any] | ClientError) -> Row:
-    if isinstance(answer, ClientError):
-        return (endpoint, str(answer).removeprefix(f"{endpoint}: ").removeprefix(f"{endpoint} "))
-    peers = answer.get("peers")
+def _status_row(endpoint: str, result: dict[str, Any] | ClientError) -> Row:
+    if isinstance(result, ClientError):
+        return (endpoint, str(result).removeprefix(f"{endpoint}: ").removeprefix(f"{endpoint} "))
+    peers = result.get("peers")
     ids = {peer.get("id") for peer in peers} if isinstance(peers, list) else set()
-    ids.add(answer.get("node_id"))
+    ids.add(result.get("node_id"))
     return (
-        endpoint, answer.get("node_id"), answer.get("role"), answer.get("leader_id"),
-        answer.get("term"), answer.get("commit_index"), answer.get("applied_index"), len(ids),
-        answer.get("version"),
+        endpoint, result.get("node_id"), result.get("role"), result.get("leader_id"),
+        result.get("term"), result.get("commit_index"), result.get("applied_index"), len(ids),
+        result.get("version"),
     )  # fmt: skip
 
 
-def ready(client: Client, plan: RunVerb) -> int:
+def ready(client: Client, plan: RunSubcommand) -> int:
     """Poll each endpoint until it is ready or ``--wait`` expires."""
     deadline = time.monotonic() + (plan.wait_ms or 0) / 1000
     for endpoint in client.endpoints:
-        while why := _why_not_ready(client, endpoint):
+        while failure := _readiness_failure(client, endpoint):
             if time.monotonic() >= deadline:
-                reason, code = why
-                hint = where_else(plan.endpoints, reason) if code == UNREACHABLE else ""
+                reason, code = failure
+                hint = endpoints_hint(plan.endpoints, reason) if code == UNREACHABLE else ""
                 return fail("ready", f"{endpoint}: {reason}{hint}", code)
-            time.sleep(_READY_PAUSE_SECONDS)
+            time.sleep(_READY_POLL_SECONDS)
     write(b"OK\n")
     return OK
 
 
-def _why_not_ready(client: Client, endpoint: str) -> tuple[str, int] | None:
+def _readiness_failure(client: Client, endpoint: str) -> tuple[str, int] | None:
     try:
-        why = client.why_not_ready(endpoint, timeout=LAST_QUESTION_SECONDS)
+        reason = client.why_not_ready(endpoint, timeout=PROBE_TIMEOUT_SECONDS)
     except Unreachable as error:
         return str(error).removeprefix(f"{endpoint}: "), UNREACHABLE
-    return None if why is None else (why, ERROR)
+    return None if reason is None else (reason, ERROR)
 
 
-def statuses(
+def fetch_statuses(
     client: Client, timeout: float | None = None, endpoints: Iterable[str] | None = None
 ) -> dict[str, dict[str, Any] | ClientError]:
     """Fetch all statuses concurrently, so that unreachable endpoints time out together."""
     endpoints = client.endpoints if endpoints is None else tuple(endpoints)
 
-    def ask(endpoint: str) -> dict[str, Any] | ClientError:
+    def fetch(endpoint: str) -> dict[str, Any] | ClientError:
         try:
             return client.status(endpoint, timeout=timeout)
         except ClientError as error:
             return error
 
     # Daemon threads rather than a pool, which would make Ctrl-C wait for unresponsive nodes.
-    answers: dict[str, dict[str, Any] | ClientError] = {}
-    asking = [
+    results: dict[str, dict[str, Any] | ClientError] = {}
+    threads = [
         threading.Thread(
-            target=lambda each=endpoint: answers.update({each: ask(each)}), daemon=True
+            target=lambda target=endpoint: results.update({target: fetch(target)}), daemon=True
         )
         for endpoint in endpoints
     ]
-    for thread in asking:
+    for thread in threads:
         thread.start()
-    for thread in asking:
+    for thread in threads:
         thread.join()
-    return {endpoint: answers[endpoint] for endpoint in endpoints}
+    return {endpoint: results[endpoint] for endpoint in endpoints}
 
 
 def knows_leader(status: dict[str, Any]) -> bool:

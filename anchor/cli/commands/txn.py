@@ -6,29 +6,29 @@ import sys
 from typing import TYPE_CHECKING
 
 from anchor.cli.errors import fail
-from anchor.cli.output import ERROR, NOT_AS_EXPECTED, OK, USAGE, write_json
-from anchor.cli.streams import STANDARD, source
+from anchor.cli.output import ERROR, OK, PRECONDITION_FAILED, USAGE, write_json
+from anchor.cli.streams import STDIO, open_input
 
 if TYPE_CHECKING:
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
     from anchor.client import Client
 
-BYTES_MAX = 8 << 20
+MAX_TRANSACTION_BYTES = 8 << 20
 """Exceeds the largest transaction that any node accepts."""
 
 
-def transact(client: Client, plan: RunVerb) -> int:
+def transact(client: Client, plan: RunSubcommand) -> int:
     """Run the transaction and print the result as JSON."""
     if not plan.operands and sys.stdin.isatty():
         return fail("txn", "missing FILE; pass '-' to type it and end with Ctrl-D", USAGE)
-    name = plan.operands[0] if plan.operands else STANDARD
+    name = plan.operands[0] if plan.operands else STDIO
     try:
-        with source(name) as file:
-            written = file.read(BYTES_MAX + 1)
+        with open_input(name) as file:
+            body = file.read(MAX_TRANSACTION_BYTES + 1)
     except OSError as error:
         return fail("txn", f"{name}: {error.strerror or error}", ERROR)
-    if len(written) > BYTES_MAX:
+    if len(body) > MAX_TRANSACTION_BYTES:
         return fail("txn", "the transaction exceeds the maximum size of 8 MiB", ERROR)
-    outcome = client.txn_json(written)
+    outcome = client.txn_json(body)
     write_json(outcome)
-    return OK if outcome.get("succeeded") else NOT_AS_EXPECTED
+    return OK if outcome.get("succeeded") else PRECONDITION_FAILED

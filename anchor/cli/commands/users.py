@@ -12,22 +12,22 @@ from anchor.cli.output import OK, USAGE, table, write
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
 
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
     from anchor.client import Client
 
 
-def new_token(client: Client, plan: RunVerb) -> int:
+def new_token(client: Client, plan: RunSubcommand) -> int:
     """Create a token and print only the token, so that scripts can capture it."""
     (name,) = plan.operands
-    made = client.administer("POST", f"{_path(name)}/tokens", plan.grants)
-    write(f"{made['token']}\n".encode())
+    response = client.administer("POST", f"{_user_path(name)}/tokens", plan.grants)
+    write(f"{response['token']}\n".encode())
     return OK
 
 
-def tokens(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - common handler signature
+def tokens(client: Client, plan: RunSubcommand) -> int:  # noqa: ARG001 - common handler signature
     """Print one row per token."""
     rows = [
-        (token["id"], user["name"], _day(token["created"]))
+        (token["id"], user["name"], _format_date(token["created"]))
         for user in client.administer("GET", "/users")["users"]
         for token in user["tokens"]
     ]
@@ -35,20 +35,20 @@ def tokens(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - common handl
     return OK
 
 
-def revoke_token(client: Client, plan: RunVerb) -> int:
+def revoke_token(client: Client, plan: RunSubcommand) -> int:
     """Revoke a token."""
     client.administer("DELETE", f"/tokens/{quote(plan.operands[0], safe='')}")
     write(b"OK\n")
     return OK
 
 
-def users(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - common handler signature
+def users(client: Client, plan: RunSubcommand) -> int:  # noqa: ARG001 - common handler signature
     """Print one row per user."""
     rows = [
         (
             user["name"],
             len(user["tokens"]),
-            ", ".join(f"{may} {what}" for may, what in _rights(user)),
+            ", ".join(f"{action} {target}" for action, target in _permissions(user)),
         )
         for user in client.administer("GET", "/users")["users"]
     ]
@@ -56,46 +56,46 @@ def users(client: Client, plan: RunVerb) -> int:  # noqa: ARG001 - common handle
     return OK
 
 
-def show(client: Client, plan: RunVerb) -> int:
+def show(client: Client, plan: RunSubcommand) -> int:
     """Print one row per permission of a user."""
-    user = client.administer("GET", _path(plan.operands[0]))
-    write(table(("MAY", "WHAT"), [*_rights(user)]).encode())
+    user = client.administer("GET", _user_path(plan.operands[0]))
+    write(table(("MAY", "WHAT"), [*_permissions(user)]).encode())
     return OK
 
 
-def remove(client: Client, plan: RunVerb) -> int:
+def remove(client: Client, plan: RunSubcommand) -> int:
     """Delete a user and its tokens."""
-    client.administer("DELETE", _path(plan.operands[0]))
+    client.administer("DELETE", _user_path(plan.operands[0]))
     write(b"OK\n")
     return OK
 
 
-def grant(client: Client, plan: RunVerb) -> int:
+def grant(client: Client, plan: RunSubcommand) -> int:
     """Grant permissions to a user."""
-    return _change(client, plan, "grant")
+    return _change_permissions(client, plan, "grant")
 
 
-def revoke(client: Client, plan: RunVerb) -> int:
+def revoke(client: Client, plan: RunSubcommand) -> int:
     """Revoke permissions from a user."""
-    return _change(client, plan, "revoke")
+    return _change_permissions(client, plan, "revoke")
 
 
-def _change(client: Client, plan: RunVerb, how: str) -> int:
+def _change_permissions(client: Client, plan: RunSubcommand, operation: str) -> int:
     if not plan.grants:
-        why = "specify the permissions, such as --read app/"
-        return fail(f"user {how} {plan.operands[0]}", why, USAGE)
-    client.administer("POST", _path(plan.operands[0]), {how: plan.grants})
+        reason = "specify the permissions, such as --read app/"
+        return fail(f"user {operation} {plan.operands[0]}", reason, USAGE)
+    client.administer("POST", _user_path(plan.operands[0]), {operation: plan.grants})
     write(b"OK\n")
     return OK
 
 
-def _rights(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
-    for may in ("read", "write"):
-        for granted in user[may]:
+def _permissions(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    for action in ("read", "write"):
+        for granted in user[action]:
             if "key" in granted:
-                yield may, f"the key {granted['key']}"
+                yield action, f"the key {granted['key']}"
             else:
-                yield may, f"{granted['prefix']}*"
+                yield action, f"{granted['prefix']}*"
     if user["state"]:
         yield "see", "the state"
     if user["admin"]:
@@ -104,9 +104,9 @@ def _rights(user: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
         yield "do", f"what the role {role} may"
 
 
-def _path(name: str) -> str:
+def _user_path(name: str) -> str:
     return f"/users/{quote(name, safe='@')}"
 
 
-def _day(seconds: float) -> str:
+def _format_date(seconds: float) -> str:
     return datetime.fromtimestamp(seconds, UTC).date().isoformat()

@@ -22,73 +22,73 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.config.options import WATCH_CHANGED, WATCH_KEY, WATCH_REVISION
 from anchor.cli.config.value_types import printable
-from anchor.cli.errors import complain
+from anchor.cli.errors import print_error
 from anchor.cli.output import ERROR
-from anchor.cli.process.children import Mailbox, describe_exit
-from anchor.cli.process.reaper import Guard
+from anchor.cli.process.children import EventQueue, describe_exit
+from anchor.cli.process.reaper import Reaper
 from anchor.client import ClientError, Compacted
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.cli.parse import RunVerb
+    from anchor.cli.parse import RunSubcommand
     from anchor.client import Watch
 
-NAMES_BYTES_MAX = 64 << 10
+MAX_CHANGED_KEYS_BYTES = 64 << 10
 """The size limit of ANCHOR_WATCH_CHANGED; operating systems limit a variable's size."""
 
-_ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
+_TERMINATION_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT)
 
-CHANGED, ENDED = "changed", "ended"
+CHANGED, EXITED = "changed", "ended"
 
 
-def react(open_watch: Callable[[], Watch], plan: RunVerb) -> int:
+def run_on_changes(open_watch: Callable[[], Watch], plan: RunSubcommand) -> int:
     """Run the plan's command on changes until a signal arrives. Raises ClientError."""
     # Fork the reaper first, so that it inherits no connection.
-    with contextlib.closing(Guard()) as guard, contextlib.closing(Mailbox()) as mailbox:
-        changes = Changes(open_watch(), mailbox)
-        mailbox.listen_to_signals()
-        for number in _ENDING:
+    with contextlib.closing(Reaper()) as reaper, contextlib.closing(EventQueue()) as events:
+        changes = PendingChanges(open_watch(), events)
+        events.wake_on_signals()
+        for number in _TERMINATION_SIGNALS:
             if signal.getsignal(number) != signal.SIG_IGN:
-                signal.signal(number, lambda got, _frame: mailbox.put(signal.Signals(got)))
-        threading.Thread(target=changes.gather, daemon=True, name="changes").start()
-        ended_by = Reactions(plan, changes, mailbox, guard).run()
-    if ended_by is None:
+                signal.signal(number, lambda received, _frame: events.put(signal.Signals(received)))
+        threading.Thread(target=changes.collect, daemon=True, name="changes").start()
+        stop_signal = CommandRunner(plan, changes, events, reaper).run()
+    if stop_signal is None:
         return ERROR
     sys.stdout.flush()
-    signal.signal(ended_by, signal.SIG_DFL)
-    os.kill(os.getpid(), ended_by)
-    return 128 + ended_by
+    signal.signal(stop_signal, signal.SIG_DFL)
+    os.kill(os.getpid(), stop_signal)
+    return 128 + stop_signal
 
 
-class Changes:
+class PendingChanges:
     """The keys changed since the command last started. One thread collects, another takes them."""
 
-    def __init__(self, watch: Watch, mailbox: Mailbox) -> None:
+    def __init__(self, watch: Watch, events: EventQueue) -> None:
         self._watch = watch
-        self._mailbox = mailbox
+        self._events = events
         self._lock = threading.Lock()
         self._revision = watch.revision
         self._keys: dict[bytes, None] = {}
-        self._size_bytes = NAMES_BYTES_MAX + 1  # at the start, any key may have changed
+        self._size_bytes = MAX_CHANGED_KEYS_BYTES + 1  # at the start, any key may have changed
 
-    def gather(self) -> None:
+    def collect(self) -> None:
         """Collect changes indefinitely. A fatal error is put in the event queue."""
         try:
-            while self._misses_some():
+            while self._collect_until_compacted():
                 self._watch.begin_anew()
                 self._add(b"\n", self._watch.revision)
-                self._mailbox.put(CHANGED)
+                self._events.put(CHANGED)
         except ClientError as error:
-            self._mailbox.put(error)
+            self._events.put(error)
 
-    def _misses_some(self) -> bool:
+    def _collect_until_compacted(self) -> bool:
         """Collect changes; return True after a compaction, or False if the watch was closed."""
         try:
             for change in self._watch:
                 self._add(change.key, change.revision)
                 if not change.more:
-                    self._mailbox.put(CHANGED)
+                    self._events.put(CHANGED)
         except Compacted:
             return True
         else:
@@ -99,27 +99,29 @@ class Changes:
             self._revision = revision
             if key in self._keys:
                 return
-            can_be_named = not {0, 10} & set(key)  # NUL and newline cannot be listed
-            self._size_bytes += len(key) + 1 if can_be_named else NAMES_BYTES_MAX + 1
-            if self._size_bytes <= NAMES_BYTES_MAX:
+            is_listable = not {0, 10} & set(key)  # NUL and newline cannot be listed
+            self._size_bytes += len(key) + 1 if is_listable else MAX_CHANGED_KEYS_BYTES + 1
+            if self._size_bytes <= MAX_CHANGED_KEYS_BYTES:
                 self._keys[key] = None
 
     def take(self) -> tuple[int, bytes]:
         """Return and reset the revision and the changed keys, one per line (empty: any key)."""
         with self._lock:
-            names = b"\n".join(self._keys) if self._size_bytes <= NAMES_BYTES_MAX else b""
+            names = b"\n".join(self._keys) if self._size_bytes <= MAX_CHANGED_KEYS_BYTES else b""
             self._keys, self._size_bytes = {}, 0
             return self._revision, names
 
 
-class Reactions:
+class CommandRunner:
     """Runs the command, one run at a time."""
 
-    def __init__(self, plan: RunVerb, changes: Changes, mailbox: Mailbox, guard: Guard) -> None:
-        self._guard = guard
+    def __init__(
+        self, plan: RunSubcommand, changes: PendingChanges, events: EventQueue, reaper: Reaper
+    ) -> None:
+        self._reaper = reaper
         self._plan = plan
         self._changes = changes
-        self._mailbox = mailbox
+        self._events = events
         self._process: subprocess.Popen[bytes] | None = None
 
     def run(self) -> signal.Signals | None:
@@ -130,23 +132,23 @@ class Reactions:
         """
         if not self._start():
             return None
-        ends: signal.Signals | ClientError | None = None
+        stop_cause: signal.Signals | ClientError | None = None
         is_due = False
-        while self._process is not None or ends is None:
-            event = self._mailbox.get(None)
+        while self._process is not None or stop_cause is None:
+            event = self._events.get(None)
             if isinstance(event, signal.Signals | ClientError):
-                ends = event
-                self._pass_on(event)
+                stop_cause = event
+                self._forward_signal(event)
             elif event == CHANGED:
                 is_due = True
             else:
-                self._ended(is_told=ends is None)
-            if is_due and self._process is None and ends is None:
+                self._on_exit(report_failure=stop_cause is None)
+            if is_due and self._process is None and stop_cause is None:
                 is_due = False
                 self._start()
-        if isinstance(ends, ClientError):
-            raise ends
-        return ends
+        if isinstance(stop_cause, ClientError):
+            raise stop_cause
+        return stop_cause
 
     def _start(self) -> bool:
         revision, names = self._changes.take()
@@ -163,33 +165,33 @@ class Reactions:
                 env=environment,
                 stdin=subprocess.DEVNULL,
                 process_group=0,
-                preexec_fn=self._guard.watch_me,  # noqa: PLW1509 - it takes no lock
+                preexec_fn=self._reaper.register_own_group,  # noqa: PLW1509 - it takes no lock
             )
         except OSError as error:
-            self._guard.rest()
-            self._complain(f"cannot be started: {error.strerror or error}")
+            self._reaper.unregister()
+            self._print_error(f"cannot be started: {error.strerror or error}")
             return False
         self._process = process
-        threading.Thread(target=self._await_end, args=(process,), daemon=True).start()
+        threading.Thread(target=self._report_exit, args=(process,), daemon=True).start()
         return True
 
-    def _await_end(self, process: subprocess.Popen[bytes]) -> None:
+    def _report_exit(self, process: subprocess.Popen[bytes]) -> None:
         process.wait()
-        self._mailbox.put(ENDED)
+        self._events.put(EXITED)
 
-    def _ended(self, *, is_told: bool) -> None:
+    def _on_exit(self, *, report_failure: bool) -> None:
         assert self._process is not None  # noqa: S101 - it was started
         code, self._process = self._process.wait(), None
-        self._guard.rest()
-        if code and is_told:
-            self._complain(f"{describe_exit(code)}; it will run again after the next change")
+        self._reaper.unregister()
+        if code and report_failure:
+            self._print_error(f"{describe_exit(code)}; it will run again after the next change")
 
-    def _pass_on(self, event: signal.Signals | ClientError) -> None:
+    def _forward_signal(self, event: signal.Signals | ClientError) -> None:
         """Forward a termination signal to the running command."""
         if self._process is not None and isinstance(event, signal.Signals):
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.killpg(self._process.pid, event)
 
-    def _complain(self, what: str) -> None:
+    def _print_error(self, message: str) -> None:
         name = printable(self._plan.operands[0], 80)
-        complain(f"watch {name}: {printable(self._plan.command[0], 80)} {what}")
+        print_error(f"watch {name}: {printable(self._plan.command[0], 80)} {message}")

@@ -20,12 +20,12 @@ def is_link_local(host: str) -> bool:
         return False
 
 
-def is_here(address: str, host: str, port: int) -> bool:
+def is_own_address(address: str, host: str, port: int) -> bool:
     """Return whether ``address`` is a loopback spelling of the listen address ``host:port``."""
-    where, number = split_address(address)
-    if number != port:
+    other_host, other_port = split_address(address)
+    if other_port != port:
         return False
-    ours, theirs = _loopbacks(host), _loopbacks(where)
+    ours, theirs = _loopbacks(host), _loopbacks(other_host)
     return bool(ours & theirs) or (is_wildcard(host) and bool(theirs))
 
 
@@ -39,7 +39,7 @@ def _loopbacks(host: str) -> set[str]:
         return {"127.0.0.1", "::1"}
 
 
-def doubt(address: str, settings: Settings) -> str:
+def advertise_warning(address: str, settings: Settings) -> str:
     """Return a warning if other machines may not reach the advertised ``address``, otherwise "".
 
     Loopback is correct for a cluster on one machine, so it causes a warning only if the node
@@ -48,8 +48,8 @@ def doubt(address: str, settings: Settings) -> str:
     host, _ = split_address(address)
     if is_link_local(host):
         return f"{host} is link-local and may be unreachable for peers; use a routable address"
-    expected = (settings.host, *(split_address(peer)[0] for peer in settings.peers))
-    if not is_loopback(host) or all(map(is_loopback, expected)):
+    related_hosts = (settings.host, *(split_address(peer)[0] for peer in settings.peers))
+    if not is_loopback(host) or all(map(is_loopback, related_hosts)):
         return ""
     advice = "--host and --advertise" if is_loopback(settings.host) else "a routable address"
     return (
@@ -58,23 +58,23 @@ def doubt(address: str, settings: Settings) -> str:
     )
 
 
-def doubt_of_listening(listens_on: str, settings: Settings) -> str:
+def listen_warning(bound_host: str, settings: Settings) -> str:
     """Return a warning if the node listens on loopback but advertises another address.
 
     This checks the bound address rather than ``--host``, because a machine's own name often
     resolves to 127.0.1.1 (Debian's default /etc/hosts).
     """
-    if not is_loopback(listens_on) or is_loopback(split_address(settings.address)[0]):
+    if not is_loopback(bound_host) or is_loopback(split_address(settings.address)[0]):
         return ""
     return (
-        f"this node advertises {settings.address} but listens on {listens_on}, which other "
+        f"this node advertises {settings.address} but listens on {bound_host}, which other "
         "machines cannot reach; use --host 0.0.0.0, unless a proxy forwards the traffic"
     )
 
 
-def danger_of_listening(listens_on: str, settings: Settings) -> str:
+def open_access_warning(bound_host: str, settings: Settings) -> str:
     """Return a warning if other machines can reach the node and authentication is off."""
-    if settings.credentials is not None or is_loopback(listens_on):
+    if settings.credentials is not None or is_loopback(bound_host):
         return ""
     ports = f"port {settings.http_port} or {settings.port}"
     return (

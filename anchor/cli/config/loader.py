@@ -3,7 +3,7 @@
 The readers do not stop at an error, so that the user sees all errors at once. Each returns
 :class:`OptionValue` objects and appends to ``problems`` one line per error, naming the flag,
 variable or key. Flags are read first, then the environment, then the file. A reader skips the
-options in ``decided``, so an invalid value that is overridden causes no error.
+options in ``result``, so an invalid value that is overridden causes no error.
 
 This module runs before gevent's monkey-patching, so it must not use sockets, threads or logging.
 """
@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.config.options import (
     DASHBOARD_OPTIONS,
-    LOCK_TOKEN,
+    LOCK_TOKEN_VARIABLE,
     NODE_OPTIONS,
+    SUBCOMMAND_OPTIONS,
     SUPERVISED_VARIABLE,
-    TOKEN,
-    VERB_OPTIONS,
+    TOKEN_VARIABLE,
     WATCH_VARIABLES,
 )
 from anchor.cli.config.value_types import printable
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 
 
 @frozen
-class Given:
+class OptionValue:
     """A parsed value. ``label`` names its source in messages, such as ``--port 7001``.
 
     ``value`` is None if the text was invalid, which has already been reported. ``warning`` is shown
@@ -45,14 +45,14 @@ class Given:
 
     value: object
     label: str
-    doubt: str = ""
+    warning: str = ""
 
 
 @frozen
 class Flags:
     """A parsed command line. Switches are flags without a value."""
 
-    options: dict[str, Given]
+    options: dict[str, OptionValue]
     switches: frozenset[str]
     positionals: tuple[str, ...]
     unknown: tuple[str, ...] = ()
@@ -63,37 +63,37 @@ def read_flags(
     options: Iterable[Option],
     switches: Iterable[str],
     problems: list[str],
-    elsewhere: Mapping[str, str] = MappingProxyType({}),
+    misplaced: Mapping[str, str] = MappingProxyType({}),
 ) -> Flags:
     """Parse a command line. Only list options may be repeated with different values.
 
     ``misplaced`` maps flags that belong to another subcommand to their error message.
     """
     table = {option.flag: option for option in options}
-    words = _sort_words(arguments, table, frozenset(switches))
+    classified = _classify_arguments(arguments, table, frozenset(switches))
     problems += [
-        f"{name}: {elsewhere[name]}"
-        if name in elsewhere
-        else f"{printable(name, 60)}: unknown flag{_did_you_mean(name, words.known)}"
-        for name in words.unknown
+        f"{name}: {misplaced[name]}"
+        if name in misplaced
+        else f"{printable(name, 60)}: unknown flag{_did_you_mean(name, classified.known)}"
+        for name in classified.unknown
     ]
-    given: dict[str, Given] = {}
-    for flag, texts in words.texts.items():
+    values: dict[str, OptionValue] = {}
+    for flag, texts in classified.texts.items():
         option = table[flag]
         if not texts:
             problems.append(f"{flag}: requires a value: {flag} {option.metavar}")
-            given[option.name] = Given(None, flag)
+            values[option.name] = OptionValue(None, flag)
             continue
         if len(set(texts)) > 1 and option.accepts != "list":
             problems.append(f"{flag}: specified {len(texts)} times; specify it once")
         text = ",".join(texts) if option.accepts == "list" else texts[-1]
-        _accept(given, option, text, f"{flag} {_quoted(text)}", problems)
-    unknown = tuple(name for name in words.unknown if name not in elsewhere)
-    return Flags(given, frozenset(words.switches), tuple(words.positionals), unknown)
+        _parse_into(values, option, text, f"{flag} {_quoted(text)}", problems)
+    unknown = tuple(name for name in classified.unknown if name not in misplaced)
+    return Flags(values, frozenset(classified.switches), tuple(classified.positionals), unknown)
 
 
 @dataclass(slots=True)
-class _Words:
+class _Arguments:
     """The arguments by kind. ``texts`` maps each flag to its unparsed values."""
 
     known: list[str]
@@ -103,35 +103,35 @@ class _Words:
     positionals: list[str] = field(default_factory=list)
 
 
-def _sort_words(
+def _classify_arguments(
     arguments: Sequence[str], table: Mapping[str, Option], switches: frozenset[str]
-) -> _Words:
-    words = _Words([*table, *switches])
+) -> _Arguments:
+    classified = _Arguments([*table, *switches])
     rest = list(arguments)
     while rest:
         argument = rest.pop(0)
         name, equals, text = argument.partition("=")
-        next_is_text = bool(rest) and not rest[0].startswith("--")
+        next_is_value = bool(rest) and not rest[0].startswith("--")
         if argument == "--":
-            words.positionals += rest
+            classified.positionals += rest
             break
         if argument in switches:
-            words.switches.add(argument)
+            classified.switches.add(argument)
         elif name in table:
-            texts = words.texts.setdefault(name, [])
+            texts = classified.texts.setdefault(name, [])
             if equals:
                 texts.append(text)
             elif table[name].is_switch:
                 texts.append("yes")
-            elif next_is_text:
+            elif next_is_value:
                 texts.append(rest.pop(0))
         elif argument.startswith("-") and argument != "-":
-            words.unknown.append(name)
-            if not equals and next_is_text:
+            classified.unknown.append(name)
+            if not equals and next_is_value:
                 rest.pop(0)  # probably the unknown flag's value; avoid a second error
         else:
-            words.positionals.append(argument)
-    return words
+            classified.positionals.append(argument)
+    return classified
 
 
 def read_environment(
@@ -139,16 +139,20 @@ def read_environment(
     options: Iterable[Option],
     problems: list[str],
     decided: Container[str] = (),
-) -> dict[str, Given]:
+) -> dict[str, OptionValue]:
     """Read the ``ANCHOR_*`` variables. An empty variable counts as unset."""
-    given: dict[str, Given] = {}
+    values: dict[str, OptionValue] = {}
     for option in options:
         text = environ.get(option.variable, "")
-        if option.name in decided or not _bare(option, text) or _is_link(option.variable, text):
+        if (
+            option.name in decided
+            or not _strip_quotes(option, text)
+            or _is_service_link(option.variable, text)
+        ):
             continue
         label = f"{option.variable}={printable(text, 80)}"
-        _accept(given, option, text, label, problems)
-    return given
+        _parse_into(values, option, text, label, problems)
+    return values
 
 
 # For a Service named "anchor" or "anchor-http", Kubernetes injects variables like these into every
@@ -160,28 +164,37 @@ _LINK_NAME = re.compile(
 _LINK_VALUE = re.compile(r"(tcp|udp|sctp)://")
 
 
-def _is_link(name: str, text: str) -> bool:
+def _is_service_link(name: str, text: str) -> bool:
     return bool(_LINK_NAME.fullmatch(name) or (name.endswith("_PORT") and _LINK_VALUE.match(text)))
 
 
 def unknown_variables(environ: Mapping[str, str]) -> list[str]:
     """Return warnings about unknown, possibly misspelled ``ANCHOR_*`` variables."""
-    options = (*NODE_OPTIONS, *VERB_OPTIONS, *DASHBOARD_OPTIONS)
+    options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS, *DASHBOARD_OPTIONS)
     known = [option.variable for option in options]
-    ours = {*known, SUPERVISED_VARIABLE, *WATCH_VARIABLES, LOCK_TOKEN, TOKEN, failpoints.VARIABLE}
+    recognized = {
+        *known,
+        SUPERVISED_VARIABLE,
+        *WATCH_VARIABLES,
+        LOCK_TOKEN_VARIABLE,
+        TOKEN_VARIABLE,
+        failpoints.VARIABLE,
+    }
     warnings = [
         f"{printable(name, 60)}: unknown variable, ignored{_did_you_mean(name, known)}"
         for name, text in sorted(environ.items())
-        if name.startswith("ANCHOR_") and name not in ours and not _is_link(name, text)
+        if name.startswith("ANCHOR_")
+        and name not in recognized
+        and not _is_service_link(name, text)
     ]
-    if (complaint := failpoints.complaint(environ)) is not None:
-        warnings.append(complaint)
+    if (warning := failpoints.complaint(environ)) is not None:
+        warnings.append(warning)
     return warnings
 
 
 def read_file(
     path: Path, options: Iterable[Option], problems: list[str], decided: Container[str] = ()
-) -> dict[str, Given] | None:
+) -> dict[str, OptionValue] | None:
     """Read a TOML file; return None if it cannot be read or parsed.
 
     Keys are flag or variable names, case-insensitive, with ``-`` or ``_``. An empty string or list
@@ -199,34 +212,34 @@ def read_file(
         # Tolerate a byte order mark, and comments in another encoding.
         table = tomllib.loads(content.decode("utf-8-sig", "surrogateescape"))
     except (ValueError, RecursionError) as error:
-        from anchor.cli.config.toml_hints import cure_of  # noqa: PLC0415 - only needed on errors
+        from anchor.cli.config.toml_hints import toml_hint  # noqa: PLC0415 - only needed on errors
 
-        why = str(error).replace("Cannot overwrite a value", "duplicate key")
-        cure = cure_of(content, why)
-        said = printable(why, 200) + (f"; {printable(cure, 200)}" if cure else "")
-        problems.append(f"--config {shown}: invalid TOML: {said}")
+        reason = str(error).replace("Cannot overwrite a value", "duplicate key")
+        hint = toml_hint(content, reason)
+        message = printable(reason, 200) + (f"; {printable(hint, 200)}" if hint else "")
+        problems.append(f"--config {shown}: invalid TOML: {message}")
         return None
     known = {option.name: option for option in options if option.name != "config"}
-    given: dict[str, Given] = {}
+    values: dict[str, OptionValue] = {}
     for key, value in table.items():
         name = key.lower().replace("_", "-").removeprefix("anchor-")
         option = known.get(name)
-        where = f"{shown}: {printable(key, 60)}"
+        location = f"{shown}: {printable(key, 60)}"
         if option is None:
-            problems.append(f"{where}: {_no_such_setting(name, value, known)}")
+            problems.append(f"{location}: {_unknown_setting_error(name, value, known)}")
         elif name in decided:
             continue
         elif (text := _toml_text(option, value)) is None:
-            problems.append(f"{where}: must be {_TOML_TYPES[option.accepts]}")
+            problems.append(f"{location}: must be {_TOML_TYPES[option.accepts]}")
         elif text:
-            before = given.get(name)
-            _accept(given, option, text, f"{where} = {_quoted(text)}", problems)
-            if before is not None and before.value != given[name].value:
-                problems.append(f"{where}: set twice with different values; set it once")
-    return given
+            previous = values.get(name)
+            _parse_into(values, option, text, f"{location} = {_quoted(text)}", problems)
+            if previous is not None and previous.value != values[name].value:
+                problems.append(f"{location}: set twice with different values; set it once")
+    return values
 
 
-def _no_such_setting(name: str, value: object, known: Mapping[str, Option]) -> str:
+def _unknown_setting_error(name: str, value: object, known: Mapping[str, Option]) -> str:
     if isinstance(value, dict):
         return "unknown setting; put settings at the top level, not in a [section]"
     return f"unknown setting{_did_you_mean(name, list(known))}"
@@ -253,18 +266,18 @@ def _toml_text(option: Option, value: object) -> str | None:
     return None
 
 
-def _accept(
-    given: dict[str, Given], option: Option, text: str, label: str, problems: list[str]
+def _parse_into(
+    values: dict[str, OptionValue], option: Option, text: str, label: str, problems: list[str]
 ) -> None:
-    text = _bare(option, text)
+    text = _strip_quotes(option, text)
     try:
-        given[option.name] = Given(option.parse(text), label, option.doubt(text))
+        values[option.name] = OptionValue(option.parse(text), label, option.warning_for(text))
     except ValueError as error:
         problems.append(f"{label}: {error}")
-        given[option.name] = Given(None, label)
+        values[option.name] = OptionValue(None, label)
 
 
-def _bare(option: Option, text: str) -> str:
+def _strip_quotes(option: Option, text: str) -> str:
     """Strip surrounding whitespace and quotes from a value.
 
     ``docker --env-file`` keeps shell quotes and Windows line endings. ``--dir`` is not stripped,
@@ -285,5 +298,5 @@ def _quoted(text: str) -> str:
 def _did_you_mean(word: str, known: Sequence[str]) -> str:
     import difflib  # noqa: PLC0415 - only needed on errors
 
-    close = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
-    return f"; did you mean {close[0]}?" if close else ""
+    matches = difflib.get_close_matches(word, known, n=1, cutoff=0.6)
+    return f"; did you mean {matches[0]}?" if matches else ""

@@ -30,7 +30,7 @@ class Option:
     group: str
     help: str
     accepts: str = "text"
-    doubt: Callable[[str], str] = value_types.no_doubt
+    warning_for: Callable[[str], str] = value_types.no_warning
 
     @property
     def is_switch(self) -> bool:
@@ -59,22 +59,22 @@ NODE_OPTIONS: tuple[Option, ...] = (
     Option("http-port", "PORT", value_types.port, _NODE,
            "port for clients: HTTP and the etcd API (default: --port plus 1000)", "number"),
     Option("dir", "PATH", value_types.directory, _NODE,
-           "data directory (default ./data/NAME)", doubt=value_types.doubt_path),
+           "data directory (default ./data/NAME)", warning_for=value_types.quoted_path_warning),
     Option("peers", "HOST:PORT,...", value_types.addresses, _NODE,
            "peer addresses of the cluster to join; without them, a new node bootstraps a "
            "single-node cluster", "list"),
-    Option("bootstrap-expect", "N", value_types.whole_number(1, 9), _NODE,
+    Option("bootstrap-expect", "N", value_types.integer(1, 9), _NODE,
            "bootstrap a new cluster once the N nodes listed in --peers are running", "number"),
-    Option("learner", "", value_types.yes_or_no, _NODE,
+    Option("learner", "", value_types.boolean, _NODE,
            "join as a permanent non-voting member", "switch"),
-    Option("replace", "", value_types.yes_or_no, _NODE,
+    Option("replace", "", value_types.boolean, _NODE,
            "replace the member with this --id, whose data was lost", "switch"),
-    Option("replace-lost", "", value_types.yes_or_no, _NODE,
+    Option("replace-lost", "", value_types.boolean, _NODE,
            "replace it automatically if the data is missing, provided that all other members are "
            "up and no write would be lost", "switch"),
-    Option("cluster", "N", value_types.whole_number(2, 9), _NODE,
+    Option("cluster", "N", value_types.integer(2, 9), _NODE,
            "run a local test cluster of N nodes (2 to 9)", "number"),
-    Option("tui", "", value_types.yes_or_no, _NODE,
+    Option("tui", "", value_types.boolean, _NODE,
            "show the dashboard, and write the log to a file", "switch"),
     Option("host", "HOST", value_types.host, _NETWORK,
            "address to listen on (default 127.0.0.1)"),
@@ -98,20 +98,20 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "browsers may also address the node by these host names", "list"),
     Option("election-timeout", "TIME", value_types.milliseconds(50, 600_000), _TIMING,
            "time without a heartbeat before a follower starts an election (default 1s); use the "
-           "same value on all nodes", "number", value_types.doubt_number(range(100), "ms", "s")),
+           "same value on all nodes", "number", value_types.missing_unit_warning(range(100), "ms", "s")),
     Option("heartbeat", "TIME", value_types.milliseconds(10, 60_000), _TIMING,
            "interval between the leader's heartbeats (default 200ms)", "number",
-           value_types.doubt_number(range(50), "ms", "s")),
+           value_types.missing_unit_warning(range(50), "ms", "s")),
     Option("request-timeout", "TIME", value_types.milliseconds(10, 600_000), _TIMING,
            "timeout for a client request, including the wait for a leader (default 5s)", "number",
-           value_types.doubt_number(range(400), "ms", "s")),
+           value_types.missing_unit_warning(range(400), "ms", "s")),
     Option("max-value-bytes", "SIZE", value_types.byte_count(1, MAX_VALUE_BYTES_LIMIT), _TIMING,
            "maximum value size (default 1.5MiB, at most 3MiB)", "number",
-           value_types.doubt_number(range(1, 4), "B", "MiB")),
-    Option("max-sessions", "N", value_types.whole_number(1, 100_000), _TIMING,
+           value_types.missing_unit_warning(range(1, 4), "B", "MiB")),
+    Option("max-sessions", "N", value_types.integer(1, 100_000), _TIMING,
            "maximum number of client sessions; beyond it, the least recently used one is evicted "
            "(default 10000)", "number"),
-    Option("snapshot-entries", "N", value_types.whole_number(10, 100_000_000), _TIMING,
+    Option("snapshot-entries", "N", value_types.integer(10, 100_000_000), _TIMING,
            "snapshot and compact the Raft log after this many entries (default 10000)", "number"),
     Option("snapshot-bytes", "SIZE", value_types.byte_count(64 << 10, 1 << 40), _TIMING,
            "snapshot and compact the Raft log after this many bytes (default 64MiB)", "number"),
@@ -119,26 +119,26 @@ NODE_OPTIONS: tuple[Option, ...] = (
            "rate limit for sending snapshots to peers, per second (default 0: no limit)", "number"),
     Option("quota-bytes", "SIZE", value_types.byte_count(0, 1 << 60), _TIMING,
            "storage quota; deletes still succeed when it is exceeded (default 0: no limit)",
-           "number", value_types.doubt_number(range(1, 10_000), "B", "GiB")),
-    Option("workers", "N", value_types.whole_number(0, 64), _TIMING,
+           "number", value_types.missing_unit_warning(range(1, 10_000), "B", "GiB")),
+    Option("workers", "N", value_types.integer(0, 64), _TIMING,
            "front-end processes that serve clients in addition to the main process (default: 0 "
            "to 4, depending on cores and memory)", "number"),
     Option("history", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "how long old revisions stay available to reads and watches; at least 10000 changes "
-           "are kept (default 10m)", "number", value_types.doubt_number(range(100_000), "ms", "s")),
+           "are kept (default 10m)", "number", value_types.missing_unit_warning(range(100_000), "ms", "s")),
     Option("history-bytes", "SIZE", value_types.byte_count(1 << 20, 1 << 40), _TIMING,
            "maximum size of that MVCC history (default 1GiB)", "number"),
     Option("remove-dead-after", "TIME", value_types.milliseconds(1000, 31_622_400_000), _TIMING,
            "remove members that have been unreachable this long, such as 24h (default: never)",
-           "number", value_types.doubt_number(range(100_000), "ms", "h")),
-    Option("stay-at-protocol", "N", value_types.whole_number(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
+           "number", value_types.missing_unit_warning(range(100_000), "ms", "h")),
+    Option("stay-at-protocol", "N", value_types.integer(OLDEST_PROTOCOL, NEWEST_PROTOCOL),
            _TIMING, "pin the protocol version at N, so that a downgrade stays possible", "number"),
     Option("backup-to", "DIR", value_types.directory, _BACKUPS,
            "write scheduled backups to this directory; each is taken by one node of the cluster"),
     Option("backup-every", "TIME", value_types.milliseconds(1000, 31_622_400_000), _BACKUPS,
            "interval between backups (default 6h)", "number",
-           value_types.doubt_number(range(100_000), "ms", "h")),
-    Option("backup-keep", "N", value_types.whole_number(1, 100_000), _BACKUPS,
+           value_types.missing_unit_warning(range(100_000), "ms", "h")),
+    Option("backup-keep", "N", value_types.integer(1, 100_000), _BACKUPS,
            "number of backups to keep (default 28)", "number"),
     Option("backup-then", "COMMAND", value_types.command, _BACKUPS,
            "command to run after each backup, with the file's path as its last argument"),
@@ -164,9 +164,9 @@ CLIENT_OPTIONS: tuple[Option, ...] = (
     Option("key", "FILE", value_types.directory, _CLIENT, "private key for --cert"),
 )  # fmt: skip
 
-VERB_OPTIONS: tuple[Option, ...] = (
+SUBCOMMAND_OPTIONS: tuple[Option, ...] = (
     *CLIENT_OPTIONS,
-    Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, plain_unit_ms=1000), _CLIENT,
+    Option("timeout", "TIME", value_types.milliseconds(10, 3_600_000, default_unit_ms=1000), _CLIENT,
            "timeout including retries, such as 500ms or 3s; a number without a unit is seconds "
            "(default 10s; 35s for membership changes)"),
     Option("consistency", "LEVEL", value_types.one_of("linearizable", "lease", "stale"), _CLIENT,
@@ -175,23 +175,23 @@ VERB_OPTIONS: tuple[Option, ...] = (
 
 # For ``ready``.
 WAIT_OPTION = Option(
-    "wait", "TIME", value_types.milliseconds(0, 86_400_000, plain_unit_ms=1000), _CLIENT,
+    "wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), _CLIENT,
     "how long to wait for readiness, such as 30s (default: do not wait)",
 )  # fmt: skip
 
 # For ``put``.
 TTL_OPTION = Option(
-    "ttl", "TIME", value_types.milliseconds(1000, 31_536_000_000, plain_unit_ms=1000), _CLIENT,
+    "ttl", "TIME", value_types.milliseconds(1000, 31_536_000_000, default_unit_ms=1000), _CLIENT,
     "expire the key this long after the write, such as 15s (default: never)",
 )  # fmt: skip
 
 # For ``lock`` and ``elect``.
 LOCK_WAIT_OPTION = Option(
-    "wait", "TIME", value_types.milliseconds(0, 86_400_000, plain_unit_ms=1000), _CLIENT,
+    "wait", "TIME", value_types.milliseconds(0, 86_400_000, default_unit_ms=1000), _CLIENT,
     "how long to wait for other holders, such as 1m (default: no limit)",
 )  # fmt: skip
 LOCK_TTL_OPTION = Option(
-    "ttl", "TIME", value_types.milliseconds(1000, 86_400_000, plain_unit_ms=1000), _CLIENT,
+    "ttl", "TIME", value_types.milliseconds(1000, 86_400_000, default_unit_ms=1000), _CLIENT,
     "session TTL: how long others wait after the holder dies (default 15s)",
 )  # fmt: skip
 VALUE_OPTION = Option(
@@ -222,7 +222,7 @@ GRANT_OPTIONS: tuple[Option, ...] = (
 )  # fmt: skip
 
 # For subcommands, as a flag only: ANCHOR_CONFIG applies to nodes.
-NODE_FILE_OPTION = Option(
+NODE_CONFIG_OPTION = Option(
     "config", "FILE", value_types.directory, _CLIENT,
     "connect to the node configured in this TOML file, instead of --endpoints",
 )  # fmt: skip
@@ -231,22 +231,22 @@ NODE_FILE_OPTION = Option(
 DASHBOARD_OPTIONS: tuple[Option, ...] = (
     Option("theme", "NAME", value_types.one_of("dark", "light", "mono"), "Dashboard",
            "color theme: dark, light or mono (default dark; mono if NO_COLOR is set)"),
-    Option("ascii", "", value_types.yes_or_no, "Dashboard", "use only ASCII characters", "switch"),
-    Option("read-only", "", value_types.yes_or_no, "Dashboard", "disable all changes", "switch"),
+    Option("ascii", "", value_types.boolean, "Dashboard", "use only ASCII characters", "switch"),
+    Option("read-only", "", value_types.boolean, "Dashboard", "disable all changes", "switch"),
 )  # fmt: skip
 
 # For ``recover``, as flags only: an environment variable must not trigger a recovery.
-OFFLINE_OPTIONS: tuple[Option, ...] = (
+RECOVER_OPTIONS: tuple[Option, ...] = (
     Option("members", "ID=HOST:PORT,...", value_types.members, "Recovery",
            "the new set of voters, including this node; usually only this node", "list"),
 )  # fmt: skip
-OFFLINE_SWITCHES = ("--show", "--yes")
+RECOVER_SWITCHES = ("--show", "--yes")
 
 # For ``secure``, as flags only.
 SECURE_OPTIONS: tuple[Option, ...] = (
     Option("node", "ID=HOST,...", value_types.nodes_and_hosts, _SECURITY,
            "a node's ID, and the IP addresses and host names that clients use for it", "list"),
-    Option("any-node", "HOST,...", value_types.certified_hosts, _SECURITY,
+    Option("any-node", "HOST,...", value_types.certificate_hosts, _SECURITY,
            "one certificate shared by all nodes, such as the pods of a StatefulSet; *.NAME is a "
            "wildcard", "list"),
     Option("user", "NAME,...", value_types.user_names, _SECURITY,
@@ -262,7 +262,7 @@ WATCH_VARIABLES = (
 ) = "ANCHOR_WATCH_KEY", "ANCHOR_WATCH_REVISION", "ANCHOR_WATCH_CHANGED"  # fmt: skip
 
 # Set by ``lock`` and ``elect`` for their command.
-LOCK_TOKEN = "ANCHOR_LOCK_TOKEN"  # noqa: S105 - a variable name
+LOCK_TOKEN_VARIABLE = "ANCHOR_LOCK_TOKEN"  # noqa: S105 - a variable name
 
 # The client library reads it directly, so that the token never appears in a plan or a message.
-TOKEN = "ANCHOR_TOKEN"  # noqa: S105 - a variable name
+TOKEN_VARIABLE = "ANCHOR_TOKEN"  # noqa: S105 - a variable name

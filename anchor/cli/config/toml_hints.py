@@ -9,7 +9,7 @@ from anchor.api.kv.format_hints import OLD_MAC, is_utf_16
 _UTF_16 = "the file is UTF-16; save it as UTF-8"
 _JSON = 'the file is JSON; write one setting per line, such as id = "node1"'
 # Patterns for the line that failed to parse, with their hints. The first match wins.
-_CURES = (
+_HINTS = (
     ("[\u201c\u201d\u201e\u2018\u2019]", "replace the typographic quotes with \" or '"),
     ("\u00a0", "replace the no-break space with an ordinary space"),
     ("^```|^//", "that line is not a setting; remove it"),
@@ -20,12 +20,12 @@ _CURES = (
         'put several values in a list: ["host1:7001", "host2:7001"]',
     ),
 )
-_BARE = re.compile(r"([\w-]+)\s*=\s*([^\"'\[{\s#][^\"'#]*?)\s*(?:#.*)?")
+_UNQUOTED_VALUE = re.compile(r"([\w-]+)\s*=\s*([^\"'\[{\s#][^\"'#]*?)\s*(?:#.*)?")
 _SWITCHES = {"yes": "true", "on": "true", "no": "false", "off": "false"}
 _SWITCHES |= {"true": "true", "false": "false"}  # for True and FALSE; the lookup is in lower case
 
 
-def cure_of(content: bytes, complaint: str) -> str:
+def toml_hint(content: bytes, error_message: str) -> str:
     """Return a hint for the parser's error message, or "" if none applies."""
     if is_utf_16(content):
         return _UTF_16
@@ -34,11 +34,11 @@ def cure_of(content: bytes, complaint: str) -> str:
         return _JSON
     if "\r" in text.replace("\r\n", ""):
         return OLD_MAC
-    found = re.search(r"at line (\d+)", complaint)
-    line = text.splitlines()[int(found[1]) - 1].strip() if found else ""
-    known = next((cure for looks, cure in _CURES if re.search(looks, line)), "")
-    bare = None if known else _BARE.fullmatch(line)
-    return f"write {bare[1]} = {_as_toml(bare[2])}" if bare else known
+    match = re.search(r"at line (\d+)", error_message)
+    line = text.splitlines()[int(match[1]) - 1].strip() if match else ""
+    known = next((hint for pattern, hint in _HINTS if re.search(pattern, line)), "")
+    unquoted = None if known else _UNQUOTED_VALUE.fullmatch(line)
+    return f"write {unquoted[1]} = {_as_toml(unquoted[2])}" if unquoted else known
 
 
 def _as_toml(value: str) -> str:

@@ -27,31 +27,31 @@ _BYTE_UNITS |= {"gb": 10**9, "gib": 1 << 30}
 _MILLISECOND_UNITS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000}
 
 
-def no_doubt(_text: str) -> str:
+def no_warning(_text: str) -> str:
     """Return no warning; the default of ``Option.warning_for``."""
     return ""
 
 
-def doubt_number(numbers: range, unit: str, likely: str) -> Callable[[str], str]:
+def missing_unit_warning(numbers: range, unit: str, likely_unit: str) -> Callable[[str], str]:
     """Return a function that warns when a number without a unit is in ``numbers``.
 
     Such a number is read as ``unit``, although the user probably meant ``likely_unit``.
     """
 
-    def doubt(text: str) -> str:
+    def warning_for(text: str) -> str:
         match = re.fullmatch(r"([0-9]{1,9})(\.0*)?", text)
         if not match or int(match[1]) not in numbers:
             return ""
         number = match[1]
         return (
-            f"has no unit and is read as {number}{unit}; write {number}{likely} if you meant that, "
+            f"has no unit and is read as {number}{unit}; write {number}{likely_unit} if you meant that, "
             f"otherwise {number}{unit}"
         )
 
-    return doubt
+    return warning_for
 
 
-def doubt_path(text: str) -> str:
+def quoted_path_warning(text: str) -> str:
     """Warn about whitespace or quotes around a path, which become part of it."""
     if text == text.strip() and text[0] not in "\"'":
         return ""
@@ -97,51 +97,51 @@ def address(text: str) -> str:
     return join_address(*split_address(text))
 
 
-def yes_or_no(text: str) -> bool:
+def boolean(text: str) -> bool:
     """Parse a boolean: yes, true, 1, no, false or 0."""
-    found = {"yes": True, "true": True, "1": True, "no": False, "false": False, "0": False}
-    if text.lower() not in found:
+    values = {"yes": True, "true": True, "1": True, "no": False, "false": False, "0": False}
+    if text.lower() not in values:
         raise ValueError("must be yes or no")
-    return found[text.lower()]
+    return values[text.lower()]
 
 
 def advertised(text: str) -> str:
     """Parse an advertised ``host`` or ``host:port``. Wildcard addresses are rejected."""
     try:
-        where, number = split_address(text)
+        host_name, port_number = split_address(text)
     except ValueError:
         # No port: a bare host, or an IPv6 address with or without its brackets.
         if re.search(r"[^:\]]:[^:]*$", text) and text.count(":") == 1:
             raise
-        where, number = parse_host(text), 0
-    if is_wildcard(where):
+        host_name, port_number = parse_host(text), 0
+    if is_wildcard(host_name):
         raise ValueError("cannot advertise a wildcard address; use one that others can connect to")
-    return join_address(where, number) if number else where
+    return join_address(host_name, port_number) if port_number else host_name
 
 
 def addresses(text: str) -> tuple[str, ...]:
     """Parse comma-separated addresses, keeping their order and dropping duplicates."""
-    found: dict[str, None] = {}
+    unique: dict[str, None] = {}
     for part in filter(None, (piece.strip() for piece in text.split(","))):
         try:
-            found[address(part)] = None
+            unique[address(part)] = None
         except ValueError as error:
             raise ValueError(f"{printable(part, 60)}: {error}") from None
-    return tuple(found)
+    return tuple(unique)
 
 
 def endpoints(text: str) -> tuple[str, ...]:
     """Parse one or more comma-separated ``host:port`` addresses or HTTP(S) URLs."""
-    found: dict[str, None] = {}
+    unique: dict[str, None] = {}
     for piece in filter(None, map(str.strip, text.split(","))):
         scheme = next((each for each in ("http://", "https://") if piece.startswith(each)), "")
         bare = piece.removeprefix(scheme).removesuffix("/")
         if "://" in bare:
             raise ValueError("only http and https are supported; use HOST:PORT")
-        found |= dict.fromkeys(scheme + each for each in addresses(bare))
-    if not found:
+        unique |= dict.fromkeys(scheme + each for each in addresses(bare))
+    if not unique:
         raise ValueError("no endpoint specified; use HOST:PORT, separated by commas")
-    return tuple(found)
+    return tuple(unique)
 
 
 def origins(text: str) -> tuple[str, ...]:
@@ -154,61 +154,61 @@ def origins(text: str) -> tuple[str, ...]:
 def _origin(text: str) -> str:
     if text == "*":
         raise ValueError("'*' would give every website full access; list the allowed origins")
-    found = re.fullmatch(r"([a-z][a-z0-9+.-]*)://([^/?#@\s]+?)/?", text.lower())
-    if found is None:
+    match = re.fullmatch(r"([a-z][a-z0-9+.-]*)://([^/?#@\s]+?)/?", text.lower())
+    if match is None:
         raise ValueError("expected an origin without a path, such as https://tools.example.com")
-    scheme, where = found.groups()
-    host_name, separator, number = where.rpartition(":")
-    if not separator or where.endswith("]"):
-        parse_host(where)
-        return f"{scheme}://{where}"
+    scheme, netloc = match.groups()
+    host_name, separator, number = netloc.rpartition(":")
+    if not separator or netloc.endswith("]"):
+        parse_host(netloc)
+        return f"{scheme}://{netloc}"
     parse_host(host_name)
-    is_usual = {"http": 80, "https": 443}.get(scheme) == parse_port(number)
-    return f"{scheme}://{host_name if is_usual else where}"
+    is_default_port = {"http": 80, "https": 443}.get(scheme) == parse_port(number)
+    return f"{scheme}://{host_name if is_default_port else netloc}"
 
 
 def members(text: str) -> dict[str, str]:
     """Parse comma-separated ``id=host:port`` into addresses by ID, reporting all errors at once."""
-    found: dict[str, str] = {}
-    wrong: list[str] = []
+    addresses_by_id: dict[str, str] = {}
+    errors: list[str] = []
     for part in filter(None, (piece.strip() for piece in text.split(","))):
-        name, separator, where = part.partition("=")
+        name, separator, member_address = part.partition("=")
         shown = printable(part, 80)
         if not separator:
-            wrong.append(f"{shown}: expected ID=HOST:PORT, such as node1=localhost:7001")
+            errors.append(f"{shown}: expected ID=HOST:PORT, such as node1=localhost:7001")
             continue
-        if name in found:
-            wrong.append(f"{shown}: {name} is listed twice")
+        if name in addresses_by_id:
+            errors.append(f"{shown}: {name} is listed twice")
         try:
-            found[node_id(name)] = address(where)
+            addresses_by_id[node_id(name)] = address(member_address)
         except ValueError as error:
-            wrong.append(f"{shown}: {error}")
-    if wrong:
-        raise ValueError("; ".join(wrong))
-    if not found:
+            errors.append(f"{shown}: {error}")
+    if errors:
+        raise ValueError("; ".join(errors))
+    if not addresses_by_id:
         raise ValueError("no member specified; use ID=HOST:PORT, separated by commas")
-    return found
+    return addresses_by_id
 
 
 def nodes_and_hosts(text: str) -> dict[str, tuple[str, ...]]:
     """Parse comma-separated ``id=host``. A host without an ID belongs to the preceding node."""
-    found: dict[str, list[str]] = {}
+    hosts_by_id: dict[str, list[str]] = {}
     hosts: list[str] | None = None
     for part in filter(None, (piece.strip() for piece in text.split(","))):
         name, separator, host_name = part.rpartition("=")
         if separator:
-            if name in found:
+            if name in hosts_by_id:
                 raise ValueError(f"{name} is listed twice")
-            hosts = found[node_id(name)] = []
+            hosts = hosts_by_id[node_id(name)] = []
         if hosts is None or not host_name:
             raise ValueError("expected ID=HOST, such as node1=10.0.0.1")
-        hosts += certified_hosts(host_name)
-    if not found:
+        hosts += certificate_hosts(host_name)
+    if not hosts_by_id:
         raise ValueError("no node specified; use ID=HOST, such as node1=10.0.0.1")
-    return {name: tuple(hosts) for name, hosts in found.items()}
+    return {name: tuple(hosts) for name, hosts in hosts_by_id.items()}
 
 
-def certified_hosts(text: str) -> tuple[str, ...]:
+def certificate_hosts(text: str) -> tuple[str, ...]:
     """Parse comma-separated host names for a certificate, allowing ``*.`` wildcards."""
     hosts = [piece.strip() for piece in text.split(",") if piece.strip()]
     for host_name in hosts:
@@ -250,31 +250,31 @@ def directory(text: str) -> Path:
         raise ValueError("cannot expand '~'; use an absolute path") from None
 
 
-def milliseconds(low: int, high: int, plain_unit_ms: int = 1) -> Callable[[str], int]:
+def milliseconds(low: int, high: int, default_unit_ms: int = 1) -> Callable[[str], int]:
     """Return a parser of durations (``250ms``, ``1.5s``, ``2m``) from ``low`` to ``high`` ms."""
 
     def parse(text: str) -> int:
         match = re.fullmatch(r"([0-9]{1,9}(?:\.[0-9]{1,6})?) ?(ms|s|m|h)?", text.strip())
         if not match:
-            plain = "1500 (milliseconds)" if plain_unit_ms == 1 else "3 (seconds)"
+            plain = "1500 (milliseconds)" if default_unit_ms == 1 else "3 (seconds)"
             raise ValueError(f"expected a duration such as 1500ms, 1.5s or {plain}")
-        unit = _MILLISECOND_UNITS[match[2]] if match[2] else plain_unit_ms
+        unit = _MILLISECOND_UNITS[match[2]] if match[2] else default_unit_ms
         exact = Decimal(match[1]) * unit
         if not low <= exact <= high or exact != int(exact):
-            why = f"must be whole milliseconds from {_duration(low)} to {_duration(high)}"
-            other = "s" if plain_unit_ms == 1 else "ms"
+            message = f"must be whole milliseconds from {_format_duration(low)} to {_format_duration(high)}"
+            other = "s" if default_unit_ms == 1 else "ms"
             if not match[2] and low <= Decimal(match[1]) * _MILLISECOND_UNITS[other] <= high:
-                why += f"; did you mean {match[1]}{other}?"
-            raise ValueError(why)
+                message += f"; did you mean {match[1]}{other}?"
+            raise ValueError(message)
         return int(exact)
 
     return parse
 
 
-def _duration(ms: int) -> str:
+def _format_duration(ms: int) -> str:
     """Format a duration in the largest unit that needs no fraction."""
-    unit, of_ms = [each for each in _MILLISECOND_UNITS.items() if ms % each[1] == 0][-1]
-    return f"{ms // of_ms}{unit}" if ms else "0"
+    unit, unit_ms = [each for each in _MILLISECOND_UNITS.items() if ms % each[1] == 0][-1]
+    return f"{ms // unit_ms}{unit}" if ms else "0"
 
 
 def byte_count(low: int, high: int) -> Callable[[str], int]:
@@ -302,7 +302,7 @@ def byte_rate(low: int, high: int) -> Callable[[str], int]:
     return parse
 
 
-def whole_number(low: int, high: int) -> Callable[[str], int]:
+def integer(low: int, high: int) -> Callable[[str], int]:
     """Return a parser of integers from ``low`` to ``high``."""
 
     def parse(text: str) -> int:
@@ -320,12 +320,12 @@ def revision(text: str) -> int:
     return int(text)
 
 
-def one_of(*words: str) -> Callable[[str], str]:
+def one_of(*choices: str) -> Callable[[str], str]:
     """Return a case-insensitive parser that accepts only the given choices."""
 
     def parse(text: str) -> str:
-        if text.lower() not in words:
-            raise ValueError(f"must be one of {', '.join(words)}")
+        if text.lower() not in choices:
+            raise ValueError(f"must be one of {', '.join(choices)}")
         return text.lower()
 
     return parse

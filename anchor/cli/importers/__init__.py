@@ -26,95 +26,95 @@ from typing import TYPE_CHECKING
 
 from anchor.api.kv.format_hints import is_utf_16
 from anchor.cli.importers.bbolt import is_bbolt
-from anchor.cli.importers.csv_env import TABLE, VARIABLE, lines_of_table, lines_of_variables
-from anchor.cli.importers.json_exports import Leased, Unreadable, elements
+from anchor.cli.importers.csv_env import CSV_START, ENV_START, convert_csv, convert_env
+from anchor.cli.importers.json_exports import ImportFormatError, LeaseCounter, convert_json
 from anchor.frozen import frozen
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from typing import BinaryIO
 
-__all__ = ["Content", "Unreadable", "content_of"]
+__all__ = ["ImportFormatError", "ImportSource", "read_source"]
 
 
 @frozen
-class Content:
+class ImportSource:
     """An import file as chunks of JSON lines. Converted chunks consist of whole lines.
 
     Iterating may raise ImportFormatError, after yielding everything before the error.
     """
 
-    pieces: Iterator[bytes]
+    chunks: Iterator[bytes]
     unit: str = "line"
     """What one JSON line represents in the file: a "line", an "element" or a "key"."""
-    is_as_written: bool = True
-    lines_bytes: int | None = None
+    is_verbatim: bool = True
+    total_bytes: int | None = None
     """The expected total size of the lines, if it differs much from the file size."""
-    leased: Leased = field(default_factory=Leased)
+    leased: LeaseCounter = field(default_factory=LeaseCounter)
 
 
-def content_of(file: BinaryIO, size: int) -> Content:
+def read_source(file: BinaryIO, size: int) -> ImportSource:
     """Detect the file's format and return its content in chunks of about ``size`` bytes."""
     first = file.read(size)
     if is_bbolt(first):
-        return _content_of_snapshot(file, size)
-    without_mark = first.removeprefix(codecs.BOM_UTF8)
-    others = iter(lambda: file.read(size), b"")
-    pieces, text = chain((without_mark,), others), without_mark.lstrip()
+        return _read_snapshot(file, size)
+    without_bom = first.removeprefix(codecs.BOM_UTF8)
+    remaining = iter(lambda: file.read(size), b"")
+    chunks, text = chain((without_bom,), remaining), without_bom.lstrip()
     if is_utf_16(text[:4]):
-        return Content(chain((first,), others))
-    if text[:1] == b"[" or (text[:1] == b"{" and _goes_on(text)):
-        leased = Leased()
-        lines = _gathered(elements(pieces, leased), size)
-        return Content(lines, "element", is_as_written=False, leased=leased)
-    if TABLE.match(text):
-        return Content(_gathered(lines_of_table(pieces), size), is_as_written=False)
-    if VARIABLE.match(re.sub(rb"\A(\s*#.*\n)+\s*", b"", text)):
-        return Content(_gathered(lines_of_variables(pieces), size), is_as_written=False)
-    return Content(chain((first,), others))
+        return ImportSource(chain((first,), remaining))
+    if text[:1] == b"[" or (text[:1] == b"{" and _is_json_document(text)):
+        leased = LeaseCounter()
+        lines = _in_chunks(convert_json(chunks, leased), size)
+        return ImportSource(lines, "element", is_verbatim=False, leased=leased)
+    if CSV_START.match(text):
+        return ImportSource(_in_chunks(convert_csv(chunks), size), is_verbatim=False)
+    if ENV_START.match(re.sub(rb"\A(\s*#.*\n)+\s*", b"", text)):
+        return ImportSource(_in_chunks(convert_env(chunks), size), is_verbatim=False)
+    return ImportSource(chain((first,), remaining))
 
 
-def _content_of_snapshot(file: BinaryIO, size: int) -> Content:
+def _read_snapshot(file: BinaryIO, size: int) -> ImportSource:
     from anchor.cli.importers.etcd_snapshot import Snapshot  # noqa: PLC0415 - imports protobuf
 
     if not file.seekable():
-        raise Unreadable(
+        raise ImportFormatError(
             "cannot read an etcd snapshot from a pipe; save it to a file and import that"
         )
-    snapshot, leased = Snapshot(file), Leased()
-    lines = _gathered(snapshot.lines(leased), size)
-    return Content(lines, "key", False, snapshot.lines_bytes, leased)
+    snapshot, leased = Snapshot(file), LeaseCounter()
+    lines = _in_chunks(snapshot.lines(leased), size)
+    return ImportSource(lines, "key", False, snapshot.total_bytes, leased)
 
 
-def _goes_on(text: bytes) -> bool:
+def _is_json_document(text: bytes) -> bool:
     """Return whether the text is etcd's JSON, or objects that are not one per line."""
     if re.match(rb'\{\s*"(header|kvs)"\s*:', text):
         return True
-    line, is_whole, _ = text.partition(b"\n")
+    line, has_newline, _ = text.partition(b"\n")
     try:
         json.loads(line)
     except json.JSONDecodeError as error:
-        is_behind_another = error.msg == "Extra data" and error.doc[error.pos] == "{"
-        return is_behind_another or (bool(is_whole) and error.pos >= len(error.doc.rstrip()))
+        has_second_object = error.msg == "Extra data" and error.doc[error.pos] == "{"
+        return has_second_object or (bool(has_newline) and error.pos >= len(error.doc.rstrip()))
     except (ValueError, RecursionError):
         return False
     return False
 
 
-def _gathered(lines: Iterable[bytes], size: int) -> Iterator[bytes]:
+def _in_chunks(lines: Iterable[bytes], size: int) -> Iterator[bytes]:
     """Join lines into chunks of about ``size`` bytes, yielding the partial one before an error."""
-    gathered: list[bytes] = []
+    chunk: list[bytes] = []
     size_bytes = 0
-    unreadable: Unreadable | None = None
+    failure: ImportFormatError | None = None
     try:
         for line in lines:
-            gathered.append(line)
+            chunk.append(line)
             size_bytes += len(line)
             if size_bytes >= size:
-                yield b"".join(gathered)
-                gathered, size_bytes = [], 0
-    except Unreadable as error:
-        unreadable = error
-    yield b"".join(gathered)
-    if unreadable is not None:
-        raise unreadable
+                yield b"".join(chunk)
+                chunk, size_bytes = [], 0
+    except ImportFormatError as error:
+        failure = error
+    yield b"".join(chunk)
+    if failure is not None:
+        raise failure

@@ -23,13 +23,13 @@ import struct
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from anchor.cli.importers.json_exports import Unreadable
+from anchor.cli.importers.json_exports import ImportFormatError
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import BinaryIO
 
-PAGE_BYTES_MAX = 64 << 20
+MAX_PAGE_BYTES = 64 << 20
 """The limit for a page with its overflow pages, which hold up to four large values."""
 
 _PAGE = struct.Struct("<QHHI")
@@ -54,135 +54,139 @@ class _Meta(NamedTuple):
     pages: int
 
 
-def is_bbolt(beginning: bytes) -> bool:
+def is_bbolt(head: bytes) -> bool:
     """Return whether the first bytes of a file contain the bbolt magic number in a meta page."""
-    places = (0, *_PAGE_SIZES)
-    return any(beginning.startswith(_MAGIC_BYTES, place + _PAGE.size) for place in places)
+    offsets = (0, *_PAGE_SIZES)
+    return any(head.startswith(_MAGIC_BYTES, position + _PAGE.size) for position in offsets)
 
 
 class Database:
     """An open bbolt file. All methods raise ImportFormatError if the file is invalid."""
 
     def __init__(self, file: BinaryIO) -> None:
-        _keep_writers_out(file)
+        _lock_shared(file)
         self._file = file
         self.size_bytes = file.seek(0, os.SEEK_END)
         self._meta = self._newest_meta()
         self.end = self._meta.pages * self._meta.page_size
         if self.end > self.size_bytes:
-            raise Unreadable(
+            raise ImportFormatError(
                 f"the file is truncated: it has {self.size_bytes} of at least {self.end} bytes"
             )
 
-    def read(self, at: int, size: int) -> bytes:
+    def read(self, offset: int, size: int) -> bytes:
         """Read ``size`` bytes at ``offset``."""
-        self._file.seek(at)
-        found = self._file.read(size)
-        if len(found) < size:
-            raise damaged(at, "unexpected end of file")
-        return found
+        self._file.seek(offset)
+        data = self._file.read(size)
+        if len(data) < size:
+            raise corruption_error(offset, "unexpected end of file")
+        return data
 
     def bucket(self, name: bytes) -> Iterator[list[Element]]:
         """Return the elements of a top-level bucket in key order, one list per page."""
         seen = bytearray(self._meta.pages)
-        for key, value, at, is_bucket in chain.from_iterable(self._leaves(self._meta.root, seen)):
+        for key, value, offset, is_bucket in chain.from_iterable(
+            self._leaves(self._meta.root, seen)
+        ):
             if key == name and is_bucket:
                 if len(value) < _BUCKET.size:
-                    raise damaged(at, "a bucket is too short")
+                    raise corruption_error(offset, "a bucket is too short")
                 root, _ = _BUCKET.unpack_from(value)
                 if root:
                     return self._leaves(root, seen)
-                return iter([_elements(value[_BUCKET.size :], at + _BUCKET.size)])
-        raise Unreadable(f"not an etcd database: the bucket {name.decode()} is missing")
+                return iter([_elements(value[_BUCKET.size :], offset + _BUCKET.size)])
+        raise ImportFormatError(f"not an etcd database: the bucket {name.decode()} is missing")
 
     def _newest_meta(self) -> _Meta:
         """Return the newest valid meta page, trying all page sizes in case the first is corrupt."""
-        places = [0, *_PAGE_SIZES]
-        metas = [meta for place in places if (meta := self._meta_at(place)) is not None]
+        offsets = [0, *_PAGE_SIZES]
+        metas = [meta for position in offsets if (meta := self._meta_at(position)) is not None]
         if not metas:
-            raise Unreadable("the file is corrupt: both meta pages are invalid")
+            raise ImportFormatError("the file is corrupt: both meta pages are invalid")
         return max(metas)
 
-    def _meta_at(self, place: int) -> _Meta | None:
-        self._file.seek(place + _PAGE.size)
-        found = self._file.read(_META.size)
-        if len(found) < _META.size:
+    def _meta_at(self, position: int) -> _Meta | None:
+        self._file.seek(position + _PAGE.size)
+        data = self._file.read(_META.size)
+        if len(data) < _META.size:
             return None
-        magic, version, page_size, _, root, _, _, pages, transaction, checksum = _META.unpack(found)
-        if (magic, version) != (_MAGIC, _VERSION) or checksum != fnv_1a(found[:-8]):
+        magic, version, page_size, _, root, _, _, pages, transaction, checksum = _META.unpack(data)
+        if (magic, version) != (_MAGIC, _VERSION) or checksum != fnv_1a(data[:-8]):
             return None
-        if place not in {0, page_size} or page_size not in _PAGE_SIZES:
+        if position not in {0, page_size} or page_size not in _PAGE_SIZES:
             return None
         return _Meta(transaction, page_size, root, pages)
 
     def _leaves(self, root: int, seen: bytearray) -> Iterator[list[Element]]:
         """Yield the elements of each leaf page under ``root``."""
         page_size = self._meta.page_size
-        to_read = [root]
-        while to_read:
-            number = to_read.pop()
-            at = number * page_size
+        pending = [root]
+        while pending:
+            number = pending.pop()
+            offset = number * page_size
             if not 1 < number < self._meta.pages:
-                raise damaged(at, "page ID out of range")
-            _, kind, count, more = _PAGE.unpack(self.read(at, _PAGE.size))
-            following = number + 1 + more
-            if following > self._meta.pages or seen.find(1, number, following) >= 0:
-                raise damaged(at, "two pages overlap")
-            seen[number:following] = b"\1" * (1 + more)
-            size = (1 + more) * page_size
-            if size > PAGE_BYTES_MAX:
-                raise damaged(at, f"a page has {size} bytes, more than etcd can write")
-            page = self.read(at, size)
+                raise corruption_error(offset, "page ID out of range")
+            _, kind, count, overflow = _PAGE.unpack(self.read(offset, _PAGE.size))
+            next_page = number + 1 + overflow
+            if next_page > self._meta.pages or seen.find(1, number, next_page) >= 0:
+                raise corruption_error(offset, "two pages overlap")
+            seen[number:next_page] = b"\1" * (1 + overflow)
+            size = (1 + overflow) * page_size
+            if size > MAX_PAGE_BYTES:
+                raise corruption_error(offset, f"a page has {size} bytes, more than etcd can write")
+            page = self.read(offset, size)
             if kind == _BRANCH:
-                to_read += reversed(_children(page, count, at))
+                pending += reversed(_children(page, count, offset))
             else:
-                yield _elements(page, at)
+                yield _elements(page, offset)
 
 
-def _keep_writers_out(file: BinaryIO) -> None:
+def _lock_shared(file: BinaryIO) -> None:
     """Take a shared lock as bbolt does, because a writer would modify pages in place."""
     try:
         fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise Unreadable(
+        raise ImportFormatError(
             "etcd is using this file; stop etcd, or import a file from etcdctl snapshot save"
         ) from None
     except OSError:  # the file system does not support locks
         return
 
 
-def damaged(at: int, why: str) -> Unreadable:
+def corruption_error(offset: int, reason: str) -> ImportFormatError:
     """Return the error for corruption at ``offset``."""
-    return Unreadable(f"the file is corrupt at byte {at}: {why}")
+    return ImportFormatError(f"the file is corrupt at byte {offset}: {reason}")
 
 
-def _children(page: bytes, count: int, at: int) -> list[int]:
+def _children(page: bytes, count: int, offset: int) -> list[int]:
     end = _PAGE.size + count * _BRANCH_ELEMENT.size
     if not count or end > len(page):
-        raise damaged(at, "invalid element count in a branch page")
+        raise corruption_error(offset, "invalid element count in a branch page")
     return [child for _, _, child in _BRANCH_ELEMENT.iter_unpack(page[_PAGE.size : end])]
 
 
-def _elements(page: bytes, at: int) -> list[Element]:
+def _elements(page: bytes, offset: int) -> list[Element]:
     """Parse a leaf page. Overlapping elements are rejected, which bounds their total size."""
     if len(page) < _PAGE.size:
-        raise damaged(at, "a page is too short")
+        raise corruption_error(offset, "a page is too short")
     _, kind, count, _ = _PAGE.unpack_from(page)
-    place = _PAGE.size
-    previous_end = place + count * _LEAF_ELEMENT.size
+    position = _PAGE.size
+    previous_end = position + count * _LEAF_ELEMENT.size
     if kind != _LEAF or previous_end > len(page):
-        raise damaged(at, "expected a leaf page")
+        raise corruption_error(offset, "expected a leaf page")
     elements = []
-    for flags, distance, key_size, value_size in _LEAF_ELEMENT.iter_unpack(
-        page[place:previous_end]
+    for flags, key_offset, key_size, value_size in _LEAF_ELEMENT.iter_unpack(
+        page[position:previous_end]
     ):
-        begin = place + distance
-        middle = begin + key_size
-        end = middle + value_size
-        if begin < previous_end or end > len(page):
-            raise damaged(at + place, "invalid element offset")
-        elements.append((page[begin:middle], page[middle:end], at + middle, flags))
-        place += _LEAF_ELEMENT.size
+        key_start = position + key_offset
+        value_start = key_start + key_size
+        end = value_start + value_size
+        if key_start < previous_end or end > len(page):
+            raise corruption_error(offset + position, "invalid element offset")
+        elements.append(
+            (page[key_start:value_start], page[value_start:end], offset + value_start, flags)
+        )
+        position += _LEAF_ELEMENT.size
         previous_end = end
     return elements
 

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 from google.protobuf.message import DecodeError
 
 from anchor.cli.config.value_types import printable
-from anchor.cli.importers.bbolt import Database, damaged
-from anchor.cli.importers.json_exports import Unreadable
+from anchor.cli.importers.bbolt import Database, corruption_error
+from anchor.cli.importers.json_exports import ImportFormatError
 from anchor.cli.progress import Progress
 from anchor.etcd.etcd_pb2 import KeyValue
 from anchor.settings import MAX_KEY_BYTES, MAX_VALUE_BYTES_LIMIT
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from typing import BinaryIO
 
-    from anchor.cli.importers.json_exports import Leased
+    from anchor.cli.importers.json_exports import LeaseCounter
 
 _REVISION_BYTES = 17
 _BLOCK_BYTES = 1 << 20
@@ -41,20 +41,20 @@ class Snapshot:
     def __init__(self, file: BinaryIO) -> None:
         self._database = Database(file)
         _check_digest(self._database)
-        self._places = _find_last(self._database)
+        self._locations = _find_latest(self._database)
 
     @property
-    def lines_bytes(self) -> int:
+    def total_bytes(self) -> int:
         """The approximate total size of the JSON lines."""
-        sizes = sum(place % (1 << _SIZE_BITS) for place in self._places)
-        return sizes * 4 // 3 + len(_LINE) * len(self._places)
+        sizes = sum(location % (1 << _SIZE_BITS) for location in self._locations)
+        return sizes * 4 // 3 + len(_LINE) * len(self._locations)
 
-    def lines(self, leased: Leased) -> Iterator[bytes]:
+    def lines(self, leased: LeaseCounter) -> Iterator[bytes]:
         """Yield one JSON line per key, in creation order."""
-        for place in self._places:
-            found = _read(self._database, place)
-            leased.count += found.lease != 0
-            yield _LINE % (_in_base64(found.key), _in_base64(found.value))
+        for location in self._locations:
+            record = _read(self._database, location)
+            leased.count += record.lease != 0
+            yield _LINE % (_base64(record.key), _base64(record.value))
 
 
 def _check_digest(database: Database) -> None:
@@ -65,64 +65,68 @@ def _check_digest(database: Database) -> None:
     digest = hashlib.sha256()
     size = database.size_bytes - digest.digest_size
     if rest != digest.digest_size or size < database.end:
-        raise Unreadable("the file is truncated within its checksum; copy it again")
+        raise ImportFormatError("the file is truncated within its checksum; copy it again")
     with Progress("checking", size) as progress:
-        for at in range(0, size, _BLOCK_BYTES):
-            block = database.read(at, min(_BLOCK_BYTES, size - at))
+        for offset in range(0, size, _BLOCK_BYTES):
+            block = database.read(offset, min(_BLOCK_BYTES, size - offset))
             digest.update(block)
             progress.add(len(block))
     if digest.digest() != database.read(size, digest.digest_size):
-        raise Unreadable("the file is corrupt: checksum mismatch; copy it again")
+        raise ImportFormatError("the file is corrupt: checksum mismatch; copy it again")
 
 
-def _find_last(database: Database) -> list[int]:
+def _find_latest(database: Database) -> list[int]:
     """Return the location of each live key's latest change, as ``offset << 32 | size``."""
-    last: dict[bytes, int] = {}
+    latest: dict[bytes, int] = {}
     with Progress("reading", database.end) as progress:
-        before = b""
+        previous_revision = b""
         for elements in database.bucket(b"key"):
-            for revision, content, at, is_bucket in elements:
-                deletes = revision[_REVISION_BYTES:] == b"t"
-                if is_bucket or len(revision) != _REVISION_BYTES + deletes or revision <= before:
-                    raise damaged(at, "invalid revision")
-                before = revision
-                key = _key_value(content, at).key
-                if deletes:
-                    last.pop(key, None)
+            for revision, content, offset, is_bucket in elements:
+                is_tombstone = revision[_REVISION_BYTES:] == b"t"
+                if (
+                    is_bucket
+                    or len(revision) != _REVISION_BYTES + is_tombstone
+                    or revision <= previous_revision
+                ):
+                    raise corruption_error(offset, "invalid revision")
+                previous_revision = revision
+                key = _parse_record(content, offset).key
+                if is_tombstone:
+                    latest.pop(key, None)
                 else:
-                    last[key] = (at << _SIZE_BITS) + len(content)
+                    latest[key] = (offset << _SIZE_BITS) + len(content)
             progress.add(sum(len(content) for _, content, _, _ in elements))
-    for key, place in last.items():
+    for key, location in latest.items():
         if len(key) > MAX_KEY_BYTES:
             raise _too_large(key, f"has {len(key)} bytes", MAX_KEY_BYTES)
-        if place % (1 << _SIZE_BITS) > MAX_VALUE_BYTES_LIMIT:
-            size = len(_read(database, place).value)
+        if location % (1 << _SIZE_BITS) > MAX_VALUE_BYTES_LIMIT:
+            size = len(_read(database, location).value)
             if size > MAX_VALUE_BYTES_LIMIT:
                 raise _too_large(key, f"has a value of {size} bytes", MAX_VALUE_BYTES_LIMIT)
-    return list(last.values())
+    return list(latest.values())
 
 
-def _read(database: Database, place: int) -> KeyValue:
-    at, size = divmod(place, 1 << _SIZE_BITS)
-    return _key_value(database.read(at, size), at)
+def _read(database: Database, location: int) -> KeyValue:
+    offset, size = divmod(location, 1 << _SIZE_BITS)
+    return _parse_record(database.read(offset, size), offset)
 
 
-def _key_value(content: bytes, at: int) -> KeyValue:
+def _parse_record(content: bytes, offset: int) -> KeyValue:
     try:
-        found = KeyValue.FromString(content)
+        record = KeyValue.FromString(content)
     except DecodeError:
-        found = KeyValue()
-    if not found.key:
-        raise damaged(at, "invalid key-value record")
-    return found
+        record = KeyValue()
+    if not record.key:
+        raise corruption_error(offset, "invalid key-value record")
+    return record
 
 
-def _too_large(key: bytes, what: str, most: int) -> Unreadable:
+def _too_large(key: bytes, description: str, limit: int) -> ImportFormatError:
     name = printable(key.decode("utf-8", "surrogateescape"), 100)
-    return Unreadable(
-        f"the key {name} {what}, over the limit of {most}; delete it in etcd and save another snapshot"
+    return ImportFormatError(
+        f"the key {name} {description}, over the limit of {limit}; delete it in etcd and save another snapshot"
     )
 
 
-def _in_base64(content: bytes) -> bytes:
+def _base64(content: bytes) -> bytes:
     return b2a_base64(content, newline=False)

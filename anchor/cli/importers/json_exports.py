@@ -11,183 +11,183 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-ELEMENT_CHARACTERS_MAX = 32 << 20
+MAX_ELEMENT_CHARACTERS = 32 << 20
 """Exceeds the size of the largest value in any encoding.
 
 22=class Unreadable(Exception):  # noqa: N818
 """
 
-_LONGEST_WORD = len("-Infinity") + 3
-_OF_ETCD = re.compile(r'\{\s*"(header|kvs)"\s*:')
+_LONGEST_LITERAL = len("-Infinity") + 3
+_ETCD_START = re.compile(r'\{\s*"(header|kvs)"\s*:')
 _decode = json.JSONDecoder().raw_decode
 
 
-class Unreadable(Exception):  # noqa: N818
+class ImportFormatError(Exception):  # noqa: N818
     """The rest of an import file cannot be read. The message has the position and the reason."""
 
 
 @dataclass(slots=True)
-class Leased:
+class LeaseCounter:
     """Counts the etcd keys that had a lease. Leases are not imported."""
 
     count: int = 0
 
 
-def elements(pieces: Iterable[bytes], leased: Leased) -> Iterator[bytes]:
+def convert_json(chunks: Iterable[bytes], leased: LeaseCounter) -> Iterator[bytes]:
     """Yield one JSON line per element of the file. Raises ImportFormatError."""
-    text = _Text(pieces)
-    while text.next():
-        for element in _elements_of_document(text, leased):
+    text = _JsonReader(chunks)
+    while text.peek():
+        for element in _document_elements(text, leased):
             yield json.dumps(element).encode() + b"\n"
 
 
-def _elements_of_document(text: _Text, leased: Leased) -> Iterator[Any]:
-    if text.next() == "[":
-        yield from map(_write_of, text.array())
-    elif text.begins_with(_OF_ETCD):
-        text.take("{")
+def _document_elements(text: _JsonReader, leased: LeaseCounter) -> Iterator[Any]:
+    if text.peek() == "[":
+        yield from map(_convert_element, text.array())
+    elif text.starts_with(_ETCD_START):
+        text.expect("{")
         end = ","
         while end == ",":
             name = text.value()
-            text.take(":")
-            if name == "kvs" and text.next() == "[":
+            text.expect(":")
+            if name == "kvs" and text.peek() == "[":
                 for element in text.array():
                     leased.count += isinstance(element, dict) and bool(element.get("lease"))
-                    yield _write_of_etcd(element)
+                    yield _convert_etcd_element(element)
             else:
                 text.value()
-            end = text.take(",}")
+            end = text.expect(",}")
     else:
-        yield _write_of(text.value())
+        yield _convert_element(text.value())
 
 
-def _write_of(element: Any) -> Any:  # noqa: ANN401 - any JSON value
+def _convert_element(element: Any) -> Any:  # noqa: ANN401 - any JSON value
     """Convert an element of a Consul export; return any other element unchanged."""
     if isinstance(element, dict):
         for key, flags, value in (("key", "flags", "value"), ("Key", "Flags", "Value")):
             if {key, flags, value} <= element.keys():
-                return {"key": element[key], **_value_in_base64(element[value])}
+                return {"key": element[key], **_base64_value(element[value])}
     return element
 
 
-def _write_of_etcd(element: Any) -> Any:  # noqa: ANN401 - any JSON value
+def _convert_etcd_element(element: Any) -> Any:  # noqa: ANN401 - any JSON value
     if isinstance(element, dict) and "key" in element:
-        value = _value_in_base64(element.get("value"))
+        value = _base64_value(element.get("value"))
         return {"key": element["key"], "key_encoding": "base64", **value}
     return element
 
 
-def _value_in_base64(value: Any) -> dict[str, Any]:  # noqa: ANN401 - any JSON value
+def _base64_value(value: Any) -> dict[str, Any]:  # noqa: ANN401 - any JSON value
     return {"value": "" if value is None else value, "encoding": "base64"}
 
 
-class _Text:
+class _JsonReader:
     """An incremental JSON reader that buffers only part of the input."""
 
-    def __init__(self, pieces: Iterable[bytes]) -> None:
-        self._pieces = iter(pieces)
+    def __init__(self, chunks: Iterable[bytes]) -> None:
+        self._chunks = iter(chunks)
         self._decoder = codecs.getincrementaldecoder("utf-8")()
         self._text = ""
-        self._at = 0
-        self._ended = False
-        self._is_text = True  # False if invalid UTF-8 follows the buffered text
+        self._offset = 0
+        self._at_eof = False
+        self._is_valid_utf8 = True  # False if invalid UTF-8 follows the buffered text
         # The position of the buffered text in the file.
         self._lines_before = 0
         self._characters_before = 0
 
-    def next(self) -> str:
+    def peek(self) -> str:
         """Skip whitespace and return the next character without consuming it; "" at the end."""
         while True:
-            while self._at < len(self._text):
-                character = self._text[self._at]
+            while self._offset < len(self._text):
+                character = self._text[self._offset]
                 if not character.isspace() and character != "\ufeff":  # BOM of a concatenated file
                     return character
-                self._at += 1
-            if self._ended and self._is_text:
+                self._offset += 1
+            if self._at_eof and self._is_valid_utf8:
                 return ""
-            self._read_on()
+            self._read_more()
 
-    def begins_with(self, pattern: re.Pattern[str]) -> bool:
+    def starts_with(self, pattern: re.Pattern[str]) -> bool:
         """Return whether the upcoming text matches the pattern."""
-        while len(self._text) - self._at < 100 and not self._ended:
-            self._read_on()
-        return bool(pattern.match(self._text, self._at))
+        while len(self._text) - self._offset < 100 and not self._at_eof:
+            self._read_more()
+        return bool(pattern.match(self._text, self._offset))
 
-    def take(self, expected: str) -> str:
+    def expect(self, expected: str) -> str:
         """Consume and return the next character, which must be one of ``expected``."""
-        found = self.next()
-        if not found:
-            raise self._unreadable("unexpected end of file", self._at)
-        if found not in expected:
-            raise self._unreadable(f"expected {' or '.join(expected)}", self._at)
-        self._at += 1
-        return found
+        character = self.peek()
+        if not character:
+            raise self._error("unexpected end of file", self._offset)
+        if character not in expected:
+            raise self._error(f"expected {' or '.join(expected)}", self._offset)
+        self._offset += 1
+        return character
 
     def array(self) -> Iterator[Any]:
         """Consume an array and yield its elements."""
-        self.take("[")
-        if self.next() == "]":
-            self.take("]")
+        self.expect("[")
+        if self.peek() == "]":
+            self.expect("]")
             return
         end = ","
         while end == ",":
             yield self.value()
-            end = self.take(",]")
+            end = self.expect(",]")
 
     def value(self) -> Any:  # noqa: ANN401 - any JSON value
         """Consume and return a value."""
-        self.next()
+        self.peek()
         while True:
             try:
-                value, end = _decode(self._text, self._at)
+                value, end = _decode(self._text, self._offset)
             except json.JSONDecodeError as error:
-                is_over = self._ended and self._is_text
-                if is_over or not self._may_go_on(error):
+                is_complete = self._at_eof and self._is_valid_utf8
+                if is_complete or not self._may_be_incomplete(error):
                     # the position comes first instead
-                    what = re.sub("( starting)? at$", "", error.msg)
-                    raise self._unreadable(f"invalid JSON: {what}", error.pos) from None
+                    message = re.sub("( starting)? at$", "", error.msg)
+                    raise self._error(f"invalid JSON: {message}", error.pos) from None
             except (ValueError, RecursionError) as error:
-                raise self._unreadable(str(error), self._at) from None
+                raise self._error(str(error), self._offset) from None
             else:
                 # a number could continue in the next chunk
-                if end < len(self._text) or self._ended:
-                    self._at = end
+                if end < len(self._text) or self._at_eof:
+                    self._offset = end
                     return value
-            if len(self._text) - self._at > ELEMENT_CHARACTERS_MAX:
-                raise self._unreadable("this element exceeds the maximum value size", self._at)
-            self._read_on()
+            if len(self._text) - self._offset > MAX_ELEMENT_CHARACTERS:
+                raise self._error("this element exceeds the maximum value size", self._offset)
+            self._read_more()
 
-    def _may_go_on(self, error: json.JSONDecodeError) -> bool:
+    def _may_be_incomplete(self, error: json.JSONDecodeError) -> bool:
         """Return whether the error may be caused only by input that has not been read yet."""
-        is_at_end = error.pos >= len(self._text) - _LONGEST_WORD
+        is_at_end = error.pos >= len(self._text) - _LONGEST_LITERAL
         return is_at_end or error.msg.startswith("Unterminated string")
 
-    def _read_on(self) -> None:
+    def _read_more(self) -> None:
         """Read at least as much as is buffered, so that a long value is reparsed only a few times."""
-        if not self._is_text:
-            why = "invalid UTF-8; save the file as UTF-8"
-            raise self._unreadable(why, len(self._text))
-        self._lines_before, self._characters_before = self._place(self._at)
-        rest = [self._text[self._at :]]
+        if not self._is_valid_utf8:
+            reason = "invalid UTF-8; save the file as UTF-8"
+            raise self._error(reason, len(self._text))
+        self._lines_before, self._characters_before = self._position(self._offset)
+        rest = [self._text[self._offset :]]
         wanted = max(1, len(rest[0]))
-        while wanted > 0 and not self._ended:
-            piece = next(self._pieces, b"")
-            self._ended = not piece
+        while wanted > 0 and not self._at_eof:
+            chunk = next(self._chunks, b"")
+            self._at_eof = not chunk
             try:
-                rest.append(self._decoder.decode(piece, self._ended))
+                rest.append(self._decoder.decode(chunk, self._at_eof))
             except UnicodeDecodeError as error:
                 rest.append(error.object[: error.start].decode())
-                self._is_text, self._ended = False, True
+                self._is_valid_utf8, self._at_eof = False, True
             wanted -= len(rest[-1])
-        self._text, self._at = "".join(rest), 0
+        self._text, self._offset = "".join(rest), 0
 
-    def _place(self, at: int) -> tuple[int, int]:
+    def _position(self, offset: int) -> tuple[int, int]:
         """Return the zero-based line and column in the file of a buffer offset."""
-        lines = self._text.count("\n", 0, at)
+        lines = self._text.count("\n", 0, offset)
         if not lines:
-            return self._lines_before, self._characters_before + at
-        return self._lines_before + lines, at - self._text.rfind("\n", 0, at) - 1
+            return self._lines_before, self._characters_before + offset
+        return self._lines_before + lines, offset - self._text.rfind("\n", 0, offset) - 1
 
-    def _unreadable(self, why: str, at: int) -> Unreadable:
-        lines, characters = self._place(at)
-        return Unreadable(f"line {lines + 1}, character {characters + 1}: {why}")
+    def _error(self, reason: str, offset: int) -> ImportFormatError:
+        lines, characters = self._position(offset)
+        return ImportFormatError(f"line {lines + 1}, character {characters + 1}: {reason}")

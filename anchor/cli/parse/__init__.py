@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from anchor.cli.parse.actions import (
     DEFAULT_ENDPOINTS,
-    Mistakes,
     OfflinePlan,
     Plan,
     RunCluster,
@@ -24,15 +23,15 @@ from anchor.cli.parse.actions import (
     RunRecover,
     RunSecure,
     RunSnapshot,
+    RunSubcommand,
     RunUninstall,
-    RunVerb,
     Show,
+    UsageErrors,
 )
-from anchor.cli.parse.parser import plan_for
+from anchor.cli.parse.parser import parse_command_line
 
 __all__ = [
     "DEFAULT_ENDPOINTS",
-    "Mistakes",
     "OfflinePlan",
     "Plan",
     "RunCluster",
@@ -42,8 +41,9 @@ __all__ = [
     "RunRecover",
     "RunSecure",
     "RunSnapshot",
+    "RunSubcommand",
     "RunUninstall",
-    "RunVerb",
     "Show",
-    "plan_for",
+    "UsageErrors",
+    "parse_command_line",
 ]

@@ -22,7 +22,7 @@ class Show:
 
 
 @frozen
-class Mistakes:
+class UsageErrors:
     """Print usage errors, one per line, and exit with code 2."""
 
     lines: tuple[str, ...]
@@ -56,14 +56,14 @@ DEFAULT_CONNECT_TIMEOUT_MS = 1_500
 
 
 @frozen
-class RunVerb:
+class RunSubcommand:
     """Run a client subcommand against a cluster. ``operands`` are its positional arguments."""
 
-    verb: str
+    subcommand: str
     operands: tuple[str, ...]
     endpoints: tuple[str, ...] = DEFAULT_ENDPOINTS
     timeout_ms: int = 10_000
-    patience_ms: int = DEFAULT_CONNECT_TIMEOUT_MS
+    connect_timeout_ms: int = DEFAULT_CONNECT_TIMEOUT_MS
     consistency: str = "linearizable"
     wait_ms: int | None = None
     as_json: bool = False
@@ -98,7 +98,7 @@ class RunSnapshot:
 
     action: str
     file: Path
-    source: RunVerb | None = None
+    source: RunSubcommand | None = None
     """The connection options for ``save``."""
     settings: Settings | None = None
     """The settings of the node whose data directory ``restore`` creates."""
@@ -125,7 +125,7 @@ class RunDashboard:
     theme: str | None = None  # None selects the default
     ascii_only: bool = False
     is_read_only: bool = False
-    behind: RunNode | RunCluster | None = None
+    background: RunNode | RunCluster | None = None
     arguments: tuple[str, ...] = ()
     """The command-line arguments that start ``background``."""
     variables: Variables = ()
@@ -159,4 +159,4 @@ class RunUninstall:
 
 
 OfflinePlan = RunRecover | RunSnapshot | RunSecure | RunInstall | RunUninstall
-Plan = Show | Mistakes | RunNode | RunCluster | RunDashboard | RunVerb | OfflinePlan
+Plan = Show | UsageErrors | RunNode | RunCluster | RunDashboard | RunSubcommand | OfflinePlan

@@ -6,56 +6,72 @@ from typing import TYPE_CHECKING
 
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import read_environment, read_flags, unknown_variables
-from anchor.cli.config.options import NODE_FILE_OPTION, NODE_OPTIONS, VERB_OPTIONS
+from anchor.cli.config.options import NODE_CONFIG_OPTION, NODE_OPTIONS, SUBCOMMAND_OPTIONS
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import VERBS, WITH_CONSISTENCY, WITH_JSON, of_verb
-from anchor.cli.parse.actions import DEFAULT_CONNECT_TIMEOUT_MS, Mistakes, Plan, RunVerb, Show
-from anchor.cli.parse.sources import SWITCHES, Sources, ask_node_of_file, variables_of
+from anchor.cli.help import SUBCOMMANDS, WITH_CONSISTENCY, WITH_JSON, subcommand_help
+from anchor.cli.parse.actions import (
+    DEFAULT_CONNECT_TIMEOUT_MS,
+    Plan,
+    RunSubcommand,
+    Show,
+    UsageErrors,
+)
+from anchor.cli.parse.sources import (
+    GLOBAL_SWITCHES,
+    Sources,
+    apply_node_config,
+    credential_variables,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
 
-_WITH_COMMAND = frozenset({"lock", "elect"})
-_MAY_HAVE_COMMAND = _WITH_COMMAND | {"watch"}
+_REQUIRE_COMMAND = frozenset({"lock", "elect"})
+_ACCEPT_COMMAND = _REQUIRE_COMMAND | {"watch"}
 
-CHANGE_TIMEOUT_MS = 35_000
+MEMBERSHIP_TIMEOUT_MS = 35_000
 """Exceeds the node's 30 s timeout for a membership change, so that its response arrives."""
 
 
-def plan_for(verb: str, arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
+def parse(
+    subcommand: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
+) -> Plan:
     """Return the plan for a client subcommand."""
     problems: list[str] = []
-    elsewhere = dict.fromkeys(
-        (option.flag for option in NODE_OPTIONS), f"is a node option; use --endpoints with {verb}"
+    misplaced = dict.fromkeys(
+        (option.flag for option in NODE_OPTIONS),
+        f"is a node option; use --endpoints with {subcommand}",
     )
-    switches = {*SWITCHES, "--json", *VERBS[verb].switches}
-    options = [*VERB_OPTIONS, NODE_FILE_OPTION, *VERBS[verb].options]
-    arguments, command = _take_command(verb, arguments, problems)
-    flags = read_flags(arguments, options, switches, problems, elsewhere)
+    switches = {*GLOBAL_SWITCHES, "--json", *SUBCOMMANDS[subcommand].switches}
+    options = [*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION, *SUBCOMMANDS[subcommand].options]
+    arguments, command = _split_command(subcommand, arguments, problems)
+    flags = read_flags(arguments, options, switches, problems, misplaced)
     if flags.switches & {"--help", "-h"}:
-        return Show(of_verb(verb, program))
+        return Show(subcommand_help(subcommand, program))
     # An invalid variable is an error only for the subcommands that use it.
-    reads = verb in WITH_CONSISTENCY
-    used = [option for option in VERB_OPTIONS if option.name != "consistency" or reads]
+    is_read = subcommand in WITH_CONSISTENCY
+    used = [option for option in SUBCOMMAND_OPTIONS if option.name != "consistency" or is_read]
     from_environment = read_environment(environ, used, problems, flags.options)
     sources = Sources({**from_environment, **flags.options}, problems)
-    ask_node_of_file(sources, flags, problems)
-    operands = flags.positionals[len(verb.split()) :]
-    low, high = VERBS[verb].operands
+    apply_node_config(sources, flags, problems)
+    operands = flags.positionals[len(subcommand.split()) :]
+    low, high = SUBCOMMANDS[subcommand].operands
     # An unknown flag may have consumed an operand as its value; avoid a second error.
     if not low <= len(operands) <= high and not flags.unknown:
-        problems.append(f"{verb}: usage: {VERBS[verb].synopsis}")
-    if not reads and "consistency" in flags.options:
-        problems.append(f"--consistency: applies to get, ls and export, not to {verb}")
-    if verb not in WITH_JSON and "--json" in flags.switches:
-        problems.append(f"--json: applies to status, members and leader, not to {verb}")
+        problems.append(f"{subcommand}: usage: {SUBCOMMANDS[subcommand].synopsis}")
+    if not is_read and "consistency" in flags.options:
+        problems.append(f"--consistency: applies to get, ls and export, not to {subcommand}")
+    if subcommand not in WITH_JSON and "--json" in flags.switches:
+        problems.append(f"--json: applies to status, members and leader, not to {subcommand}")
     as_prefix = "--prefix" in flags.switches
-    problems += _wrong_operands(verb, operands[:high], as_prefix=as_prefix)
+    problems += _operand_errors(subcommand, operands[:high], as_prefix=as_prefix)
     if problems:
         dash = "  Put '--' before a key or value that starts with '-'."
-        dash = dash if high and flags.unknown and verb not in _MAY_HAVE_COMMAND else ""
-        return Mistakes(tuple(dict.fromkeys(problems)), f"Try: {program} {verb} --help{dash}")
-    given = {
+        dash = dash if high and flags.unknown and subcommand not in _ACCEPT_COMMAND else ""
+        return UsageErrors(
+            tuple(dict.fromkeys(problems)), f"Try: {program} {subcommand} --help{dash}"
+        )
+    fields = {
         setting: sources.get(option)
         for option, setting in (
             ("endpoints", "endpoints"), ("timeout", "timeout_ms"), ("consistency", "consistency"),
@@ -64,20 +80,20 @@ def plan_for(verb: str, arguments: Sequence[str], environ: Mapping[str, str], pr
         )
         if option in sources.given
     }  # fmt: skip
-    if verb.startswith("member "):
-        given.setdefault("timeout_ms", CHANGE_TIMEOUT_MS)
-    return RunVerb(
-        verb,
+    if subcommand.startswith("member "):
+        fields.setdefault("timeout_ms", MEMBERSHIP_TIMEOUT_MS)
+    return RunSubcommand(
+        subcommand,
         operands,
-        patience_ms=sources.get("timeout", DEFAULT_CONNECT_TIMEOUT_MS),
+        connect_timeout_ms=sources.get("timeout", DEFAULT_CONNECT_TIMEOUT_MS),
         as_json="--json" in flags.switches,
         as_learner="--learner" in flags.switches,
         as_prefix=as_prefix,
         command=command,
         grants=_grants(sources, flags.switches),
-        variables=variables_of(sources, flags),
+        variables=credential_variables(sources, flags),
         warnings=tuple(unknown_variables(environ)),
-        **given,
+        **fields,
     )
 
 
@@ -94,36 +110,38 @@ def _grants(sources: Sources, switches: Container[str]) -> dict[str, object] | N
     return {name: granted for name, granted in grants.items() if granted} or None
 
 
-def _take_command(
-    verb: str, arguments: Sequence[str], problems: list[str]
+def _split_command(
+    subcommand: str, arguments: Sequence[str], problems: list[str]
 ) -> tuple[Sequence[str], tuple[str, ...]]:
     """Split off the command after ``--``, for the subcommands that run one."""
-    if verb in _MAY_HAVE_COMMAND and "--" in arguments:
-        at = arguments.index("--")
-        if len(arguments) == at + 1:
+    if subcommand in _ACCEPT_COMMAND and "--" in arguments:
+        separator = arguments.index("--")
+        if len(arguments) == separator + 1:
             problems.append("--: must be followed by the command to run")
-        return arguments[:at], tuple(arguments[at + 1 :])
-    if verb in _WITH_COMMAND:
-        problems.append(f"{verb}: usage: {VERBS[verb].synopsis}")
+        return arguments[:separator], tuple(arguments[separator + 1 :])
+    if subcommand in _REQUIRE_COMMAND:
+        problems.append(f"{subcommand}: usage: {SUBCOMMANDS[subcommand].synopsis}")
     return arguments, ()
 
 
-def _wrong_operands(verb: str, operands: Sequence[str], *, as_prefix: bool) -> list[str]:
+def _operand_errors(subcommand: str, operands: Sequence[str], *, as_prefix: bool) -> list[str]:
     """Return errors for operands that every node would reject."""
-    if verb in {"get", "put", "del", "watch"}:
+    if subcommand in {"get", "put", "del", "watch"}:
         if operands[:1] == ("",) and as_prefix:
-            return ["del: an empty prefix would delete all keys"] if verb == "del" else []
+            return ["del: an empty prefix would delete all keys"] if subcommand == "del" else []
         if operands[:1] == ("",):
-            return [f"{verb}: the key is empty; a key must have at least one byte"]
+            return [f"{subcommand}: the key is empty; a key must have at least one byte"]
         return []
-    if verb in _WITH_COMMAND:
-        return [f"{verb}: the name is empty"] if operands[:1] == ("",) else []
-    if verb in {"ls", "import", "export", "txn"} or verb.startswith(("token ", "user ")):
+    if subcommand in _REQUIRE_COMMAND:
+        return [f"{subcommand}: the name is empty"] if operands[:1] == ("",) else []
+    if subcommand in {"ls", "import", "export", "txn"} or subcommand.startswith(
+        ("token ", "user ")
+    ):
         return []
-    wrong = []
+    errors = []
     for text, check in zip(operands, (value_types.node_id, value_types.address), strict=False):
         try:
             check(text)
         except ValueError as error:
-            wrong.append(f"{verb}: {printable(text, 80)}: {error}")
-    return wrong
+            errors.append(f"{subcommand}: {printable(text, 80)}: {error}")
+    return errors

@@ -9,58 +9,65 @@ from anchor.cli.config.loader import read_environment, read_flags, unknown_varia
 from anchor.cli.config.options import (
     CLIENT_OPTIONS,
     DASHBOARD_OPTIONS,
-    NODE_FILE_OPTION,
+    NODE_CONFIG_OPTION,
     NODE_OPTIONS,
 )
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import of_dashboard
+from anchor.cli.help import dashboard_help
 from anchor.cli.parse.actions import (
     DEFAULT_ENDPOINTS,
-    Mistakes,
     Plan,
     RunCluster,
     RunDashboard,
     RunNode,
     Show,
+    UsageErrors,
 )
-from anchor.cli.parse.sources import SWITCHES, Sources, ask_node_of_file, variables_of
+from anchor.cli.parse.sources import (
+    GLOBAL_SWITCHES,
+    Sources,
+    apply_node_config,
+    credential_variables,
+)
 from anchor.settings import is_wildcard, join_address
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 
-def plan_for(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
+def parse(arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
     """Return the plan for ``dashboard``."""
     problems: list[str] = []
-    options = (*CLIENT_OPTIONS, NODE_FILE_OPTION, *DASHBOARD_OPTIONS)
-    elsewhere = {
+    options = (*CLIENT_OPTIONS, NODE_CONFIG_OPTION, *DASHBOARD_OPTIONS)
+    misplaced = {
         option.flag: "is a node option; use --endpoints with dashboard" for option in NODE_OPTIONS
     }
-    flags = read_flags(arguments, options, SWITCHES, problems, elsewhere)
+    flags = read_flags(arguments, options, GLOBAL_SWITCHES, problems, misplaced)
     if flags.switches & {"--help", "-h"}:
-        return Show(of_dashboard(program))
+        return Show(dashboard_help(program))
     problems += [
-        f"{printable(word, 60)}: unexpected argument; use --endpoints HOST:PORT"
-        for word in flags.positionals[1:]
+        f"{printable(argument, 60)}: unexpected argument; use --endpoints HOST:PORT"
+        for argument in flags.positionals[1:]
     ]
     in_environment = (*CLIENT_OPTIONS, *DASHBOARD_OPTIONS)
     from_environment = read_environment(environ, in_environment, problems, flags.options)
     sources = Sources({**from_environment, **flags.options})
-    ask_node_of_file(sources, flags, problems)
+    apply_node_config(sources, flags, problems)
     if problems:
-        return Mistakes(tuple(problems), f"Try: {program} dashboard --help")
+        return UsageErrors(tuple(problems), f"Try: {program} dashboard --help")
     endpoints = sources.get("endpoints", DEFAULT_ENDPOINTS)
     return replace(
-        _made(endpoints, sources),
-        variables=variables_of(sources, flags),
+        _dashboard_plan(endpoints, sources),
+        variables=credential_variables(sources, flags),
         warnings=tuple(unknown_variables(environ)),
     )
 
 
-def in_front_of(behind: RunNode | RunCluster, sources: Sources, arguments: Sequence[str]) -> Plan:
+def with_dashboard(
+    background: RunNode | RunCluster, sources: Sources, arguments: Sequence[str]
+) -> Plan:
     """Return the plan for ``--tui``: the dashboard, with a node or cluster in the background."""
-    nodes = behind.nodes if isinstance(behind, RunCluster) else (behind.settings,)
+    nodes = background.nodes if isinstance(background, RunCluster) else (background.settings,)
     endpoints = []
     for node in nodes:
         host = node.host
@@ -69,17 +76,17 @@ def in_front_of(behind: RunNode | RunCluster, sources: Sources, arguments: Seque
         scheme = "" if node.credentials is None else "https://"
         endpoints.append(scheme + join_address(host, node.http_port))
     credentials = nodes[0].credentials
-    authority = "" if credentials is None else str(credentials.authority.absolute())
+    ca_path = "" if credentials is None else str(credentials.ca.absolute())
     return replace(
-        _made(tuple(endpoints), sources),
-        behind=behind,
-        arguments=tuple(_without_ours(arguments)),
-        variables=(("ANCHOR_CA", authority),) if authority else (),
-        warnings=behind.warnings,
+        _dashboard_plan(tuple(endpoints), sources),
+        background=background,
+        arguments=tuple(_without_dashboard_flags(arguments)),
+        variables=(("ANCHOR_CA", ca_path),) if ca_path else (),
+        warnings=background.warnings,
     )
 
 
-def _made(endpoints: tuple[str, ...], sources: Sources) -> RunDashboard:
+def _dashboard_plan(endpoints: tuple[str, ...], sources: Sources) -> RunDashboard:
     return RunDashboard(
         endpoints,
         theme=sources.get("theme"),
@@ -88,15 +95,15 @@ def _made(endpoints: tuple[str, ...], sources: Sources) -> RunDashboard:
     )
 
 
-def _without_ours(arguments: Sequence[str]) -> list[str]:
+def _without_dashboard_flags(arguments: Sequence[str]) -> list[str]:
     """Remove ``--tui``, the dashboard flags and their values from the arguments."""
-    ours = {option.flag: option for option in DASHBOARD_OPTIONS} | {
+    dashboard_flags = {option.flag: option for option in DASHBOARD_OPTIONS} | {
         option.flag: option for option in NODE_OPTIONS if option.name == "tui"
     }
     kept: list[str] = []
     is_value = False
     for argument in arguments:
-        option = ours.get(argument.partition("=")[0])
+        option = dashboard_flags.get(argument.partition("=")[0])
         if option is not None:
             is_value = "=" not in argument and not option.is_switch
         elif is_value:

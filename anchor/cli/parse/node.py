@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from anchor.cli.config import address_checks
 from anchor.cli.parse.actions import RunCluster, RunNode
 from anchor.cli.parse.sources import DEFAULT_PORT
-from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, NODE_FILES
+from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.settings import (
     HTTP_PORT_OFFSET,
     CredentialFiles,
@@ -21,10 +21,10 @@ from anchor.settings import (
 if TYPE_CHECKING:
     from anchor.cli.parse.sources import Sources
 
-ELECTION_TO_HEARTBEAT = 3
+MIN_HEARTBEATS_PER_ELECTION_TIMEOUT = 3
 """An election timeout must span several heartbeats, or one lost packet triggers an election."""
 
-_TUNING = {
+_COMMON_SETTINGS = {
     "election-timeout": "election_timeout_ms",
     "heartbeat": "heartbeat_ms",
     "request-timeout": "request_timeout_ms",
@@ -49,55 +49,55 @@ _TUNING = {
 }
 
 
-def _tuning(sources: Sources) -> dict[str, Any]:
+def _common_settings(sources: Sources) -> dict[str, Any]:
     """Return the settings that apply both to a single node and to ``--cluster``."""
     election, heartbeat = sources.get("election-timeout", 1000), sources.get("heartbeat", 200)
-    if election < ELECTION_TO_HEARTBEAT * heartbeat:
-        sources.problem(
+    if election < MIN_HEARTBEATS_PER_ELECTION_TIMEOUT * heartbeat:
+        sources.add_problem(
             f"{sources.label('election-timeout', '1s')}: must be at least "
-            f"{ELECTION_TO_HEARTBEAT} times the heartbeat, "
-            f"which is {heartbeat}ms; {ELECTION_TO_HEARTBEAT * heartbeat}ms or more"
+            f"{MIN_HEARTBEATS_PER_ELECTION_TIMEOUT} times the heartbeat, "
+            f"which is {heartbeat}ms; {MIN_HEARTBEATS_PER_ELECTION_TIMEOUT * heartbeat}ms or more"
         )
     for name in ("backup-every", "backup-keep", "backup-then"):
-        if name in sources.given and sources.lacks("backup-to") and sources.all_read:
-            sources.problem(f"{sources.label(name)}: requires --backup-to DIR")
-    tuned = {setting: sources.get(option) for option, setting in _TUNING.items()}
+        if name in sources.given and sources.is_unset("backup-to") and sources.all_read:
+            sources.add_problem(f"{sources.label(name)}: requires --backup-to DIR")
+    values = {setting: sources.get(option) for option, setting in _COMMON_SETTINGS.items()}
     return {
         "host": sources.get("host", "127.0.0.1"),
-        **{setting: value for setting, value in tuned.items() if value is not None},
+        **{setting: value for setting, value in values.items() if value is not None},
     }
 
 
 def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
     """Build the settings of one node. Errors are appended to ``sources.problems``."""
     if "id" not in sources.given and sources.all_read:
-        sources.problem("--id: is required; name this node, for example --id node1")
+        sources.add_problem("--id: is required; name this node, for example --id node1")
     node_id = sources.get("id", "")
     port = sources.get("port", DEFAULT_PORT)
     http_port = sources.get("http-port", port + HTTP_PORT_OFFSET)
     if http_port > 65535:
-        sources.problem(
+        sources.add_problem(
             f"{sources.label('port')}: adding {HTTP_PORT_OFFSET} exceeds 65535; set --http-port"
         )
     if http_port == port:
-        sources.problem(f"{sources.label('http-port')}: must differ from --port")
+        sources.add_problem(f"{sources.label('http-port')}: must differ from --port")
     host = sources.get("host", "127.0.0.1")
     advertise = _with_port(sources.get("advertise", ""), port)
     if is_wildcard(host) and "advertise" not in sources.given:
-        sources.problem(
+        sources.add_problem(
             f"{sources.label('host')}: peers cannot connect to a wildcard address; "
             "add --advertise HOST"
         )
     reachable = split_address(advertise)[0] if advertise and not sources.problems else host
-    own = advertise or join_address(host, port)
+    own_address = advertise or join_address(host, port)
     peers = tuple(
         peer
         for peer in sources.get("peers", ())
-        if peer != own and not address_checks.is_here(peer, host, port)
+        if peer != own_address and not address_checks.is_own_address(peer, host, port)
     )
     expected = sources.get("bootstrap-expect", 0)
     if sources.get("peers") and not peers and expected != 1:
-        sources.problem(
+        sources.add_problem(
             f"{sources.label('peers')}: lists only this node; "
             "list other nodes, or omit it on the first node of a new cluster"
         )
@@ -108,7 +108,7 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
         directory=sources.get("dir") or Path("data") / node_id,
         peers=peers,
         http_port=http_port,
-        advertise=own,
+        advertise=own_address,
         http_advertise=_with_port(sources.get("http-advertise", reachable), http_port),
         learner=sources.get("learner", False),
         replace=sources.get("replace", False),
@@ -117,66 +117,69 @@ def plan_node(sources: Sources, warnings: tuple[str, ...]) -> RunNode:
         bootstrap_expect=expected if expected > 1 else 0,
         credentials=_credentials(sources),
         is_permissive=sources.get("secure-mode") == "permissive",
-        **_tuning(sources),
+        **_common_settings(sources),
     )
     # After an error the addresses may be invalid, so they are not checked.
-    doubts = [] if sources.problems else _doubts_of_reach(sources, settings)
-    return RunNode(settings, (*warnings, *doubts))
+    address_warnings = [] if sources.problems else _address_warnings(sources, settings)
+    return RunNode(settings, (*warnings, *address_warnings))
 
 
 def _credentials(sources: Sources) -> CredentialFiles | None:
     """Return the node's TLS files. ``--tls-*`` options override the files in ``--secure``."""
-    folder: Path | None = sources.get("secure")
+    directory: Path | None = sources.get("secure")
     files = [sources.get(name) for name in ("tls-cert", "tls-key", "tls-ca")]
-    certificate, key, authority = files
-    if folder is not None:
-        there = _files_in(folder)
+    certificate, key, ca = files
+    if directory is not None:
+        defaults = _files_in(directory)
         return CredentialFiles(
-            certificate or there.certificate,
-            key or there.key,
-            authority or there.authority,
-            there.admin_hash,
+            certificate or defaults.certificate,
+            key or defaults.key,
+            ca or defaults.ca,
+            defaults.admin_hash,
         )
-    if certificate and key and authority:
-        return CredentialFiles(certificate, key, authority)
+    if certificate and key and ca:
+        return CredentialFiles(certificate, key, ca)
     if any(files) and sources.all_read:
-        sources.problem("--tls-cert, --tls-key and --tls-ca: must be used together; set all three")
+        sources.add_problem(
+            "--tls-cert, --tls-key and --tls-ca: must be used together; set all three"
+        )
     elif sources.get("secure-mode") and sources.all_read:
-        sources.problem(f"{sources.label('secure-mode')}: requires --secure DIR")
+        sources.add_problem(f"{sources.label('secure-mode')}: requires --secure DIR")
     return None
 
 
-def _files_in(folder: Path) -> CredentialFiles:
+def _files_in(directory: Path) -> CredentialFiles:
     certificate, key = NODE_FILES
     return CredentialFiles(
-        folder / certificate, folder / key, folder / AUTHORITY_FILE, folder / ADMIN_HASH_FILE
+        directory / certificate, directory / key, directory / CA_FILE, directory / ADMIN_HASH_FILE
     )
 
 
 def _check_joining(sources: Sources) -> None:
     """Check that the join options have ``--peers``, and that a learner does not bootstrap."""
     for name in ("bootstrap-expect", "learner", "replace", "replace-lost"):
-        if sources.get(name) and sources.lacks("peers") and sources.all_read:
-            sources.problem(
+        if sources.get(name) and sources.is_unset("peers") and sources.all_read:
+            sources.add_problem(
                 f"{sources.label(name)}: requires --peers with the other nodes' addresses"
             )
     if sources.get("learner") and sources.get("bootstrap-expect"):
-        sources.problem(
+        sources.add_problem(
             f"{sources.label('learner')}: conflicts with {sources.label('bootstrap-expect')}: "
             "a learner can only join an existing cluster"
         )
 
 
-def _doubts_of_reach(sources: Sources, settings: Settings) -> list[str]:
+def _address_warnings(sources: Sources, settings: Settings) -> list[str]:
     """Return warnings about advertised addresses that may be unreachable."""
     advertised = "advertise" if "advertise" in sources.given else "host"
     addresses = {sources.label(advertised, settings.host): settings.address}
     if "http-advertise" in sources.given:
         addresses[sources.label("http-advertise")] = settings.http_address
-    doubts = {
-        label: address_checks.doubt(address, settings) for label, address in addresses.items()
+    address_warnings = {
+        label: address_checks.advertise_warning(address, settings)
+        for label, address in addresses.items()
     }
-    return [f"{label}: {doubt}" for label, doubt in doubts.items() if doubt]
+    return [f"{label}: {warning}" for label, warning in address_warnings.items() if warning]
 
 
 def _with_port(address: str, port: int) -> str:
@@ -190,7 +193,7 @@ def _with_port(address: str, port: int) -> str:
     return address
 
 
-NOT_WITH_CLUSTER = {
+CLUSTER_CONFLICTS = {
     "id": "the nodes are named node1, node2 and so on",
     "peers": "the nodes' peers are set automatically",
     "bootstrap-expect": "the cluster bootstraps automatically",
@@ -207,22 +210,22 @@ NOT_WITH_CLUSTER = {
 
 def plan_cluster(sources: Sources, warnings: tuple[str, ...]) -> RunCluster:
     """Build the settings of all nodes. Errors are appended to ``sources.problems``."""
-    for name, why in NOT_WITH_CLUSTER.items():
+    for name, reason in CLUSTER_CONFLICTS.items():
         if name in sources.given and sources.get(name) != ():
-            sources.problem(
-                f"{sources.label(name)}: conflicts with {sources.label('cluster')}: {why}"
+            sources.add_problem(
+                f"{sources.label(name)}: conflicts with {sources.label('cluster')}: {reason}"
             )
     size = sources.get("cluster", 2)
     port = sources.get("port", DEFAULT_PORT)
     http_port = sources.get("http-port", port + HTTP_PORT_OFFSET)
     for name, first in (("port", port), ("http-port", http_port)):
         if first + size - 1 > 65535:
-            sources.problem(
+            sources.add_problem(
                 f"{sources.label(name, first)}: {size} consecutive ports from {first} would "
                 "exceed 65535; choose a lower port"
             )
     if abs(http_port - port) < size:
-        sources.problem(
+        sources.add_problem(
             f"{sources.label('http-port', http_port)}: the {size} ports from {http_port} and the "
             f"{size} from {port} overlap; change --port or --http-port"
         )
@@ -232,7 +235,7 @@ def plan_cluster(sources: Sources, warnings: tuple[str, ...]) -> RunCluster:
     if is_wildcard(host):
         reachable = "::1" if ":" in host else "127.0.0.1"
     secure: Path | None = sources.get("secure")
-    tuning = _tuning(sources)
+    common = _common_settings(sources)
     nodes = tuple(
         Settings(
             node_id=f"node{i + 1}",
@@ -242,7 +245,7 @@ def plan_cluster(sources: Sources, warnings: tuple[str, ...]) -> RunCluster:
             advertise=join_address(reachable, port + i),
             http_advertise=join_address(reachable, http_port + i),
             credentials=_files_in(secure / f"node{i + 1}") if secure else None,
-            **tuning,
+            **common,
         )
         for i in range(size)
     )

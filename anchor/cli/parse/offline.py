@@ -12,25 +12,31 @@ from typing import TYPE_CHECKING
 from anchor.cli.config import value_types
 from anchor.cli.config.loader import Flags, read_environment, read_flags, unknown_variables
 from anchor.cli.config.options import (
-    NODE_FILE_OPTION,
+    NODE_CONFIG_OPTION,
     NODE_OPTIONS,
-    OFFLINE_OPTIONS,
-    OFFLINE_SWITCHES,
-    VERB_OPTIONS,
+    RECOVER_OPTIONS,
+    RECOVER_SWITCHES,
+    SUBCOMMAND_OPTIONS,
 )
 from anchor.cli.config.value_types import printable
-from anchor.cli.help import of_offline_verb
+from anchor.cli.help import offline_help
 from anchor.cli.parse.actions import (
     DEFAULT_CONNECT_TIMEOUT_MS,
-    Mistakes,
     Plan,
     RunRecover,
     RunSnapshot,
-    RunVerb,
+    RunSubcommand,
     Show,
+    UsageErrors,
 )
 from anchor.cli.parse.node import plan_node
-from anchor.cli.parse.sources import SWITCHES, Sources, ask_node_of_file, merged, variables_of
+from anchor.cli.parse.sources import (
+    GLOBAL_SWITCHES,
+    Sources,
+    apply_node_config,
+    credential_variables,
+    merge_sources,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -41,23 +47,25 @@ _DIRECTORY = tuple(option for option in NODE_OPTIONS if option.name == "dir")
 _ACTIONS = ("save", "info", "restore")
 # ``snapshot restore`` rejects these as flags. It ignores them in the environment and the
 # configuration file, where they are meant for the node's later starts.
-_JOINING = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost")
+_JOIN_OPTIONS = ("peers", "bootstrap-expect", "learner", "replace", "replace-lost")
 
 
-def plan_for(verb: str, arguments: Sequence[str], environ: Mapping[str, str], program: str) -> Plan:
+def parse(
+    subcommand: str, arguments: Sequence[str], environ: Mapping[str, str], program: str
+) -> Plan:
     """Return the plan for ``recover`` or ``snapshot``."""
     problems: list[str] = []
-    made: Plan | None
-    if verb == "recover":
-        made = _recover(arguments, environ, problems)
+    plan: Plan | None
+    if subcommand == "recover":
+        plan = _recover(arguments, environ, problems)
     else:
-        made = _snapshot(arguments, environ, problems)
-    if isinstance(made, Show):
-        return Show(of_offline_verb(verb, program))
-    if problems or made is None:
-        warnings = made.warnings if made is not None else ()
-        return Mistakes(tuple(problems), f"Try: {program} {verb} --help", warnings)
-    return made
+        plan = _snapshot(arguments, environ, problems)
+    if isinstance(plan, Show):
+        return Show(offline_help(subcommand, program))
+    if problems or plan is None:
+        warnings = plan.warnings if plan is not None else ()
+        return UsageErrors(tuple(problems), f"Try: {program} {subcommand} --help", warnings)
+    return plan
 
 
 _HELP = Show("")
@@ -66,16 +74,16 @@ _HELP = Show("")
 def _recover(
     arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    options = (*_DIRECTORY, *OFFLINE_OPTIONS)
-    flags = _read(arguments, options, ("--json", *OFFLINE_SWITCHES), problems, "recover")
+    options = (*_DIRECTORY, *RECOVER_OPTIONS)
+    flags = _read_flags(arguments, options, ("--json", *RECOVER_SWITCHES), problems, "recover")
     if flags.switches & {"--help", "-h"}:
         return _HELP
     from_environment = read_environment(environ, _DIRECTORY, problems, flags.options)
     sources = Sources({**from_environment, **flags.options})
     show, yes = "--show" in flags.switches, "--yes" in flags.switches
     problems += [
-        f"{printable(word, 60)}: unexpected argument; separate members with commas"
-        for word in flags.positionals[1:]
+        f"{printable(argument, 60)}: unexpected argument; separate members with commas"
+        for argument in flags.positionals[1:]
     ]
     if "dir" not in sources.given:
         problems.append("--dir: is required; specify the data directory of a stopped node")
@@ -102,44 +110,46 @@ def _recover(
 def _snapshot(
     arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    everything = (*NODE_OPTIONS, *VERB_OPTIONS)
-    words = read_flags(arguments, everything, (*SWITCHES, "--json"), [])
-    if words.switches & {"--help", "-h"}:
+    all_options = (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS)
+    flags = read_flags(arguments, all_options, (*GLOBAL_SWITCHES, "--json"), [])
+    if flags.switches & {"--help", "-h"}:
         return _HELP
-    action, *operands = words.positionals[1:] or ("",)
+    action, *operands = flags.positionals[1:] or ("",)
     if action not in _ACTIONS:
-        given = f"unknown action {printable(action, 60)}" if action else "missing action"
-        problems.append(f"snapshot: {given}; use save, info or restore")
+        problem = f"unknown action {printable(action, 60)}" if action else "missing action"
+        problems.append(f"snapshot: {problem}; use save, info or restore")
         return None
-    if len(operands) != 1 and not words.unknown:
+    if len(operands) != 1 and not flags.unknown:
         problems.append(f"snapshot {action}: usage: snapshot {action} FILE")
     try:
         file = value_types.directory(operands[0]) if operands else Path()
     except ValueError as error:
         problems.append(f"snapshot {action}: {error}")
         file = Path()
-    make = {"save": _save, "info": _info, "restore": _restore}[action]
-    return make(file, arguments, environ, problems)
+    parse_action = {"save": _save, "info": _info, "restore": _restore}[action]
+    return parse_action(file, arguments, environ, problems)
 
 
 def _save(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read(arguments, (*VERB_OPTIONS, NODE_FILE_OPTION), (), problems, "snapshot save")
-    from_environment = read_environment(environ, VERB_OPTIONS, problems, flags.options)
+    flags = _read_flags(
+        arguments, (*SUBCOMMAND_OPTIONS, NODE_CONFIG_OPTION), (), problems, "snapshot save"
+    )
+    from_environment = read_environment(environ, SUBCOMMAND_OPTIONS, problems, flags.options)
     sources = Sources({**from_environment, **flags.options})
-    ask_node_of_file(sources, flags, problems)
+    apply_node_config(sources, flags, problems)
     names = {"endpoints": "endpoints", "timeout": "timeout_ms", "consistency": "consistency"}
-    given = {names[name]: sources.get(name) for name in sources.given if name in names}
+    fields = {names[name]: sources.get(name) for name in sources.given if name in names}
     if problems:
         return None
     warnings = tuple(unknown_variables(environ))
-    source = RunVerb(
+    source = RunSubcommand(
         "snapshot",
         (),
-        patience_ms=sources.get("timeout", DEFAULT_CONNECT_TIMEOUT_MS),
-        variables=variables_of(sources, flags),
-        **given,
+        connect_timeout_ms=sources.get("timeout", DEFAULT_CONNECT_TIMEOUT_MS),
+        variables=credential_variables(sources, flags),
+        **fields,
     )
     return RunSnapshot("save", file, source=source, warnings=warnings)
 
@@ -147,7 +157,7 @@ def _save(
 def _info(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read(arguments, (), ("--json",), problems, "snapshot info")
+    flags = _read_flags(arguments, (), ("--json",), problems, "snapshot info")
     as_json = "--json" in flags.switches
     return RunSnapshot("info", file, as_json=as_json, warnings=tuple(unknown_variables(environ)))
 
@@ -155,34 +165,34 @@ def _info(
 def _restore(
     file: Path, arguments: Sequence[str], environ: Mapping[str, str], problems: list[str]
 ) -> Plan | None:
-    flags = _read(arguments, NODE_OPTIONS, (), problems, "snapshot restore")
+    flags = _read_flags(arguments, NODE_OPTIONS, (), problems, "snapshot restore")
     if "cluster" in flags.options:
         problems.append("--cluster: restore the backup to one node, then join the others to it")
     problems += [
         f"--{name}: a restore creates a new single-node cluster; remove this flag"
-        for name in _JOINING
+        for name in _JOIN_OPTIONS
         if name in flags.options
     ]
-    decided = {*flags.options, *_JOINING, "cluster"}
-    sources = merged(flags, environ, NODE_OPTIONS, problems, decided)
-    for name in _JOINING:
+    decided = {*flags.options, *_JOIN_OPTIONS, "cluster"}
+    sources = merge_sources(flags, environ, NODE_OPTIONS, problems, decided)
+    for name in _JOIN_OPTIONS:
         sources.given.pop(name, None)
-    node = plan_node(sources, (*unknown_variables(environ), *sources.doubts()))
+    node = plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
     return RunSnapshot("restore", file, settings=node.settings, warnings=node.warnings)
 
 
-def _read(
+def _read_flags(
     arguments: Sequence[str],
     options: Sequence[Option],
     switches: Sequence[str],
     problems: list[str],
-    verb: str,
+    subcommand: str,
 ) -> Flags:
-    elsewhere = {
-        option.flag: f"does not apply to {verb}"
-        for option in (*NODE_OPTIONS, *VERB_OPTIONS)
+    misplaced = {
+        option.flag: f"does not apply to {subcommand}"
+        for option in (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS)
         if option not in options
     }
     if "--json" not in switches:
-        elsewhere["--json"] = f"does not apply to {verb}"
-    return read_flags(arguments, options, (*SWITCHES, *switches), problems, elsewhere)
+        misplaced["--json"] = f"does not apply to {subcommand}"
+    return read_flags(arguments, options, (*GLOBAL_SWITCHES, *switches), problems, misplaced)

@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli.config import value_types
-from anchor.cli.config.loader import Given, read_environment, read_flags, unknown_variables
-from anchor.cli.config.options import NODE_OPTIONS, VERB_OPTIONS, Option
-from anchor.cli.help import of_offline_verb
-from anchor.cli.parse.actions import Mistakes, Plan, RunInstall, RunUninstall, Show
+from anchor.cli.config.loader import OptionValue, read_environment, read_flags, unknown_variables
+from anchor.cli.config.options import NODE_OPTIONS, SUBCOMMAND_OPTIONS, Option
+from anchor.cli.help import offline_help
+from anchor.cli.parse.actions import Plan, RunInstall, RunUninstall, Show, UsageErrors
 from anchor.cli.parse.node import plan_node
-from anchor.cli.parse.sources import SWITCHES, Sources, merged
+from anchor.cli.parse.sources import GLOBAL_SWITCHES, Sources, merge_sources
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -24,18 +24,18 @@ if TYPE_CHECKING:
     from anchor.cli.parse.actions import Setting
 
 SETTINGS_FILE = Path("/etc/anchor/anchor.toml")
-CERTIFICATES = Path("/etc/anchor/secure")
-DATA = Path("/var/lib/anchor/data")
+CERTIFICATE_DIRECTORY = Path("/etc/anchor/secure")
+DATA_DIRECTORY = Path("/var/lib/anchor/data")
 
-_ELSEWHERE = {
+_UNSUPPORTED_FLAGS = {
     "--cluster": "is for local testing; a service runs one node",
     "--tui": "a service has no terminal; use the dashboard subcommand",
 }
-_OPTIONS = tuple(option for option in NODE_OPTIONS if option.flag not in _ELSEWHERE)
+_OPTIONS = tuple(option for option in NODE_OPTIONS if option.flag not in _UNSUPPORTED_FLAGS)
 
 
-def plan_for(
-    verb: str,
+def parse(
+    subcommand: str,
     arguments: Sequence[str],
     environ: Mapping[str, str],
     program: str,
@@ -43,55 +43,59 @@ def plan_for(
 ) -> Plan:
     """Return the plan. ``file`` is the configuration of an already installed service, if any."""
     problems: list[str] = []
-    options = _OPTIONS if verb == "install" else ()
-    strangers = {
-        option.flag: f"does not apply to {verb}"
-        for option in (*NODE_OPTIONS, *VERB_OPTIONS)
+    options = _OPTIONS if subcommand == "install" else ()
+    other_flags = {
+        option.flag: f"does not apply to {subcommand}"
+        for option in (*NODE_OPTIONS, *SUBCOMMAND_OPTIONS)
         if option not in options
     }
-    elsewhere = strangers | _ELSEWHERE if verb == "install" else strangers
-    flags = read_flags(arguments, options, SWITCHES, problems, elsewhere)
+    misplaced = other_flags | _UNSUPPORTED_FLAGS if subcommand == "install" else other_flags
+    flags = read_flags(arguments, options, GLOBAL_SWITCHES, problems, misplaced)
     if flags.switches & {"--help", "-h"}:
-        return Show(of_offline_verb(verb, program))
+        return Show(offline_help(subcommand, program))
     problems += [
-        f"{value_types.printable(word, 60)}: unexpected argument for {verb}"
-        for word in flags.positionals[1:]
+        f"{value_types.printable(argument, 60)}: unexpected argument for {subcommand}"
+        for argument in flags.positionals[1:]
     ]
-    hint = f"Try: {program} {verb} --help"
-    if verb == "uninstall":
-        return Mistakes(tuple(problems), hint) if problems else RunUninstall()
+    hint = f"Try: {program} {subcommand} --help"
+    if subcommand == "uninstall":
+        return UsageErrors(tuple(problems), hint) if problems else RunUninstall()
     if not (flags.options.keys() & {"config"} or environ.get("ANCHOR_CONFIG")) and file.exists():
-        flags.options["config"] = Given(file, f"--config {file}")
-    sources = merged(flags, environ, _OPTIONS, problems, flags.options.keys())
-    sources.given.setdefault("dir", Given(DATA, f"--dir {DATA}"))
-    node = plan_node(sources, (*unknown_variables(environ), *sources.doubts()))
+        flags.options["config"] = OptionValue(file, f"--config {file}")
+    sources = merge_sources(flags, environ, _OPTIONS, problems, flags.options.keys())
+    sources.given.setdefault("dir", OptionValue(DATA_DIRECTORY, f"--dir {DATA_DIRECTORY}"))
+    node = plan_node(sources, (*unknown_variables(environ), *sources.warnings()))
     if problems:
-        return Mistakes(tuple(problems), hint, node.warnings)
-    changes = _said_now(arguments, environ, sources) | _whole_paths(sources)
+        return UsageErrors(tuple(problems), hint, node.warnings)
+    changes = _explicit_settings(arguments, environ, sources) | _absolute_paths(sources)
     if "log-format" not in sources.given:
         changes["log-format"] = "text"  # people read it with journalctl
     changes.pop("replace", None)  # applies to one start only
-    folder = sources.get("secure")
-    if folder is not None:
-        changes["secure"] = str(CERTIFICATES)
-    return RunInstall(node.settings, sources.get("config"), changes, folder, node.warnings)
+    secure_directory = sources.get("secure")
+    if secure_directory is not None:
+        changes["secure"] = str(CERTIFICATE_DIRECTORY)
+    return RunInstall(
+        node.settings, sources.get("config"), changes, secure_directory, node.warnings
+    )
 
 
-def _said_now(
+def _explicit_settings(
     arguments: Sequence[str], environ: Mapping[str, str], sources: Sources
 ) -> dict[str, Setting]:
     """Return the flags and variables as TOML values, keeping the user's spelling (``1.5s``)."""
-    in_words = [replace(option, parse=str, doubt=value_types.no_doubt) for option in _OPTIONS]
-    said = read_environment(environ, in_words, [])
-    said |= read_flags(arguments, in_words, SWITCHES, []).options
+    unparsed_options = [
+        replace(option, parse=str, warning_for=value_types.no_warning) for option in _OPTIONS
+    ]
+    explicit = read_environment(environ, unparsed_options, [])
+    explicit |= read_flags(arguments, unparsed_options, GLOBAL_SWITCHES, []).options
     return {
-        option.name: _setting(option, str(said[option.name].value), sources.get(option.name))
+        option.name: _toml_value(option, str(explicit[option.name].value), sources.get(option.name))
         for option in _OPTIONS
-        if option.name in said and option.name != "config"
+        if option.name in explicit and option.name != "config"
     }
 
 
-def _setting(option: Option, text: str, value: object) -> Setting:
+def _toml_value(option: Option, text: str, value: object) -> Setting:
     if option.is_switch:
         return bool(value)
     if option.accepts == "list":
@@ -99,7 +103,7 @@ def _setting(option: Option, text: str, value: object) -> Setting:
     return int(text) if option.accepts == "number" and text.isdecimal() else text
 
 
-def _whole_paths(sources: Sources) -> dict[str, Setting]:
+def _absolute_paths(sources: Sources) -> dict[str, Setting]:
     """Return the path options as absolute paths; the service has another working directory."""
     return {
         name: str(given.value.absolute())

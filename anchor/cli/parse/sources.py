@@ -6,9 +6,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from anchor.cli.config.loader import Flags, Given, read_environment, read_file
-from anchor.cli.config.options import CLIENT_OPTIONS, DASHBOARD_OPTIONS, NODE_OPTIONS, TOKEN, Option
-from anchor.security.names import AUTHORITY_FILE
+from anchor.cli.config.loader import Flags, OptionValue, read_environment, read_file
+from anchor.cli.config.options import (
+    CLIENT_OPTIONS,
+    DASHBOARD_OPTIONS,
+    NODE_OPTIONS,
+    TOKEN_VARIABLE,
+    Option,
+)
+from anchor.security.names import CA_FILE
 from anchor.settings import HTTP_PORT_OFFSET, is_wildcard, join_address
 
 if TYPE_CHECKING:
@@ -17,7 +23,7 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import Variables
 
-SWITCHES = ("--help", "-h", "--version")
+GLOBAL_SWITCHES = ("--help", "-h", "--version")
 DEFAULT_PORT = 7001
 """Gives the HTTP port 8001, which is the default endpoint of the subcommands."""
 
@@ -26,7 +32,7 @@ DEFAULT_PORT = 7001
 class Sources:
     """The merged option values, and the list of errors found so far."""
 
-    given: dict[str, Given]
+    given: dict[str, OptionValue]
     problems: list[str] = field(default_factory=list)
     all_read: bool = True  # if not, a seemingly missing option may be in the unreadable input
 
@@ -40,66 +46,68 @@ class Sources:
         given = self.given.get(name)
         return f"--{name} (default {default})" if given is None else given.label
 
-    def doubts(self) -> list[str]:
+    def warnings(self) -> list[str]:
         """Return warnings about effective values that are probably unintended."""
-        return [f"{each.label}: {each.doubt}" for each in self.given.values() if each.doubt]
+        return [f"{value.label}: {value.warning}" for value in self.given.values() if value.warning]
 
-    def lacks(self, name: str) -> bool:
+    def is_unset(self, name: str) -> bool:
         """Return whether the option is unset or an empty list. An invalid value counts as set."""
         given = self.given.get(name)
         return given is None or given.value == ()
 
-    def problem(self, line: str) -> None:
+    def add_problem(self, line: str) -> None:
         """Record an error."""
         self.problems.append(line)
 
 
-def merged(
+def merge_sources(
     flags: Flags,
     environ: Mapping[str, str],
     options: Sequence[Option],
     problems: list[str],
     decided: AbstractSet[str],
 ) -> Sources:
-    """Merge the flags with the environment and the file, skipping the ``decided`` options."""
+    """Merge the flags with the environment and the file, skipping the ``result`` options."""
     from_environment = read_environment(environ, options, problems, decided)
     config = flags.options.get("config") or from_environment.get("config")
-    from_file: dict[str, Given] | None = {}
+    from_file: dict[str, OptionValue] | None = {}
     if config is not None:
-        path, outer = config.value, decided | from_environment.keys()
-        from_file = read_file(path, options, problems, outer) if isinstance(path, Path) else None
+        path, overridden = config.value, decided | from_environment.keys()
+        from_file = (
+            read_file(path, options, problems, overridden) if isinstance(path, Path) else None
+        )
     all_read = from_file is not None and not flags.unknown
     return Sources({**(from_file or {}), **from_environment, **flags.options}, problems, all_read)
 
 
-def ask_node_of_file(asked: Sources, flags: Flags, problems: list[str]) -> None:
+def apply_node_config(sources: Sources, flags: Flags, problems: list[str]) -> None:
     """For a subcommand with ``--config``, take the endpoint and CA from that node's file."""
-    file = asked.get("config")
+    file = sources.get("config")
     if file is None or "endpoints" in flags.options:
         return
     options = (*NODE_OPTIONS, *DASHBOARD_OPTIONS)
-    asked_for = {"host", "port", "http-port", "secure", "tls-ca"}
-    others = {option.name for option in options} - asked_for
+    relevant = {"host", "port", "http-port", "secure", "tls-ca"}
+    others = {option.name for option in options} - relevant
     node = Sources(read_file(file, options, problems, others) or {})
     host = node.get("host", "localhost")
     port = node.get("http-port", node.get("port", DEFAULT_PORT) + HTTP_PORT_OFFSET)
     endpoint = join_address("localhost" if is_wildcard(host) else host, port)
-    folder = node.get("secure")
-    authority = node.get("tls-ca") or (folder and folder / AUTHORITY_FILE)
-    if authority:
+    secure_directory = node.get("secure")
+    ca_path = node.get("tls-ca") or (secure_directory and secure_directory / CA_FILE)
+    if ca_path:
         endpoint = f"https://{endpoint}"
-        asked.given.setdefault("ca", Given(authority, "--config"))
-    asked.given["endpoints"] = Given((endpoint,), "--config")
+        sources.given.setdefault("ca", OptionValue(ca_path, "--config"))
+    sources.given["endpoints"] = OptionValue((endpoint,), "--config")
 
 
-def variables_of(asked: Sources, flags: Flags) -> Variables:
+def credential_variables(sources: Sources, flags: Flags) -> Variables:
     """Return the credential options as environment variables, which child processes inherit."""
     options = {option.name: option.variable for option in CLIENT_OPTIONS}
-    found = {
-        options[name]: str(asked.get(name).absolute())
+    variables = {
+        options[name]: str(sources.get(name).absolute())
         for name in options.keys() - {"endpoints"}
-        if asked.get(name) is not None
+        if sources.get(name) is not None
     }
     if "token-file" in flags.options:
-        found[TOKEN] = ""  # --token-file overrides ANCHOR_TOKEN
-    return tuple(sorted(found.items()))
+        variables[TOKEN_VARIABLE] = ""  # --token-file overrides ANCHOR_TOKEN
+    return tuple(sorted(variables.items()))

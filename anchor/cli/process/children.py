@@ -26,13 +26,13 @@ if TYPE_CHECKING:
 
 _PR_SET_PDEATHSIG = 1
 
-OUTPUT_LINES_MAX = 10_000
+MAX_BUFFERED_LINES = 10_000
 """Lines to buffer for a stalled terminal.
 
 Further lines are dropped, because a node that blocked on its log would miss heartbeats.
 """
 
-LINE_BYTES_MAX = 64 * 1024
+MAX_LINE_BYTES = 64 * 1024
 
 
 class Child:
@@ -109,7 +109,7 @@ def describe_exit(code: int) -> str:
 
 
 def _lines(output: IO[bytes]) -> Iterator[bytes]:
-    while line := output.readline(LINE_BYTES_MAX):
+    while line := output.readline(MAX_LINE_BYTES):
         yield line.rstrip(b"\r\n")
 
 
@@ -121,15 +121,15 @@ def _die_with_parent(parent: int) -> Callable[[], None] | None:
     except (OSError, AttributeError):
         return None
 
-    def ask_kernel() -> None:
+    def set_death_signal() -> None:
         prctl(_PR_SET_PDEATHSIG, signal.SIGTERM)
         if os.getppid() != parent:  # the parent died before prctl
             os.kill(os.getpid(), signal.SIGTERM)
 
-    return ask_kernel
+    return set_death_signal
 
 
-class Mailbox:
+class EventQueue:
     """An event queue for one consumer thread, fed by other threads and by signal handlers.
 
     ``queue.Queue`` is not enough: a signal that arrives just before the thread blocks on a lock
@@ -139,19 +139,19 @@ class Mailbox:
 
     def __init__(self) -> None:
         self._events: collections.deque[object] = collections.deque()
-        self._awake, self._wake = socket.socketpair()
-        self._awake.setblocking(False)
-        self._wake.setblocking(False)
+        self._wake_reader, self._wake_writer = socket.socketpair()
+        self._wake_reader.setblocking(False)
+        self._wake_writer.setblocking(False)
 
-    def listen_to_signals(self) -> None:
+    def wake_on_signals(self) -> None:
         """Wake the consumer on signals, so that their handlers can run and ``put`` events."""
-        signal.set_wakeup_fd(self._wake.fileno(), warn_on_full_buffer=False)
+        signal.set_wakeup_fd(self._wake_writer.fileno(), warn_on_full_buffer=False)
 
     def put(self, event: object) -> None:
         """Add an event. Safe to call from any thread or signal handler."""
         self._events.append(event)
         with contextlib.suppress(OSError):  # full: a wake-up is pending; closed: no consumer
-            self._wake.send(b"\0")
+            self._wake_writer.send(b"\0")
 
     def get(self, timeout: float | None) -> object | None:
         """Wait for an event; None if there is none within ``timeout`` seconds."""
@@ -160,15 +160,15 @@ class Mailbox:
             remaining = None if deadline is None else deadline - time.monotonic()
             if remaining is not None and remaining <= 0:
                 return None
-            if select.select([self._awake], [], [], remaining)[0]:
-                self._awake.recv(4096)
+            if select.select([self._wake_reader], [], [], remaining)[0]:
+                self._wake_reader.recv(4096)
         return self._events.popleft()
 
     def close(self) -> None:
         """Stop signal wake-ups and close the sockets."""
         signal.set_wakeup_fd(-1)
-        self._awake.close()
-        self._wake.close()
+        self._wake_reader.close()
+        self._wake_writer.close()
 
 
 class Printer:
@@ -177,14 +177,14 @@ class Printer:
     def __init__(self, stream: IO[bytes], on_broken: Callable[[], None]) -> None:
         self._stream = stream
         self._on_broken = on_broken
-        self._queue: queue.Queue[bytes | None] = queue.Queue(OUTPUT_LINES_MAX)
+        self._queue: queue.Queue[bytes | None] = queue.Queue(MAX_BUFFERED_LINES)
         self._dropped = 0
         self._thread = threading.Thread(target=self._run, daemon=True, name="printer")
 
     def start(self) -> None:
         self._thread.start()
 
-    def line(self, line: bytes) -> None:
+    def print_line(self, line: bytes) -> None:
         """Queue a line for printing, or drop it if the queue is full."""
         try:
             self._queue.put_nowait(line)

@@ -10,7 +10,7 @@ _STANDARD_STREAMS = {0: "stdin", 1: "stdout", 2: "stderr"}
 
 # Prefixes of variables that would override how the node configures its libraries. Hosts and images
 # set them for other programs that use the same libraries.
-_OF_LIBRARIES = (
+_LIBRARY_VARIABLES = (
     "FALCON_", "GEVENT", "GUNICORN_", "LIBEV_", "PROMETHEUS_", "PROTOCOL_BUFFERS_",
     "prometheus_multiproc_dir",
     "LISTEN_FDS", "LISTEN_PID",  # Gunicorn would serve systemd's sockets instead of ours
@@ -19,7 +19,7 @@ _OF_LIBRARIES = (
 )  # fmt: skip
 
 
-def put_in_order() -> None:
+def reset_streams_and_signals() -> None:
     """Reopen closed standard streams, and reset the signal mask and handlers."""
     for number, name in _STANDARD_STREAMS.items():
         try:
@@ -35,10 +35,10 @@ def put_in_order() -> None:
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # no traceback on Ctrl-C during imports
 
 
-def shield_libraries() -> None:
+def clean_environment() -> None:
     """Remove library variables meant for other programs, and leave a deleted working directory."""
     for name in list(os.environ):
-        if name.startswith(_OF_LIBRARIES):
+        if name.startswith(_LIBRARY_VARIABLES):
             del os.environ[name]
     try:
         os.getcwd()  # noqa: PTH109 - the same call as Gunicorn's

@@ -15,36 +15,36 @@ from anchor.cli.systemd.paths import NAME, is_hidden
 
 _BOOTED = Path("/run/systemd/system")  # sd_booted(3)
 _PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_COMMENT = "anchor, a key-value store"  # marks the account as created by ``install``
+_USER_COMMENT = "anchor, a key-value store"  # marks the account as created by ``install``
 
 
-def check(verb: str) -> None:
+def check(subcommand: str) -> None:
     """Raise StartError unless this process is root on a machine booted with systemd."""
     if not _BOOTED.is_dir():
         raise StartError(
-            f"{verb}: requires systemd, which is not running on this machine; use another process "
+            f"{subcommand}: requires systemd, which is not running on this machine; use another process "
             "manager to start the node with the same flags (see: anchor.pyz help containers)"
         )
     if os.geteuid() != 0:
-        raise StartError(f"{verb}: requires root: sudo {shlex.join(sys.argv)}")
+        raise StartError(f"{subcommand}: requires root: sudo {shlex.join(sys.argv)}")
 
 
 def interpreter() -> str:
     """Return a Python that the service can access: this one, or a system one of that version."""
     version = f"python{sys.version_info.major}.{sys.version_info.minor}"
-    ours = Path(sys.executable).resolve()
-    for found in (ours, shutil.which(version, path=_PATH)):
-        if found is not None and not is_hidden(Path(found)):
-            return str(found)
+    current = Path(sys.executable).resolve()
+    for candidate in (current, shutil.which(version, path=_PATH)):
+        if candidate is not None and not is_hidden(Path(candidate)):
+            return str(candidate)
     raise StartError(
-        f"install: {ours}: the service cannot access this Python; install {version} system-wide "
+        f"install: {current}: the service cannot access this Python; install {version} system-wide "
         f"(Debian: apt install {version})"
     )
 
 
-def systemctl(*words: str) -> None:
+def systemctl(*arguments: str) -> None:
     """Run ``systemctl``. Raises StartError with its error message if it fails."""
-    run("systemctl", *words)
+    run("systemctl", *arguments)
 
 
 def state() -> str:
@@ -52,13 +52,13 @@ def state() -> str:
     return run("systemctl", "show", "--value", "--property=ActiveState", NAME).strip()
 
 
-def make_user() -> bool:
+def create_user() -> bool:
     """Create the service user if it does not exist; return whether it was created."""
     try:
         pwd.getpwnam(NAME)
     except KeyError:
-        nobody_comes_in = ("--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin")
-        run("useradd", "--system", "--user-group", *nobody_comes_in, "--comment", _COMMENT, NAME)
+        no_login = ("--home-dir", "/nonexistent", "--shell", "/usr/sbin/nologin")
+        run("useradd", "--system", "--user-group", *no_login, "--comment", _USER_COMMENT, NAME)
         return True
     return False
 
@@ -66,7 +66,7 @@ def make_user() -> bool:
 def remove_user() -> bool:
     """Delete the service user if ``install`` created it; return whether it was deleted."""
     try:
-        is_ours = pwd.getpwnam(NAME).pw_gecos == _COMMENT
+        is_ours = pwd.getpwnam(NAME).pw_gecos == _USER_COMMENT
     except KeyError:
         return False
     if is_ours:
@@ -77,15 +77,15 @@ def remove_user() -> bool:
 def run(*command: str) -> str:
     """Run a system program and return its output. Raises StartError if it fails."""
     try:
-        done = subprocess.run(  # noqa: S603 - a system program
+        result = subprocess.run(  # noqa: S603 - a system program
             command, capture_output=True, text=True, check=False, env=_environment()
         )
     except FileNotFoundError:
         raise StartError(f"{command[0]}: command not found") from None
-    if done.returncode:
-        said = done.stderr.strip().splitlines() or [f"exited with {done.returncode}"]
-        raise StartError(f"{' '.join(command)}: {said[0]}")
-    return done.stdout
+    if result.returncode:
+        error_lines = result.stderr.strip().splitlines() or [f"exited with {result.returncode}"]
+        raise StartError(f"{' '.join(command)}: {error_lines[0]}")
+    return result.stdout
 
 
 def _environment() -> dict[str, str]:

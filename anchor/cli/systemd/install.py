@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from anchor.cli import preflight
-from anchor.cli.parse.service import CERTIFICATES, DATA, SETTINGS_FILE
+from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.preflight import StartError
 from anchor.cli.systemd import host, settings_file
 from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT, is_hidden
 from anchor.cli.systemd.unit import quoted, unit
-from anchor.security.names import ADMIN_HASH_FILE, AUTHORITY_FILE, NODE_FILES
+from anchor.security.names import ADMIN_HASH_FILE, CA_FILE, NODE_FILES
 from anchor.settings import LOCK_FILE
 from anchor.system.fsync import whole_file
 
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from anchor.cli.parse import RunInstall
     from anchor.settings import Settings
 
-_REPLACE = "ANCHOR_REPLACE"
+_REPLACE_VARIABLE = "ANCHOR_REPLACE"
 
 
 def run(plan: RunInstall) -> int:
@@ -36,57 +36,57 @@ def run(plan: RunInstall) -> int:
     host.check("install")
     program, python = _program(), host.interpreter()
     state = host.state()
-    _check(plan.settings, is_at_rest=state in {"inactive", "failed"})
-    is_done = True
+    _check(plan.settings, is_stopped=state in {"inactive", "failed"})
+    is_unchanged = True
     for line in _steps(plan, program, python, is_active=state in {"active", "reloading"}):
-        is_done = False
+        is_unchanged = False
         print(line, flush=True)
-    if is_done:
+    if is_unchanged:
         print("nothing to do: the service is up to date")
-    print("", *_what_now(plan.settings), sep="\n", flush=True)
+    print("", *_next_steps(plan.settings), sep="\n", flush=True)
     return 0
 
 
 def _steps(plan: RunInstall, program: Path, python: str, *, is_active: bool) -> Iterator[str]:
     """Perform the installation, yielding a message for each step that changed something."""
-    if "\nDynamicUser=yes" in _text_of(UNIT):
+    if "\nDynamicUser=yes" in _read_text(UNIT):
         # otherwise its dynamic user would look like an existing account
         host.systemctl("stop", NAME)
         is_active = False
-    if host.make_user():
+    if host.create_user():
         yield f"created the user {NAME}"
     if plan.secure is not None and _copy_certificates(plan.secure):
-        yield f"copied the certificates to {CERTIFICATES}"
-    for directory in _elsewhere(plan.settings):
-        if _lend(directory):
+        yield f"copied the certificates to {CERTIFICATE_DIRECTORY}"
+    for directory in _external_directories(plan.settings):
+        if _chown_to_service(directory):
             yield f"changed the owner of {directory} to {NAME}"
-    has_changed = yield from _put_files(plan, program, python)
+    has_changed = yield from _write_files(plan, program, python)
     host.systemctl("daemon-reload")
     host.systemctl("enable", "--quiet", NAME)
     if has_changed or plan.settings.replace or not is_active:
         _start(replaces=plan.settings.replace)
         yield f"{'restarted' if is_active else 'started'} {NAME}.service"
-    _forget_old_builds(program)
+    _remove_old_builds(program)
 
 
-def _put_files(plan: RunInstall, program: Path, python: str) -> Generator[str, None, bool]:
+def _write_files(plan: RunInstall, program: Path, python: str) -> Generator[str, None, bool]:
     """Write the program, its settings and the unit; return whether any of them changed."""
-    settings, there = plan.settings, _text_of(SETTINGS_FILE)
-    before = settings_file.NEW if plan.file is None else _text_of(plan.file)
-    after = settings_file.changed(before, plan.changes)
+    settings, installed = plan.settings, _read_text(SETTINGS_FILE)
+    before = settings_file.HEADER if plan.file is None else _read_text(plan.file)
+    after = settings_file.apply_changes(before, plan.changes)
     command = f"{quoted(python)} {PROGRAM} --config {SETTINGS_FILE}"
-    text = unit(command, _elsewhere(settings), (settings.port, settings.http_port))
+    text = unit(command, _external_directories(settings), (settings.port, settings.http_port))
     has_changed = False
     for path, content, mode in (
         (PROGRAM, program.read_bytes(), 0o755),
         (SETTINGS_FILE, after.encode(errors="surrogateescape"), 0o644),
         (UNIT, text.encode(errors="surrogateescape"), 0o644),
     ):
-        if _put(path, content, mode):
+        if _write_if_changed(path, content, mode):
             has_changed = True
             yield f"wrote {path}"
-    if there:
-        yield from (f"  {line}" for line in settings_file.differences(there, after))
+    if installed:
+        yield from (f"  {line}" for line in settings_file.differences(installed, after))
     return has_changed
 
 
@@ -99,14 +99,14 @@ def _program() -> Path:
     return program
 
 
-def _text_of(path: Path) -> str:
+def _read_text(path: Path) -> str:
     try:
         return path.read_text(errors="surrogateescape")
     except OSError:
         return ""
 
 
-def _check(settings: Settings, *, is_at_rest: bool) -> None:
+def _check(settings: Settings, *, is_stopped: bool) -> None:
     """Raise StartError for anything that would keep the service from starting."""
     paths = {"--dir": settings.directory, "--backup-to": settings.backup_to}
     if settings.credentials is not None:
@@ -120,7 +120,7 @@ def _check(settings: Settings, *, is_at_rest: bool) -> None:
                 f"{flag} {path}: the service cannot access this path; move it, for example to {STATE}"
             )
     _check_directory(settings.directory)
-    if is_at_rest:  # otherwise the service itself may hold the ports, even while restarting
+    if is_stopped:  # otherwise the service itself may hold the ports, even while restarting
         preflight.check_port_free(settings.host, settings.port, "--port")
         preflight.check_port_free(settings.host, settings.http_port, "--http-port")
 
@@ -131,7 +131,9 @@ def _check_directory(directory: Path) -> None:
     if any(_names_in(directory)):
         raise StartError(f"--dir {directory}: is not empty and is not a node's data directory")
     with suppress(OSError, ValueError):
-        before = Path(str(settings_file.settings_in(SETTINGS_FILE.read_text()).get("dir", DATA)))
+        before = Path(
+            str(settings_file.parse_settings(SETTINGS_FILE.read_text()).get("dir", DATA_DIRECTORY))
+        )
         if (before / LOCK_FILE).exists():
             raise StartError(
                 f"--dir {directory}: is empty, but the service has data in {before}; stop the "
@@ -154,13 +156,13 @@ def _names_in(directory: Path) -> Iterator[str]:
         yield from (path.name for path in directory.iterdir() if path.name != "lost+found")
 
 
-def _elsewhere(settings: Settings) -> list[Path]:
+def _external_directories(settings: Settings) -> list[Path]:
     """Return the directories that the service writes to outside its state directory."""
-    found = [settings.directory.absolute(), settings.backup_to]
-    return [path for path in found if path is not None and not path.is_relative_to(STATE)]
+    directories = [settings.directory.absolute(), settings.backup_to]
+    return [path for path in directories if path is not None and not path.is_relative_to(STATE)]
 
 
-def _lend(directory: Path) -> bool:
+def _chown_to_service(directory: Path) -> bool:
     """Create a directory and chown it to the service user; return whether the owner changed.
 
     A directory that holds other files than a node's data keeps its owner.
@@ -176,23 +178,23 @@ def _lend(directory: Path) -> bool:
     return True
 
 
-def _copy_certificates(folder: Path) -> bool:
+def _copy_certificates(directory: Path) -> bool:
     """Copy the certificates, readable only by the service; return whether any changed."""
-    CERTIFICATES.mkdir(mode=0o755, parents=True, exist_ok=True)
+    CERTIFICATE_DIRECTORY.mkdir(mode=0o755, parents=True, exist_ok=True)
     changed = [
-        _put(
-            CERTIFICATES / name,
-            (folder / name).read_bytes(),
-            0o644 if name == AUTHORITY_FILE else 0o600,
+        _write_if_changed(
+            CERTIFICATE_DIRECTORY / name,
+            (directory / name).read_bytes(),
+            0o644 if name == CA_FILE else 0o600,
             owner=NAME,
         )
-        for name in (AUTHORITY_FILE, *NODE_FILES, ADMIN_HASH_FILE)
-        if (folder / name).exists()
+        for name in (CA_FILE, *NODE_FILES, ADMIN_HASH_FILE)
+        if (directory / name).exists()
     ]
     return any(changed)
 
 
-def _put(path: Path, content: bytes, mode: int, *, owner: str = "root") -> bool:
+def _write_if_changed(path: Path, content: bytes, mode: int, *, owner: str = "root") -> bool:
     """Write a file atomically unless it already has this content; return whether it changed."""
     with suppress(OSError):
         if path.read_bytes() == content:
@@ -213,22 +215,22 @@ def _start(*, replaces: bool) -> None:
     since = f"--since=@{int(time.time())}"
     try:
         if replaces:
-            host.systemctl("set-environment", f"{_REPLACE}=yes")
+            host.systemctl("set-environment", f"{_REPLACE_VARIABLE}=yes")
         host.systemctl("restart", NAME)
     except StartError:
         host.run("journalctl", "--sync")
-        asked = ("journalctl", "--unit", NAME, since, "--priority", "err", "--lines", "1")
-        why = host.run(*asked, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
+        command = ("journalctl", "--unit", NAME, since, "--priority", "err", "--lines", "1")
+        reason = host.run(*command, "--output", "cat", "--quiet").strip().removeprefix("anchor: ")
         raise StartError(
             f"{NAME}.service failed to start and will keep retrying: "
-            f"{why or f'see journalctl -u {NAME}'}"
+            f"{reason or f'see journalctl -u {NAME}'}"
         ) from None
     finally:
         if replaces:
-            host.systemctl("unset-environment", _REPLACE)
+            host.systemctl("unset-environment", _REPLACE_VARIABLE)
 
 
-def _forget_old_builds(program: Path) -> None:
+def _remove_old_builds(program: Path) -> None:
     """Delete the files that other versions of the program unpacked into the cache."""
     with zipfile.ZipFile(program) as archive:
         build = json.loads(archive.read("environment.json"))["build_id"]
@@ -237,10 +239,10 @@ def _forget_old_builds(program: Path) -> None:
             shutil.rmtree(path, ignore_errors=True)
 
 
-def _what_now(settings: Settings) -> list[str]:
-    where = f"{'https' if settings.credentials else 'http'}://{settings.http_address}"
+def _next_steps(settings: Settings) -> list[str]:
+    url = f"{'https' if settings.credentials else 'http'}://{settings.http_address}"
     lines = [
-        f"{settings.node_id} serves clients at {where}; its data is in {settings.directory}",
+        f"{settings.node_id} serves clients at {url}; its data is in {settings.directory}",
         f"Log: journalctl -u {NAME}",
         f"Settings: edit {SETTINGS_FILE}, then run systemctl restart {NAME}",
     ]

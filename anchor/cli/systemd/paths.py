@@ -19,4 +19,4 @@ HIDDEN = (Path("/home"), Path("/root"), Path("/run/user"), Path("/tmp"), Path("/
 
 def is_hidden(path: Path) -> bool:
     """Return whether the path is inaccessible to the service."""
-    return any(path.is_relative_to(place) for place in HIDDEN)
+    return any(path.is_relative_to(directory) for directory in HIDDEN)

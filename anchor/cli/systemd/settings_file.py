@@ -12,30 +12,34 @@ if TYPE_CHECKING:
 
     from anchor.cli.parse.actions import Setting
 
-NEW = """\
+HEADER = """\
 # This node's settings; `anchor.pyz help flags` lists them all. After a change, run:
 # systemctl restart anchor
 """
 
 
-def changed(text: str, changes: Mapping[str, Setting]) -> str:
+def apply_changes(text: str, changes: Mapping[str, Setting]) -> str:
     """Return the TOML text with the changes applied."""
-    wanted = {**settings_in(text), **changes}
+    expected = {**parse_settings(text), **changes}
     for name, value in changes.items():
         statement = re.compile(rf"^{name}[ \t]*=[ \t]*(\[[^\]]*\]|[^\n#]*[^\n# ])", re.MULTILINE)
-        line = f"{name} = {_written(value)}"
-        text, found = statement.subn(line.replace("\\", r"\\"), text, count=1)
-        if not found:
+        line = f"{name} = {_format_value(value)}"
+        text, count = statement.subn(line.replace("\\", r"\\"), text, count=1)
+        if not count:
             text = f"{text.rstrip()}\n{line}\n"
     try:
-        is_right = settings_in(text) == wanted
+        is_correct = parse_settings(text) == expected
     except ValueError:
-        is_right = False
+        is_correct = False
     # The edit failed on unusual syntax, such as a triple-quoted string, so rewrite the file.
-    return text if is_right else NEW + "".join(f"{k} = {_written(v)}\n" for k, v in wanted.items())
+    return (
+        text
+        if is_correct
+        else HEADER + "".join(f"{k} = {_format_value(v)}\n" for k, v in expected.items())
+    )
 
 
-def settings_in(text: str) -> dict[str, Setting]:
+def parse_settings(text: str) -> dict[str, Setting]:
     """Return the settings by flag name. Raises ValueError for invalid TOML.
 
     A setting that appears twice with different spellings is omitted, because it is ambiguous.
@@ -51,14 +55,15 @@ def settings_in(text: str) -> dict[str, Setting]:
 
 def differences(before: str, after: str) -> list[str]:
     """Return one line for each setting that is new or different in ``after``."""
-    old, new = settings_in(before), settings_in(after)
+    old, new = parse_settings(before), parse_settings(after)
     return [
-        f"{name} = {_written(value)}" + (f", was {_written(old[name])}" if name in old else "")
+        f"{name} = {_format_value(value)}"
+        + (f", was {_format_value(old[name])}" if name in old else "")
         for name, value in new.items()
         if old.get(name) != value
     ]
 
 
-def _written(value: Setting) -> str:
+def _format_value(value: Setting) -> str:
     """Format a TOML value. JSON syntax is the same, except that TOML requires DEL to be escaped."""
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -6,7 +6,7 @@ import shutil
 from contextlib import suppress
 from pathlib import Path
 
-from anchor.cli.parse.service import CERTIFICATES, DATA, SETTINGS_FILE
+from anchor.cli.parse.service import CERTIFICATE_DIRECTORY, DATA_DIRECTORY, SETTINGS_FILE
 from anchor.cli.systemd import host, settings_file
 from anchor.cli.systemd.paths import CACHE, NAME, PROGRAM, STATE, UNIT
 
@@ -19,26 +19,28 @@ def run() -> int:
         return 0
     settings = {}
     with suppress(OSError, ValueError):
-        settings = settings_file.settings_in(SETTINGS_FILE.read_text())
+        settings = settings_file.parse_settings(SETTINGS_FILE.read_text())
     if UNIT.exists():
         host.systemctl("disable", "--now", "--quiet", NAME)
     for path in (UNIT, SETTINGS_FILE, PROGRAM):
         path.unlink(missing_ok=True)
-    for directory in (CERTIFICATES, CACHE.resolve()):
+    for directory in (CERTIFICATE_DIRECTORY, CACHE.resolve()):
         shutil.rmtree(directory, ignore_errors=True)
     with suppress(OSError):
         SETTINGS_FILE.parent.rmdir()  # fails if it contains other files
     CACHE.unlink(missing_ok=True)  # a symbolic link if the unit used DynamicUser
     host.systemctl("daemon-reload")
-    left = [Path(str(settings.get("dir", DATA)))]
+    data_directories = [Path(str(settings.get("dir", DATA_DIRECTORY)))]
     if "backup-to" in settings:
-        left.append(Path(str(settings["backup-to"])))
-    _give_to_root([STATE, *left])
+        data_directories.append(Path(str(settings["backup-to"])))
+    _chown_to_root([STATE, *data_directories])
     host.remove_user()
     print(f"removed {NAME}.service, its settings, its user and {PROGRAM}")
-    there = [str(path) for path in left if path.exists()]
-    if there:
-        print(f"The data remains in {' and '.join(there)}; delete it when it is no longer needed")
+    existing = [str(path) for path in data_directories if path.exists()]
+    if existing:
+        print(
+            f"The data remains in {' and '.join(existing)}; delete it when it is no longer needed"
+        )
     if settings.get("peers"):
         node_id = settings.get("id", "ID")
         print(
@@ -48,7 +50,7 @@ def run() -> int:
     return 0
 
 
-def _give_to_root(directories: list[Path]) -> None:
+def _chown_to_root(directories: list[Path]) -> None:
     """Chown the service's files to root, because a future user could get the same UID."""
     for directory in directories:
         for path in (directory, *directory.rglob("*")):

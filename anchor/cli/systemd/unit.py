@@ -72,21 +72,23 @@ SystemCallErrorNumber=EPERM
 WantedBy=multi-user.target
 """
 
-_LOW_PORTS = "CAP_NET_BIND_SERVICE"
-FIRST_FREE_PORT = 1024
+_BIND_CAPABILITY = "CAP_NET_BIND_SERVICE"
+FIRST_UNPRIVILEGED_PORT = 1024
 """Lower ports require root or CAP_NET_BIND_SERVICE."""
 
 
 def unit(command: str, writes_to: Sequence[Path] = (), ports: Sequence[int] = ()) -> str:
     """Return the unit file for a command that writes to ``writes_to`` and listens on ``ports``."""
-    capabilities = _LOW_PORTS if any(port < FIRST_FREE_PORT for port in ports) else ""
+    capabilities = _BIND_CAPABILITY if any(port < FIRST_UNPRIVILEGED_PORT for port in ports) else ""
     more = [f"ReadWritePaths=-{quoted(str(path))}\n" for path in writes_to]
     if capabilities:
         more.append(f"AmbientCapabilities={capabilities}\n")
     return _UNIT.format(command=command, more="".join(more), capabilities=capabilities)
 
 
-def quoted(word: str) -> str:
+def quoted(argument: str) -> str:
     """Quote an argument for systemd, which expands '%' specifiers and '$' variables."""
-    escaped = word.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%").replace("$", "$$")
-    return f'"{escaped}"' if escaped != word or " " in word else word
+    escaped = (
+        argument.replace("\\", r"\\").replace('"', r"\"").replace("%", "%%").replace("$", "$$")
+    )
+    return f'"{escaped}"' if escaped != argument or " " in argument else argument

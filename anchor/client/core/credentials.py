@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, TypeAlias, TypeVar
 from anchor.client.connections import NotSent, connecting
 from anchor.client.errors import BadCredentials
 from anchor.security import default_directory
-from anchor.security.names import ADMIN_TOKEN_FILE, AUTHORITY_FILE
+from anchor.security.names import ADMIN_TOKEN_FILE, CA_FILE
 from anchor.settings import split_address
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ class Credentials:
         self.is_found = not told
         self._is_remembered = False  # whether nobody has named the authority
         if folder is not None:
-            authority = folder / AUTHORITY_FILE
+            authority = folder / CA_FILE
             self._is_remembered = not self._authority
             self._authority = self._authority or str(authority)
             is_the_same = told.keys() <= {"ca"} and _are_alike(self._authority, authority)
@@ -158,7 +158,7 @@ def find_credentials(
         value = os.environ.get(variable)
         if value and name not in told and not (name in _TOKENS and _TOKENS & told.keys()):
             told[name] = value
-    folder = default_directory.found(os.environ)
+    folder = default_directory.find_default_directory(os.environ)
     if not (told or folder or any(each.startswith("https://") for each in endpoints)):
         return tuple(each.removeprefix("http://") for each in endpoints), None
     credentials = Credentials(told, folder)

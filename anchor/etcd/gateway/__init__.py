@@ -22,14 +22,14 @@ from typing import TYPE_CHECKING, TypeAlias
 from anchor.etcd.gateway.decoding import (
     MAX_BODY_BYTES,
     MAX_MESSAGE_BYTES,
-    request_of,
-    requests_of,
+    parse_request,
+    parse_requests,
     too_large,
 )
-from anchor.etcd.gateway.encoding import answer_of, result_of
-from anchor.etcd.gateway.errors import end_of, http_status, refusal_of
-from anchor.etcd.gateway.paths import PATHS, call_at
-from anchor.etcd.gateway.streaming import stream_of
+from anchor.etcd.gateway.encoding import encode_response, encode_stream_response
+from anchor.etcd.gateway.errors import encode_error, encode_stream_error, http_status
+from anchor.etcd.gateway.paths import PATHS, method_at
+from anchor.etcd.gateway.streaming import encode_large_response
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -42,14 +42,14 @@ __all__ = [
     "MAX_MESSAGE_BYTES",
     "PATHS",
     "AnyMessage",
-    "answer_of",
-    "call_at",
-    "end_of",
+    "encode_error",
+    "encode_large_response",
+    "encode_response",
+    "encode_stream_error",
+    "encode_stream_response",
     "http_status",
-    "refusal_of",
-    "request_of",
-    "requests_of",
-    "result_of",
-    "stream_of",
+    "method_at",
+    "parse_request",
+    "parse_requests",
     "too_large",
 ]

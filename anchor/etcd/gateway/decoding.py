@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeAlias, TypeVar
 
 from google.protobuf.descriptor import FieldDescriptor
 
-from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.fsm import MOST_OPERATIONS
+from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.fsm import MAX_OPERATIONS
 from anchor.system.json_limits import JsonLimitError, check_json_limits
 
 if TYPE_CHECKING:
@@ -27,45 +27,47 @@ MAX_JSON_VALUES = 50_000  # enough for the 8,000 operations that nested transact
 _M = TypeVar("_M", bound="Message")
 _Reader: TypeAlias = "Callable[[Any], Any]"
 
-_DEEPEST = 100  # the nesting limit of protobuf parsers
+_MAX_DEPTH = 100  # the nesting limit of protobuf parsers
 _INTEGER = re.compile(r"-?[0-9]{1,20}")
-_BLANK = re.compile(r"[ \t\r\n]*")
+_WHITESPACE = re.compile(r"[ \t\r\n]*")
 
 
-def request_of(kind: type[_M], body: bytes) -> _M:
+def parse_request(message_type: type[_M], body: bytes) -> _M:
     """Parse one request. An empty body is a request with default values. Raises an EtcdError."""
-    return next(requests_of(kind, body), None) or kind()
+    return next(parse_requests(message_type, body), None) or message_type()
 
 
-def requests_of(kind: type[_M], body: bytes) -> Iterator[_M]:
+def parse_requests(message_type: type[_M], body: bytes) -> Iterator[_M]:
     """Parse a sequence of requests. Raises an EtcdError at the first invalid one."""
     try:
-        check_json_limits(body, 2 * _DEEPEST, MAX_JSON_VALUES)  # Lists are levels here too.
+        check_json_limits(body, 2 * _MAX_DEPTH, MAX_JSON_VALUES)  # Lists are levels here too.
     except JsonLimitError as error:
-        raise _senseless(f"it {error}") from None
+        raise _invalid_request(f"it {error}") from None
     text = body.decode(errors="replace")
-    may_be_deep = body.count(b"{") > _DEEPEST
-    begin = _skip_blanks(text, 0)
-    while begin < len(text):
+    may_be_deep = body.count(b"{") > _MAX_DEPTH
+    start = _skip_whitespace(text, 0)
+    while start < len(text):
         try:
-            parsed, end = _DECODER.raw_decode(text, begin)
+            parsed, end = _DECODER.raw_decode(text, start)
             if may_be_deep:
                 _check_depth(parsed)
-            fields = _fields_of(kind.DESCRIPTOR)  # type: ignore[arg-type] # upb has its own
-            request = kind(**_content(fields, parsed))
+            fields = _message_fields(message_type.DESCRIPTOR)  # type: ignore[arg-type] # upb has its own
+            request = message_type(**_parse_fields(fields, parsed))
         except json.JSONDecodeError as error:
-            what = error.msg.removesuffix(" at")  # some messages end with this word
-            raise _senseless(f"it is not JSON: {what} at character {error.pos + 1}") from None
+            problem = error.msg.removesuffix(" at")  # some messages end with this word
+            raise _invalid_request(
+                f"it is not JSON: {problem} at character {error.pos + 1}"
+            ) from None
         except (ValueError, TypeError, RecursionError) as error:
-            raise _senseless(error) from None
+            raise _invalid_request(error) from None
         if len(body) > MAX_MESSAGE_BYTES < request.ByteSize():
             raise too_large()
         yield request
-        begin = _skip_blanks(text, end)
+        start = _skip_whitespace(text, end)
 
 
-def _senseless(why: object) -> EtcdError:
-    return EtcdError(Code.INVALID_ARGUMENT, f"invalid request: {why}")
+def _invalid_request(reason: object) -> EtcdError:
+    return EtcdError(Code.INVALID_ARGUMENT, f"invalid request: {reason}")
 
 
 def too_large() -> EtcdError:
@@ -74,16 +76,16 @@ def too_large() -> EtcdError:
     return EtcdError(Code.RESOURCE_EXHAUSTED, text)
 
 
-def _skip_blanks(text: str, begin: int) -> int:
-    blank = _BLANK.match(text, begin)
-    return blank.end() if blank else begin
+def _skip_whitespace(text: str, start: int) -> int:
+    whitespace = _WHITESPACE.match(text, start)
+    return whitespace.end() if whitespace else start
 
 
-def _refuse_constant(name: str) -> object:
+def _reject_constant(name: str) -> object:
     raise ValueError(f"{name} is not JSON")
 
 
-_DECODER = json.JSONDecoder(parse_float=Decimal, parse_constant=_refuse_constant)
+_DECODER = json.JSONDecoder(parse_float=Decimal, parse_constant=_reject_constant)
 
 
 class _Field(NamedTuple):
@@ -91,82 +93,84 @@ class _Field(NamedTuple):
 
     name: str
     read: _Reader
-    group: str = ""  # the name of its ``oneof``, if any
+    oneof: str = ""  # the name of its ``oneof``, if any
 
 
-def _check_depth(parsed: object, left: int = _DEEPEST) -> None:
+def _check_depth(parsed: object, remaining_depth: int = _MAX_DEPTH) -> None:
     """Raise ValueError if the message is nested too deeply for other members to parse."""
-    if left == 0:
-        raise ValueError(f"it is nested too deep: the limit is {_DEEPEST} levels of messages")
+    if remaining_depth == 0:
+        raise ValueError(f"it is nested too deep: the limit is {_MAX_DEPTH} levels of messages")
     if isinstance(parsed, dict):
         for value in parsed.values():
-            _check_depth(value, left - 1)
+            _check_depth(value, remaining_depth - 1)
     elif isinstance(parsed, list):
         for value in parsed:  # a list does not add a level
-            _check_depth(value, left)
+            _check_depth(value, remaining_depth)
 
 
-def _content(fields: dict[str, _Field], parsed: Any) -> dict[str, Any]:  # noqa: ANN401 - any JSON
+def _parse_fields(fields: dict[str, _Field], parsed: Any) -> dict[str, Any]:  # noqa: ANN401 - any JSON
     """Convert a JSON object to keyword arguments for a message's constructor."""
     if type(parsed) is not dict:
         raise ValueError("it is not an object")
-    found = {}
-    groups = set()
+    values = {}
+    oneofs = set()
     for name, value in parsed.items():
         field = fields.get(name)
         if field is None or value is None:
             continue
-        if field.group:
-            if field.group in groups:
-                raise ValueError(f"{name} and another {field.group} exclude each other")
-            groups.add(field.group)
+        if field.oneof:
+            if field.oneof in oneofs:
+                raise ValueError(f"{name} and another {field.oneof} exclude each other")
+            oneofs.add(field.oneof)
         try:
-            found[field.name] = field.read(value)
+            values[field.name] = field.read(value)
         except ValueError as error:
             raise ValueError(f"{name}: {error}") from None
-    return found
+    return values
 
 
-_known: dict[Descriptor, dict[str, _Field]] = {}
+_fields_by_message: dict[Descriptor, dict[str, _Field]] = {}
 
 
-def _fields_of(descriptor: Descriptor) -> dict[str, _Field]:
+def _message_fields(descriptor: Descriptor) -> dict[str, _Field]:
     """Return a message's fields, keyed by both their ``snake_case`` and ``camelCase`` names."""
-    fields = _known.get(descriptor)
+    fields = _fields_by_message.get(descriptor)
     if fields is None:
-        fields = _known[descriptor] = {}  # cache it first, because transactions are recursive
+        fields = _fields_by_message[
+            descriptor
+        ] = {}  # cache it first, because transactions are recursive
         for field in descriptor.fields:
-            group = field.containing_oneof.name if field.containing_oneof else ""
-            known = _Field(field.name, _reader_of(field), group)
-            fields[field.name] = fields[field.json_name] = known
+            oneof = field.containing_oneof.name if field.containing_oneof else ""
+            entry = _Field(field.name, _field_reader(field), oneof)
+            fields[field.name] = fields[field.json_name] = entry
     return fields
 
 
-def _reader_of(field: FieldDescriptor) -> _Reader:
-    read = _reader_of_one(field)
+def _field_reader(field: FieldDescriptor) -> _Reader:
+    read = _value_reader(field)
     if not field.is_repeated:
         return read
 
     def read_all(parsed: Any) -> list[Any]:  # noqa: ANN401 - any JSON
         if type(parsed) is not list:
             raise ValueError("it is not a list")
-        if len(parsed) > MOST_OPERATIONS and field.full_name.startswith("etcdserverpb.TxnRequest."):
-            raise failed(Code.INVALID_ARGUMENT, "too many operations in txn request")
+        if len(parsed) > MAX_OPERATIONS and field.full_name.startswith("etcdserverpb.TxnRequest."):
+            raise server_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
         return [read(each) for each in parsed]
 
     return read_all
 
 
-def _reader_of_one(field: FieldDescriptor) -> _Reader:
+def _value_reader(field: FieldDescriptor) -> _Reader:
     if field.message_type is not None:
-        fields = _fields_of(field.message_type)
-        return lambda parsed: _content(fields, parsed)
+        fields = _message_fields(field.message_type)
+        return lambda parsed: _parse_fields(fields, parsed)
     if field.enum_type is not None:
         return _enum_reader(field.enum_type)
     readers: dict[int, _Reader] = {
         FieldDescriptor.TYPE_BYTES: _read_bytes,
-        FieldDescriptor.TYPE_STRING: _read_text,
-        FieldDescriptor.TYPE_BOOL: _read_truth,
+        FieldDescriptor.TYPE_STRING: _read_string,
+        FieldDescriptor.TYPE_BOOL: _read_bool,
     }
     return readers.get(field.type, _read_number)
 
@@ -177,9 +181,9 @@ def _read_bytes(parsed: Any) -> bytes:  # noqa: ANN401 - any JSON
     try:
         return a2b_base64(parsed, strict_mode=True)
     except ValueError:  # etcd also accepts URL-safe, unpadded and line-wrapped base64
-        plain = re.sub(r"[\r\n]|=+$", "", parsed).translate(_URL_SAFE)
+        normalized = re.sub(r"[\r\n]|=+$", "", parsed).translate(_URL_SAFE)
     try:
-        return a2b_base64(plain + "=" * (-len(plain) % 4), strict_mode=True)
+        return a2b_base64(normalized + "=" * (-len(normalized) % 4), strict_mode=True)
     except ValueError:
         raise ValueError(_NO_BASE64) from None
 
@@ -188,13 +192,13 @@ _NO_BASE64 = "it is not base64, as `printf hello | base64` prints it"
 _URL_SAFE = str.maketrans("-_", "+/")
 
 
-def _read_text(parsed: Any) -> str:  # noqa: ANN401 - any JSON
+def _read_string(parsed: Any) -> str:  # noqa: ANN401 - any JSON
     if type(parsed) is not str:
         raise ValueError("it is not text")
     return parsed
 
 
-def _read_truth(parsed: Any) -> bool:  # noqa: ANN401 - any JSON
+def _read_bool(parsed: Any) -> bool:  # noqa: ANN401 - any JSON
     if type(parsed) is not bool:
         raise ValueError("it is neither true nor false")
     return parsed

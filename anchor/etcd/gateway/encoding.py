@@ -16,24 +16,24 @@ if TYPE_CHECKING:
     from anchor.etcd import etcd_pb2 as pb
 
 
-def answer_of(message: Message) -> bytes:
+def encode_response(message: Message) -> bytes:
     """Encode a unary response."""
-    return _text_of(message).encode()
+    return _to_json(message).encode()
 
 
-def result_of(message: Message) -> bytes:
+def encode_stream_response(message: Message) -> bytes:
     """Encode one response of a stream. Clients expect each in its own HTTP chunk."""
-    return b'{"result":%b}\n' % _text_of(message).encode()
+    return b'{"result":%b}\n' % _to_json(message).encode()
 
 
 _writers: dict[FieldDescriptor, tuple[str, Callable[[Any], str]]] = {}
 
 
-def _text_of(message: Message) -> str:
+def _to_json(message: Message) -> str:
     parts = []
     for field, value in message.ListFields():  # only the fields that are set, by number
-        beginning, write = _writers.get(field) or _learn(field)
-        parts.append(beginning + write(value))
+        prefix, write = _writers.get(field) or _cache_writer(field)
+        parts.append(prefix + write(value))
     return "{" + ",".join(parts) + "}"
 
 
@@ -42,14 +42,14 @@ def members_around(message: Message, number: int) -> tuple[list[str], list[str]]
     before: list[str] = []
     after: list[str] = []
     for field, value in message.ListFields():
-        beginning, write = _writers.get(field) or _learn(field)
-        (before if field.number < number else after).append(beginning + write(value))
+        prefix, write = _writers.get(field) or _cache_writer(field)
+        (before if field.number < number else after).append(prefix + write(value))
     return before, after
 
 
-def _learn(field: FieldDescriptor) -> tuple[str, Callable[[Any], str]]:
+def _cache_writer(field: FieldDescriptor) -> tuple[str, Callable[[Any], str]]:
     """Create and cache the JSON prefix and the writer of a field."""
-    write = _writer_of(field)
+    write = _value_writer(field)
     if field.is_repeated:
         writer = f'"{field.name}":', lambda values: f"[{','.join(map(write, values))}]"
     else:
@@ -62,35 +62,40 @@ def _write_header(header: pb.ResponseHeader) -> str:
     """Encode a header, twice as fast as the generic code. Many responses contain nothing else."""
     revision, term = header.revision, header.raft_term
     if not (revision and term and header.cluster_id and header.member_id):
-        return _text_of(header)
+        return _to_json(header)
     return (
         f'{{"cluster_id":"{header.cluster_id}","member_id":"{header.member_id}",'
         f'"revision":"{revision}","raft_term":"{term}"}}'
     )
 
 
-def _write_key_value(found: pb.KeyValue) -> str:
+def _write_key_value(key_value: pb.KeyValue) -> str:
     """Encode a ``KeyValue``, twice as fast as the generic code. A response may have thousands."""
-    key, created, value, lease = found.key, found.create_revision, found.value, found.lease
-    if not (key and created and found.mod_revision and found.version):  # a deleted key
-        return _text_of(found)
+    key, created, value, lease = (
+        key_value.key,
+        key_value.create_revision,
+        key_value.value,
+        key_value.lease,
+    )
+    if not (key and created and key_value.mod_revision and key_value.version):  # a deleted key
+        return _to_json(key_value)
     return (
         f'{{"key":{_write_bytes(key)},"create_revision":"{created}",'
-        f'"mod_revision":"{found.mod_revision}","version":"{found.version}"'
+        f'"mod_revision":"{key_value.mod_revision}","version":"{key_value.version}"'
         + (f',"value":{_write_bytes(value)}' if value else "")
         + (f',"lease":"{lease}"}}' if lease else "}")
     )
 
 
-_BY_HAND: dict[str, Callable[[Any], str]] = {
+_SPECIALIZED_WRITERS: dict[str, Callable[[Any], str]] = {
     "ResponseHeader": _write_header,
     "KeyValue": _write_key_value,
 }
 
 
-def _writer_of(field: FieldDescriptor) -> Callable[[Any], str]:
+def _value_writer(field: FieldDescriptor) -> Callable[[Any], str]:
     if field.message_type is not None:
-        return _BY_HAND.get(field.message_type.name, _text_of)
+        return _SPECIALIZED_WRITERS.get(field.message_type.name, _to_json)
     if field.enum_type is not None:
         names = {
             number: f'"{value.name}"' for number, value in field.enum_type.values_by_number.items()

@@ -34,23 +34,23 @@ def http_status(code: Code) -> int:
     return _HTTP_STATUS.get(code, 500)
 
 
-def refusal_of(error: EtcdError) -> tuple[int, bytes]:
+def encode_error(error: EtcdError) -> tuple[int, bytes]:
     """Return the HTTP status and the body for a failed unary call."""
     body = {"error": error.text, "message": error.text, "code": int(error.code)}
-    return http_status(error.code), _compact(body)
+    return http_status(error.code), _compact_json(body)
 
 
-def end_of(error: EtcdError) -> tuple[int, bytes]:
+def encode_stream_error(error: EtcdError) -> tuple[int, bytes]:
     """Return the HTTP status, in case none was sent yet, and the last line of a failed stream."""
     status = HTTPStatus(http_status(error.code))
-    ended = {
+    details = {
         "grpc_code": int(error.code),
         "http_code": int(status),
         "message": error.text,
         "http_status": status.phrase,
     }
-    return status, _compact({"error": ended}) + b"\n"
+    return status, _compact_json({"error": details}) + b"\n"
 
 
-def _compact(content: dict[str, object]) -> bytes:
+def _compact_json(content: dict[str, object]) -> bytes:
     return json.dumps(content, ensure_ascii=False, separators=(",", ":")).encode()

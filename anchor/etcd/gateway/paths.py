@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.etcd.errors import Code, EtcdError
-from anchor.etcd.methods import CALLS
+from anchor.etcd.methods import METHODS
 
 if TYPE_CHECKING:
-    from anchor.etcd.methods import Call
+    from anchor.etcd.methods import Method
 
 _NAMES = {
     "kv/range": "KV/Range",
@@ -32,12 +32,12 @@ _NAMES = {
     "auth/status": "Auth/AuthStatus",
 }
 
-PATHS: dict[str, Call] = {path: CALLS[f"/etcdserverpb.{name}"] for path, name in _NAMES.items()}
+PATHS: dict[str, Method] = {path: METHODS[f"/etcdserverpb.{name}"] for path, name in _NAMES.items()}
 """The method for each path below ``/v3/``. All use POST."""
 
-_MISSING = frozenset(
-    f"{service}/{call}"
-    for service, calls in {
+_UNSUPPORTED = frozenset(
+    f"{service}/{method}"
+    for service, methods in {
         "cluster/member": "add remove update promote",
         "maintenance": "defragment hash snapshot transfer-leadership downgrade",
         "auth": "enable disable",
@@ -46,15 +46,15 @@ _MISSING = frozenset(
         "lock": "lock unlock",
         "election": "campaign proclaim leader observe resign",
     }.items()
-    for call in calls.split()
+    for method in methods.split()
 )
 
 
-def call_at(path: str) -> Call:
+def method_at(path: str) -> Method:
     """Return the method for a path. Raises an EtcdError if it is unknown or unsupported."""
-    call = PATHS.get(path)
-    if call is not None:
-        return call
-    if path in _MISSING:
+    method = PATHS.get(path)
+    if method is not None:
+        return method
+    if path in _UNSUPPORTED:
         raise EtcdError(Code.UNIMPLEMENTED, f"anchor has no {path}; see `anchor.pyz help etcd`")
     raise EtcdError(Code.NOT_FOUND, "Not Found")

@@ -6,8 +6,8 @@ from binascii import b2a_base64
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.etcd.gateway.encoding import answer_of, members_around
-from anchor.etcd.responses.key_values import lease_in
+from anchor.etcd.gateway.encoding import encode_response, members_around
+from anchor.etcd.responses.key_values import record_lease
 from anchor.etcd.responses.large import PartialMessage, Records
 from anchor.fsm.encoding.records import header_bytes, unpack_header
 from anchor.node.reads.stream import ResponseStream
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from anchor.node.reads.stream import Section
 
 
-def stream_of(response: LargeResponse) -> ResponseStream:
+def encode_large_response(response: LargeResponse) -> ResponseStream:
     """Return the JSON of ``encode_response`` as a stream of chunks."""
     sections: list[Section] = []
     with response.context as context:
@@ -31,9 +31,9 @@ def stream_of(response: LargeResponse) -> ResponseStream:
 def _add_sections(
     part: Message | PartialMessage, sections: list[Section], context: ReadContext
 ) -> None:
-    context.turns.take_turns()
+    context.yielder.take_turns()
     if not isinstance(part, PartialMessage):
-        sections.append(answer_of(part))
+        sections.append(encode_response(part))
         return
     field = part.message.DESCRIPTOR.fields_by_name[part.field]
     before, after = members_around(part.message, field.number)
@@ -42,8 +42,8 @@ def _add_sections(
     if isinstance(part.content, Records):
         sections.append(partial(part.content.blocks, _encode_key_value, b","))
     else:
-        for number, child in enumerate(part.content):
-            if number:
+        for index, child in enumerate(part.content):
+            if index:
                 sections.append(b",")
             _add_sections(child, sections, context)
     sections.append((",".join([closing, *after]) + "}").encode())
@@ -51,7 +51,7 @@ def _add_sections(
 
 def _encode_key_value(key: bytes, record: bytes) -> bytes:
     _, _, version, created, modified = unpack_header(record)
-    value, lease = memoryview(record)[header_bytes(record) :], lease_in(record)
+    value, lease = memoryview(record)[header_bytes(record) :], record_lease(record)
     head = b'{"key":"%b","create_revision":"%d","mod_revision":"%d","version":"%d%b' % (
         b2a_base64(key, newline=False),
         created,

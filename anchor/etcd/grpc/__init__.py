@@ -52,7 +52,7 @@ nothing here depends on them; nor does h2spec find others, if its requests are c
 
 from __future__ import annotations
 
-from anchor.etcd.grpc.server import Door
-from anchor.etcd.grpc.socket_protocol import Line
+from anchor.etcd.grpc.server import GrpcServer
+from anchor.etcd.grpc.socket_protocol import ClientSocket
 
-__all__ = ["Door", "Line"]
+__all__ = ["ClientSocket", "GrpcServer"]

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from gevent.event import AsyncResult
 
-from anchor.etcd.grpc.write_gate import WriteGate
+from anchor.etcd.grpc.write_gate import WriteThrottle
 from anchor.system.time_slice import TimeSlice
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class Budget:
 
     def reserve(self, call: Call, size: int) -> bool:
         """Wait for ``size`` bytes. Return False, with nothing reserved, if the call ends first."""
-        if call.over:
+        if call.is_closed:
             return False
         if self.is_available(size):
             self.used_bytes += size
@@ -73,5 +73,5 @@ class NodeResources:
         self.responses = Budget(NODE_RESPONSE_BYTES)
         self.unreserved_request_bytes = 0
         self.express_request_bytes = 0
-        self.writes = WriteGate()
+        self.write_throttle = WriteThrottle()
         self.sending_time = TimeSlice()

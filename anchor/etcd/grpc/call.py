@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from anchor.etcd.grpc.frames import STREAM_WINDOW
-from anchor.transport.rpc.framing import Messages
+from anchor.transport.rpc.framing import MessageAssembler
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -14,10 +14,10 @@ if TYPE_CHECKING:
     from gevent.event import Event
     from google.protobuf.message import Message
 
-    from anchor.etcd.grpc.streaming import Requests
+    from anchor.etcd.grpc.streaming import RequestQueue
 
 NEVER = math.inf
-NOTHING = memoryview(b"")
+EMPTY = memoryview(b"")
 MAX_REQUEST_BYTES = 3 << 19  # 1.5 MiB, as in etcd
 MAX_MESSAGE_BYTES = 2 << 20
 
@@ -26,66 +26,66 @@ class Handler(NamedTuple):
     """The implementation of an RPC method. ``status_counts`` counts ended calls by status code."""
 
     parse: Callable[[bytes], Message]
-    do: Callable[..., Any]
-    streams: bool
+    execute: Callable[..., Any]
+    is_streaming: bool
     name: str
-    ended: list[int]
+    status_counts: list[int]
 
 
 class Call:
     """One call on one HTTP/2 stream. Once ``is_closed``, nothing more is sent for it."""
 
     __slots__ = (
-        "allowed",
-        "awaits_place",
+        "assembler",
+        "awaits_memory",
         "connection_id",
-        "due",
+        "deadline",
         "handler",
-        "has_begun",
-        "heard_all",
+        "headers_sent",
         "held_bytes",
+        "is_closed",
         "is_ready",
         "is_running",
         "is_small",
         "lag_seconds",
-        "large_bytes",
         "message",
-        "message_due",
-        "needs_leader",
-        "number",
-        "over",
-        "pieces",
+        "message_deadline",
+        "receive_window",
+        "remote_ended",
         "requests",
+        "requires_leader",
+        "reserved_bytes",
         "response_bytes",
-        "room",
+        "send_window",
         "sent",
         "sent_bytes",
+        "stream_id",
         "token",
         "unsent",
     )
 
-    def __init__(self, number: int, handler: Handler, room: int, due: float) -> None:
-        self.number = number
+    def __init__(self, stream_id: int, handler: Handler, send_window: int, deadline: float) -> None:
+        self.stream_id = stream_id
         self.connection_id = 0
         self.handler = handler
-        self.room = room
-        self.allowed = STREAM_WINDOW
-        self.due = due  # the client's deadline
-        self.message_due = NEVER  # when the rest of the current message must have arrived
-        self.needs_leader = False
+        self.send_window = send_window
+        self.receive_window = STREAM_WINDOW
+        self.deadline = deadline  # the client's deadline
+        self.message_deadline = NEVER  # when the rest of the current message must have arrived
+        self.requires_leader = False
         self.token: bytes | None = None
-        self.over = False
-        self.has_begun = False  # the response headers have been sent
-        self.heard_all = False
+        self.is_closed = False
+        self.headers_sent = False  # the response headers have been sent
+        self.remote_ended = False
         self.held_bytes = 0  # received without a reservation, and not processed yet
-        self.awaits_place = False  # it is waiting for memory for a large message
-        self.large_bytes = 0  # the memory reserved for that message
-        self.pieces: Messages | None = None
+        self.awaits_memory = False  # it is waiting for memory for a large message
+        self.reserved_bytes = 0  # the memory reserved for that message
+        self.assembler: MessageAssembler | None = None
         self.message: bytes | None = None  # the complete request of a unary call
-        self.requests: Requests | None = None  # the request queue of a streaming call
+        self.requests: RequestQueue | None = None  # the request queue of a streaming call
         self.is_running = False  # a handler has its request, and releases that memory
         self.response_bytes = 0  # reserved for its response
-        self.unsent = NOTHING  # of the chunk that is being sent
+        self.unsent = EMPTY  # of the chunk that is being sent
         self.sent: Event | None = None  # set when that chunk is sent, or the call is closed
         self.is_small = False  # the message that is being sent
         self.is_ready = False  # it is queued for sending
@@ -94,10 +94,10 @@ class Call:
 
     def has_cancelled(self, *, others_wait: bool) -> bool:  # noqa: ARG002 - gRPC leaves no doubt
         """Return whether the call was cancelled, has timed out or has lost its connection."""
-        return self.over
+        return self.is_closed
 
-    def feed(self, piece: bytes) -> list[bytes]:
+    def feed(self, data: bytes) -> list[bytes]:
         """Add received bytes and return the complete messages. Raises CallFailed."""
-        if self.pieces is None:
-            self.pieces = Messages(MAX_MESSAGE_BYTES)
-        return self.pieces.feed(piece)
+        if self.assembler is None:
+            self.assembler = MessageAssembler(MAX_MESSAGE_BYTES)
+        return self.assembler.feed(data)

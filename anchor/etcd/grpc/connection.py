@@ -26,7 +26,7 @@ from gevent.event import Event
 from anchor.etcd.errors import Code
 from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.call import MAX_REQUEST_BYTES, NEVER, Call
-from anchor.etcd.grpc.flow_control import HALF_WINDOW, TOO_LARGE, Intake
+from anchor.etcd.grpc.flow_control import HALF_WINDOW, TOO_LARGE, ReceiveFlowControl
 from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS
 from anchor.etcd.grpc.headers import HeaderReader
 from anchor.etcd.grpc.responses import ResponseMemory
@@ -38,8 +38,8 @@ from anchor.transport.rpc.status import CallFailed
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.etcd.grpc.server import Door
-    from anchor.etcd.grpc.socket_protocol import Line
+    from anchor.etcd.grpc.server import GrpcServer
+    from anchor.etcd.grpc.socket_protocol import ClientSocket
 
 _log = logging.getLogger("anchor.etcd")
 
@@ -57,16 +57,16 @@ STREAM_CLOSED = 5
 _SECOND_REQUEST = "more than one request in a call that takes one"
 
 
-class Connection(Intake):
+class Connection(ReceiveFlowControl):
     """Hears and tells one client. ``converse`` is its whole life."""
 
-    def __init__(self, door: Door, line: Line) -> None:
-        super().__init__(line, door.resources)
-        self.running = 0  # calls that somebody does, also if their client has given up
-        self.responses = ResponseMemory(door.resources)
+    def __init__(self, server: GrpcServer, client: ClientSocket) -> None:
+        super().__init__(client, server.resources)
+        self.running_calls = 0  # calls that somebody does, also if their client has given up
+        self.responses = ResponseMemory(server.resources)
         self._max_streams = MAX_STREAMS
         self._streaming_calls = 0
-        self._door = door
+        self._server = server
         self._headers = HeaderReader()
         self._preface = http2.PREFACE  # what of it has not come yet
         self._rest = b""
@@ -79,87 +79,87 @@ class Connection(Intake):
         self._ended = Event()
         self._first_room = DEFAULT_WINDOW  # so much may be sent on a new stream
         loop = get_hub().loop
-        self._readable = loop.io(line.socket.fileno(), _READ)
+        self._readable = loop.io(client.socket.fileno(), _READ)
         self._next_turn = loop.timer(SHORTEST_SECONDS)
 
     # ----------------------------------------------------------------- its life
 
-    def converse(self, heard: bytes) -> None:
+    def serve(self, heard: bytes) -> None:
         """Serve it until it ends; ``heard`` has come already."""
         get_hub().loop.run_callback(self._begin, heard)
         try:
             self._ended.wait()
         finally:
-            self.end()
+            self.close()
             self._readable.close()
             self._next_turn.close()
 
     def _begin(self, heard: bytes) -> None:
-        if not self.is_over:
+        if not self.is_closed:
             self._readable.start(self._on_readable)
             self._hear(heard)
 
-    def end(self, code: int = http2.NO_ERROR) -> None:
+    def close(self, code: int = http2.NO_ERROR) -> None:
         """End it now, whatever is under way. Idempotent, and never waits."""
-        if self.is_over:
+        if self.is_closed:
             return
-        self.is_over = True
+        self.is_closed = True
         self.said.append(frames.goodbye(self._newest, code))
-        if not self.is_late:
+        if not self.is_socket_full:
             with suppress(OSError):
-                self.line.socket.send(b"".join(self.said))
+                self.client.socket.send(b"".join(self.said))
         self.said = []
         self._readable.stop()
         self._next_turn.stop()
         for call in list(self.calls.values()):
-            self.forget(call)
+            self.close_call(call)
         self._ended.set()
 
-    def say_goodbye(self) -> None:
+    def send_goaway(self) -> None:
         """Take no more calls; it ends with the last of those under way."""
-        if not (self._is_leaving or self.is_over):
+        if not (self._is_leaving or self.is_closed):
             self._is_leaving = True
             self.say(frames.goodbye(self._newest, http2.NO_ERROR))
 
-    def has_said_all(self) -> None:
+    def on_flushed(self) -> None:
         """Rest, if no call is under way: not before, or a stop would not wait for answers."""
         if not self.calls:
-            self.line.is_idle()
+            self.client.mark_idle()
             if self._is_leaving:
-                self.end()
+                self.close()
 
-    def has_caught_up(self) -> None:
+    def on_socket_drained(self) -> None:
         """Hear it again."""
         self._next_turn.start(self._hear_on)
-        self.has_said_all()
+        self.on_flushed()
 
     @property
     def now(self) -> float:
         """The door's clock."""
-        return self._door.now
+        return self._server.now
 
-    def forget(self, call: Call) -> None:
+    def close_call(self, call: Call) -> None:
         """Have nothing more to do with it."""
-        call.over = True
-        self.calls.pop(call.number, None)
-        if call.pieces is not None:
-            call.pieces = None
+        call.is_closed = True
+        self.calls.pop(call.stream_id, None)
+        if call.assembler is not None:
+            call.assembler = None
             self.cancel_admission(call)
         if call.is_running:
             self.responses.cancel(call)
-        elif call.held_bytes or call.large_bytes:
+        elif call.held_bytes or call.reserved_bytes:
             self.release_request(call)
         if call.sent is not None:
             self.stop_sending(call)
-        if call.requests is not None and self._door.kill(call):
+        if call.requests is not None and self._server.kill_stream(call):
             self._streaming_calls -= 1
-        if not (self.calls or self.said or self.is_late):
-            self.has_said_all()
+        if not (self.calls or self.said or self.is_socket_full):
+            self.on_flushed()
 
     # ----------------------------------------------------------------- hearing
 
     def _has_much_to_read(self) -> bool:
-        return self.is_late and sum(map(len, self.said)) > _PATIENT_BYTES
+        return self.is_socket_full and sum(map(len, self.said)) > _PATIENT_BYTES
 
     def _hear_on(self) -> None:
         """Hear the rest of what has come, then what comes."""
@@ -172,7 +172,7 @@ class Connection(Intake):
             self._readable.stop()  # until it has caught up
             return
         try:
-            heard = self.line.socket.recv(_RECEIVE_BYTES)
+            heard = self.client.socket.recv(_RECEIVE_BYTES)
         except BlockingIOError:
             return
         except OSError:
@@ -183,10 +183,10 @@ class Connection(Intake):
         if heard:
             self._hear_frames(heard)
         else:
-            self.end()
+            self.close()
 
     def _hear_frames(self, heard: bytes) -> None:
-        self.is_hearing = True
+        self._is_receiving = True
         try:
             self._take(heard)
         except ProtocolError as error:
@@ -194,13 +194,13 @@ class Connection(Intake):
         except Exception:  # noqa: BLE001 - one client harms no other
             _log.exception("failed to hear a client of etcd's API")
             self._end_badly(http2.INTERNAL_ERROR)
-        self.is_hearing = False
+        self._is_receiving = False
         if self.said:
-            self.line.flush_soon(self)
+            self.client.flush_soon(self)
 
     def _end_badly(self, code: int) -> None:
-        self.is_hearing = False
-        self.end(code)
+        self._is_receiving = False
+        self.close(code)
 
     def _take(self, heard: bytes) -> None:
         if self._preface:
@@ -225,14 +225,14 @@ class Connection(Intake):
             hearer = self._hearers.get(kind)
             if hearer is not None:  # §4.1: what nobody knows is ignored
                 hearer(self, flags, number & _LARGEST_NUMBER, heard[start:after])
-                if self.is_over or perf_counter() > turn_ends:
+                if self.is_closed or perf_counter() > turn_ends:
                     self._let_others_speak()
                     break
         self._rest = heard[at:]
 
     def _let_others_speak(self) -> None:
         """Hear it again after them: what it asks takes long."""
-        if not self.is_over:
+        if not self.is_closed:
             self._readable.stop()
             self._next_turn.start(self._hear_on)
 
@@ -252,23 +252,23 @@ class Connection(Intake):
         call = self.calls.get(number)
         if call is None:
             self._check_has_begun(number)  # then it was under way when the stream ended
-        elif call.heard_all:
+        elif call.remote_ended:
             raise ProtocolError(STREAM_CLOSED, "data after the end")
         else:
-            call.allowed -= size
-            if call.allowed < self.min_window:
+            call.receive_window -= size
+            if call.receive_window < self.min_window:
                 raise ProtocolError(http2.FLOW_CONTROL_ERROR, "more data than there was room for")
             if (
                 flags == http2.END_STREAM
-                and call.pieces is None
+                and call.assembler is None
                 and call.requests is None
                 and size >= 5
                 and int.from_bytes(content[:5], "big") == size - 5
             ):  # a whole call, and not compressed: as nearly all come
-                call.heard_all = True
-                call.message_due = NEVER
+                call.remote_ended = True
+                call.message_deadline = NEVER
                 if size <= _UNCOUNTED_BYTES:
-                    self._door.do(self, call, content[5:])
+                    self._server.dispatch(self, call, content[5:])
                 elif self.accept_bytes(call, size):
                     self.submit(call, content[5:])
             else:
@@ -290,9 +290,9 @@ class Connection(Intake):
             return
         for message in messages:
             self._hear_message(call, message)
-        if not call.over:
+        if not call.is_closed:
             self.expect_more(call)
-        if flags & http2.END_STREAM and not call.over:
+        if flags & http2.END_STREAM and not call.is_closed:
             self._hear_end(call)
 
     def _hear_message(self, call: Call, message: bytes) -> None:
@@ -306,19 +306,19 @@ class Connection(Intake):
             call.message = message
 
     def _hear_end(self, call: Call) -> None:
-        call.heard_all = True
+        call.remote_ended = True
         if call.requests is not None:
             call.requests.end()
         elif call.message is None:
             self.finish(call, Code.INTERNAL, "a call without a request")
         else:
             message, call.message = call.message, None
-            call.message_due = NEVER
+            call.message_deadline = NEVER
             self.submit(call, message)
 
     def execute(self, call: Call, message: bytes) -> None:
         """Start the handler of a unary call. This must run on the hub."""
-        self._door.do(self, call, message)
+        self._server.dispatch(self, call, message)
 
     # ----------------------------------------------------------------- calls that begin
 
@@ -357,13 +357,13 @@ class Connection(Intake):
         if self._is_leaving:
             return  # it was told so, and calls somebody else
         self._newest = number
-        if len(self.calls) >= self._max_streams or self.running >= self._max_streams:
+        if len(self.calls) >= self._max_streams or self.running_calls >= self._max_streams:
             self._refuse(number, http2.REFUSED_STREAM)
             return
         if head.is_malformed:
             self._refuse(number, http2.PROTOCOL_ERROR)
             return
-        call = self._door.begin(self, number, head, timeout_seconds, self._first_room)
+        call = self._server.start_call(self, number, head, timeout_seconds, self._first_room)
         if call is not None and flags & http2.END_STREAM:
             self._hear_end(call)
 
@@ -373,13 +373,13 @@ class Connection(Intake):
             raise ProtocolError(http2.ENHANCE_YOUR_CALM, "calls that are refused, again and again")
         self.say(frames.reset(number, code))
 
-    def add(self, call: Call) -> None:
+    def add_call(self, call: Call) -> None:
         """A call has begun."""
-        self.line.is_busy()
-        self.calls[call.number] = call
-        call.allowed = self.stream_window
-        if call.handler.streams:
-            self.widen(call, frames.STREAM_WINDOW)
+        self.client.mark_busy()
+        self.calls[call.stream_id] = call
+        call.receive_window = self.stream_window
+        if call.handler.is_streaming:
+            self.open_window(call, frames.STREAM_WINDOW)
         if self._refusals:  # who mostly behaves may be refused now and then, for years
             self._refusals -= 1
 
@@ -394,7 +394,7 @@ class Connection(Intake):
         """§8.1: after the last data. They say nothing to us, but change what later blocks mean."""
         is_request = any(name[:1] == b":" for name, _ in self._headers.fields(block))
         call = self.calls.get(number)
-        if call is not None and call.heard_all:
+        if call is not None and call.remote_ended:
             raise ProtocolError(STREAM_CLOSED, "headers after the end")
         if is_request or not number % 2 or (call is not None and not flags & http2.END_STREAM):
             raise ProtocolError(http2.PROTOCOL_ERROR, "headers of a stream that has begun")
@@ -419,7 +419,7 @@ class Connection(Intake):
         self._check_has_begun(number)
         call = self.calls.get(number)
         if call is not None:
-            self.forget(call)
+            self.close_call(call)
 
     def _hear_settings(self, flags: int, number: int, content: bytes) -> None:
         self._is_greeted = True
@@ -439,7 +439,7 @@ class Connection(Intake):
     def _set_first_room(self, wanted: int) -> None:
         """§6.9.2: it holds for streams that have begun, too, and may leave them less than none."""
         for call in self.calls.values():
-            call.room += wanted - self._first_room
+            call.send_window += wanted - self._first_room
         self._first_room = wanted
 
     def _hear_push(self, _flags: int, _number: int, _content: bytes) -> None:
@@ -456,7 +456,7 @@ class Connection(Intake):
     def _hear_goodbye(self, _flags: int, number: int, _content: bytes) -> None:
         if number:
             raise ProtocolError(http2.PROTOCOL_ERROR, "a goodbye of a stream")
-        self.say_goodbye()
+        self.send_goaway()
 
     def _hear_room(self, _flags: int, number: int, content: bytes) -> None:
         more = http2.number_of(content)
@@ -465,16 +465,16 @@ class Connection(Intake):
             self.room += more
             if not more or self.room > _LARGEST_NUMBER:
                 raise ProtocolError(code, "a window that makes no sense")
-            self.go_on()
+            self.resume_sending()
             return
         self._check_has_begun(number)
         call = self.calls.get(number)
         if call is None:
             return
-        call.room += more
-        if not more or call.room > _LARGEST_NUMBER:
+        call.send_window += more
+        if not more or call.send_window > _LARGEST_NUMBER:
             self.say(frames.reset(number, code))
-            self.forget(call)
+            self.close_call(call)
         else:
             self.window_opened(call)
 

@@ -29,13 +29,13 @@ from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.budget import Budget
 from anchor.etcd.grpc.call import MAX_REQUEST_BYTES, NEVER
 from anchor.etcd.grpc.frames import CONNECTION_WINDOW, DEFAULT_WINDOW, PREFIX_BYTES, STREAM_WINDOW
-from anchor.etcd.grpc.write_gate import GATED_CALLS, MIN_GATED_BYTES, TIMED_OUT, TOO_MANY
-from anchor.etcd.grpc.writer import CONTENDED_LAG_SECONDS, SLOWEST_BYTES_PER_SECOND, Telling
+from anchor.etcd.grpc.write_gate import MIN_THROTTLED_BYTES, THROTTLED_METHODS, TIMED_OUT, TOO_MANY
+from anchor.etcd.grpc.writer import CONTENDED_LAG_SECONDS, MIN_BYTES_PER_SECOND, ResponseWriter
 
 if TYPE_CHECKING:
     from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
-    from anchor.etcd.grpc.socket_protocol import Line
+    from anchor.etcd.grpc.socket_protocol import ClientSocket
 
 HALF_WINDOW = CONNECTION_WINDOW // 2
 TOO_LARGE = "etcdserver: request is too large"
@@ -49,11 +49,11 @@ _FAIR_SHARE_BYTES = 64 << 10
 _MESSAGE_SECONDS = 10.0  # how far the sender of a message may fall behind the minimum rate
 
 
-class Intake(Telling):
+class ReceiveFlowControl(ResponseWriter):
     """The part of a connection that decides how much the client may send."""
 
-    def __init__(self, line: Line, resources: NodeResources) -> None:
-        super().__init__(line, resources)
+    def __init__(self, client: ClientSocket, resources: NodeResources) -> None:
+        super().__init__(client, resources)
         self.allowed = CONNECTION_WINDOW  # the receive window
         self.held_bytes = 0  # received without a reservation, and not processed yet
         self.received_bytes = 0  # since the last sweep
@@ -62,7 +62,7 @@ class Intake(Telling):
         # A client uses the default stream window until it has received our SETTINGS.
         self.min_window = STREAM_WINDOW - DEFAULT_WINDOW
         self._budget = Budget(CONNECTION_REQUEST_BYTES)
-        self._turn = Budget(1)  # held by the one call that waits for the node's budget
+        self._node_budget_lock = Budget(1)  # held by the one call that waits for the node's budget
         self._express: set[Call] = set()  # the calls whose reservation bypassed the budgets
         self._lag_seconds = 0.0  # how far the reserved messages are behind the minimum rate
 
@@ -77,16 +77,16 @@ class Intake(Telling):
 
     def submit(self, call: Call, message: bytes) -> None:
         """Execute a complete unary request. A large write waits for its turn first."""
-        if len(message) >= MIN_GATED_BYTES and call.handler.name in GATED_CALLS:
-            self.resources.writes.submit(self, call, message)
+        if len(message) >= MIN_THROTTLED_BYTES and call.handler.name in THROTTLED_METHODS:
+            self.resources.write_throttle.submit(self, call, message)
         else:
             self.execute(call, message)
 
     def finish(self, call: Call, code: int = 0, text: str = "") -> None:
         """End a call with this status, and report the error of its handler to the write throttle."""
         # The client's own deadline says nothing about the node's progress.
-        if code and (call.over or call.due > self.now):
-            self.resources.writes.failed(call, text, self.now)
+        if code and (call.is_closed or call.deadline > self.now):
+            self.resources.write_throttle.on_error(call, text, self.now)
         super().finish(call, code, text)
 
     def refill_window(self) -> None:
@@ -96,7 +96,7 @@ class Intake(Telling):
 
     def accept_bytes(self, call: Call, size: int) -> bool:
         """Account for received request bytes. Return False if the call was rejected instead."""
-        if call.large_bytes:
+        if call.reserved_bytes:
             return True
         # Streaming calls have a higher limit, so that unary calls cannot displace keepalives.
         limit = NODE_UNRESERVED_BYTES * (1 if call.requests is None else 2)
@@ -117,18 +117,20 @@ class Intake(Telling):
         self.min_window = NARROW_WINDOW - DEFAULT_WINDOW
         # The cap keeps the windows of long-lived streams from growing with each restoration.
         windows = {
-            call: call.allowed if call.large_bytes else min(call.allowed, STREAM_WINDOW)
+            call: call.receive_window
+            if call.reserved_bytes
+            else min(call.receive_window, STREAM_WINDOW)
             for call in self.calls.values()
-            if not call.heard_all and (call.handler.streams or call.pieces is not None)
+            if not call.remote_ended and (call.handler.is_streaming or call.assembler is not None)
         }
         self._set_stream_window(NARROW_WINDOW)
         for call, window in windows.items():
-            self.widen(call, window)
+            self.open_window(call, window)
 
     def _set_stream_window(self, size: int) -> None:
         self.say(frames.initial_window(size))
         for call in self.calls.values():
-            call.allowed += size - self.stream_window
+            call.receive_window += size - self.stream_window
         self.stream_window = size
 
     def _set_held(self, call: Call, size: int) -> None:
@@ -138,95 +140,99 @@ class Intake(Telling):
 
     def expect_more(self, call: Call) -> None:
         """Make sure that the rest of an incomplete message can arrive, and set its deadline."""
-        pieces = call.pieces
-        missing = 0 if pieces is None else pieces.missing_bytes
+        assembler = call.assembler
+        missing = 0 if assembler is None else assembler.missing_bytes
         if call.requests is not None and (not missing or call.requests.has_unread):
-            call.message_due = NEVER  # request_taken continues from here
+            call.message_deadline = NEVER  # request_taken continues from here
             return
-        if pieces is None or not missing or call.awaits_place:
+        if assembler is None or not missing or call.awaits_memory:
             return
-        size = len(pieces) + missing
+        size = len(assembler) + missing
         if size > MAX_REQUEST_BYTES + PREFIX_BYTES:
             self.finish(call, Code.INVALID_ARGUMENT, TOO_LARGE)
-        elif call.large_bytes or self._fits_window(call, size) or self._reserve_express(call, size):
-            call.message_due = min(call.message_due, self.now + _MESSAGE_SECONDS)
-            self.widen(call, missing)
+        elif (
+            call.reserved_bytes
+            or self._fits_window(call, size)
+            or self._reserve_express(call, size)
+        ):
+            call.message_deadline = min(call.message_deadline, self.now + _MESSAGE_SECONDS)
+            self.open_window(call, missing)
         else:
-            call.awaits_place = True
-            call.message_due = NEVER
-            if call.handler.name in GATED_CALLS:
-                self.resources.writes.unreceived[call] = self
+            call.awaits_memory = True
+            call.message_deadline = NEVER
+            if call.handler.name in THROTTLED_METHODS:
+                self.resources.write_throttle.unreceived[call] = self
             gevent.spawn(self._admit, call, size)
 
     def _fits_window(self, call: Call, size: int) -> bool:
-        return size <= (STREAM_WINDOW if call.handler.streams else self.stream_window)
+        return size <= (STREAM_WINDOW if call.handler.is_streaming else self.stream_window)
 
     def _reserve_express(self, call: Call, size: int) -> bool:
         """Reserve memory without waiting, if the connection and the node have some to spare."""
-        if size + sum(each.large_bytes for each in self._express) > EXPRESS_BYTES:
+        if size + sum(each.reserved_bytes for each in self._express) > EXPRESS_BYTES:
             return False
         if size + self.resources.express_request_bytes > NODE_EXPRESS_BYTES:
             return False
         self.resources.express_request_bytes += size
         self._express.add(call)
-        call.large_bytes = size
+        call.reserved_bytes = size
         self._set_held(call, 0)
         return True
 
     def cancel_admission(self, call: Call) -> None:
         """Stop waiting for memory for a closed call."""
-        if call.awaits_place:
-            self.resources.writes.unreceived.pop(call, None)
+        if call.awaits_memory:
+            self.resources.write_throttle.unreceived.pop(call, None)
             self._budget.cancel(call)
-            self._turn.cancel(call)
+            self._node_budget_lock.cancel(call)
 
     def _admit(self, call: Call, size: int) -> None:
         """Wait for memory for a large message, then open the stream window for it."""
         if not self._reserve(call, size):
             return
-        call.awaits_place = False
-        self.resources.writes.unreceived.pop(call, None)
-        pieces = call.pieces
-        if call.over or pieces is None or len(pieces) + pieces.missing_bytes != size:
+        call.awaits_memory = False
+        self.resources.write_throttle.unreceived.pop(call, None)
+        assembler = call.assembler
+        if call.is_closed or assembler is None or len(assembler) + assembler.missing_bytes != size:
             self._release(size)  # the call has ended, or the message fitted the default window
         elif call.requests is not None and call.requests.has_unread:
             self._release(size)
         else:
-            call.large_bytes = size
+            call.reserved_bytes = size
             self._set_held(call, 0)
-        if not call.over:
+        if not call.is_closed:
             self.expect_more(call)
 
     def _reserve(self, call: Call, size: int) -> bool:
         """Wait for both budgets for as long as the client waits."""
         if not self._budget.reserve(call, size):
             return False
-        if self._turn.reserve(call, 1):
+        if self._node_budget_lock.reserve(call, 1):
             try:
-                while not call.over:
-                    if self.line.take_in(size):
+                while not call.is_closed:
+                    if self.client.reserve_memory(size):
                         return True
             finally:
-                self._turn.release(1)
+                self._node_budget_lock.release(1)
         self._budget.release(size)
         return False
 
     def _release(self, size: int) -> None:
-        self.line.took_in(size)
+        self.client.release_memory(size)
         self._budget.release(size)
 
-    def widen(self, call: Call, window: int) -> None:
+    def open_window(self, call: Call, window: int) -> None:
         """Raise the receive window of a stream to this size."""
-        more = window - call.allowed
-        if more > 0:
-            call.allowed += more
-            self.say(frames.widen(call.number, more))
+        increment = window - call.receive_window
+        if increment > 0:
+            call.receive_window += increment
+            self.say(frames.widen(call.stream_id, increment))
 
     def release_request(self, call: Call) -> None:
         """Return the memory of the call's request to the budgets. This is idempotent."""
         self._set_held(call, 0)
-        self.resources.writes.release(self, call)
-        size, call.large_bytes = call.large_bytes, 0
+        self.resources.write_throttle.release(self, call)
+        size, call.reserved_bytes = call.reserved_bytes, 0
         if call in self._express:
             self._express.remove(call)
             self.resources.express_request_bytes -= size
@@ -236,19 +242,19 @@ class Intake(Telling):
     def request_taken(self, call: Call) -> None:
         """Let a streaming call receive more, now that its handler has read every message."""
         self.release_request(call)
-        if call.over or call.heard_all:
+        if call.is_closed or call.remote_ended:
             return
-        partial_bytes = len(call.pieces or b"")
+        partial_bytes = len(call.assembler or b"")
         self._set_held(call, partial_bytes)
-        if call.allowed < STREAM_WINDOW // 2 and partial_bytes < STREAM_WINDOW:
-            self.widen(call, STREAM_WINDOW - partial_bytes)
+        if call.receive_window < STREAM_WINDOW // 2 and partial_bytes < STREAM_WINDOW:
+            self.open_window(call, STREAM_WINDOW - partial_bytes)
         self.expect_more(call)
 
     def end_stalled_calls(self, seconds: float) -> None:
         """Also end the calls that the client has stopped sending. ``seconds`` have passed."""
         super().end_stalled_calls(seconds)
         self._check_uploads(seconds)
-        self.resources.writes.sweep(self.now)
+        self.resources.write_throttle.sweep(self.now)
         if self.stream_window != STREAM_WINDOW and self._may_restore_windows():
             self._set_stream_window(STREAM_WINDOW)
 
@@ -256,21 +262,25 @@ class Intake(Telling):
         return self.held_bytes <= _FAIR_SHARE_BYTES and not self._budget.used_bytes
 
     def _check_uploads(self, seconds: float) -> None:
-        earned, self.received_bytes = self.received_bytes / SLOWEST_BYTES_PER_SECOND, 0
+        earned_seconds, self.received_bytes = self.received_bytes / MIN_BYTES_PER_SECOND, 0
         incomplete = [
-            call for call in self.calls.values() if call.message_due != NEVER or call.awaits_place
+            call
+            for call in self.calls.values()
+            if call.message_deadline != NEVER or call.awaits_memory
         ]
         for call in incomplete:
-            if not call.awaits_place:
-                call.message_due = min(call.message_due + earned, self.now + _MESSAGE_SECONDS)
-        if not any(call.large_bytes for call in incomplete):
+            if not call.awaits_memory:
+                call.message_deadline = min(
+                    call.message_deadline + earned_seconds, self.now + _MESSAGE_SECONDS
+                )
+        if not any(call.reserved_bytes for call in incomplete):
             # The lag is kept for queued calls, which would otherwise start afresh.
-            self._lag_seconds = max(0.0, self._lag_seconds - earned) if incomplete else 0.0
+            self._lag_seconds = max(0.0, self._lag_seconds - earned_seconds) if incomplete else 0.0
             return
-        self._lag_seconds = max(0.0, self._lag_seconds + seconds - earned)
-        limit = CONTENDED_LAG_SECONDS if self.line.is_memory_contended() else _MESSAGE_SECONDS
+        self._lag_seconds = max(0.0, self._lag_seconds + seconds - earned_seconds)
+        limit = CONTENDED_LAG_SECONDS if self.client.is_memory_contended() else _MESSAGE_SECONDS
         if self._lag_seconds > limit:
             self._lag_seconds = 0.0
             for call in incomplete:
-                if call.large_bytes or call.awaits_place:
+                if call.reserved_bytes or call.awaits_memory:
                     self.finish(call, Code.UNAVAILABLE, TIMED_OUT)

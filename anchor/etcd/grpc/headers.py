@@ -15,7 +15,7 @@ from hpack import HPACKError
 from hpack.huffman_table import decode_huffman
 from hpack.table import HeaderTable
 
-from anchor.security.tokens import token_in
+from anchor.security.tokens import parse_authorization
 from anchor.transport.rpc.framing import timeout_seconds
 from anchor.transport.rpc.http2 import COMPRESSION_ERROR, ProtocolError
 
@@ -36,18 +36,18 @@ _PSEUDO = {b":method", b":scheme", b":path", b":authority"}
 _OF_HTTP_1 = {b"connection", b"keep-alive", b"proxy-connection", b"transfer-encoding", b"upgrade"}
 
 
-class Head(NamedTuple):
+class RequestHead(NamedTuple):
     """What a call says about itself, but for its deadline."""
 
     path: bytes = b""
     is_malformed: bool = False  # RFC 9113 §8.1.1: such a request is not answered
     http_status: int = 200  # of the answer, if this is no gRPC
     encoding: bytes = b"identity"
-    needs_leader: bool = False
+    requires_leader: bool = False
     token: bytes | None = None
 
 
-Asked = tuple[Head, float | None]
+Asked = tuple[RequestHead, float | None]
 """A head, and how many seconds the client will wait."""
 
 
@@ -168,7 +168,7 @@ def _string(block: bytes, at: int) -> tuple[bytes, int]:
 
 
 # Clients of one program say the same, whatever connection they say it on.
-_heads: dict[tuple[Field, ...], Head] = {}
+_heads: dict[tuple[Field, ...], RequestHead] = {}
 
 
 def _meaning(fields: list[Field]) -> Asked:
@@ -189,21 +189,21 @@ def _meaning(fields: list[Field]) -> Asked:
     return head, deadline
 
 
-def _head(fields: list[Field]) -> Head:
+def _head(fields: list[Field]) -> RequestHead:
     found = dict(fields)
     if _is_malformed(fields, found):
-        return Head(is_malformed=True)
+        return RequestHead(is_malformed=True)
     http_status = 200
     if found[b":method"] != b"POST":
         http_status = 405
     elif not found.get(b"content-type", b"").startswith(b"application/grpc"):
         http_status = 415
-    return Head(
+    return RequestHead(
         path=found[b":path"],
         http_status=http_status,
         encoding=found.get(b"grpc-encoding", b"identity"),
-        needs_leader=found.get(b"hasleader") == b"true",
-        token=found.get(b"token", token_in(found.get(b"authorization"))),
+        requires_leader=found.get(b"hasleader") == b"true",
+        token=found.get(b"token", parse_authorization(found.get(b"authorization"))),
     )
 
 

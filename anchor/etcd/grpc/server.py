@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any
 import gevent
 from gevent import Greenlet, GreenletExit, get_hub, getcurrent
 
-from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.budget import NodeResources
 from anchor.etcd.grpc.call import NEVER, Call, Handler
 from anchor.etcd.grpc.connection import Connection
 from anchor.etcd.grpc.responses import CHUNK_BYTES, is_read_only
-from anchor.etcd.grpc.streaming import Requests, parsed
-from anchor.etcd.methods import AUTH_CALLS, CALLS, handler_of
-from anchor.etcd.require_leader import check_leader, needing_leader
+from anchor.etcd.grpc.streaming import RequestQueue, parse_request
+from anchor.etcd.methods import AUTH_METHODS, METHODS, get_handler
+from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage
-from anchor.etcd.services.range import serialized
+from anchor.etcd.services.range import serialize
 from anchor.system import aligned_timers
 from anchor.system.requester import current_requester
 from anchor.transport.rpc.http2 import NO_ERROR
@@ -32,13 +32,13 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
     from greenlet import greenlet
 
-    from anchor.etcd.grpc.headers import Head
-    from anchor.etcd.grpc.socket_protocol import Line, WatchLimit
+    from anchor.etcd.grpc.headers import RequestHead
+    from anchor.etcd.grpc.socket_protocol import ClientSocket, WatchLimit
     from anchor.etcd.methods import Service
     from anchor.etcd.services.callback_path import SingleKeys
     from anchor.etcd.store import Store
 
-    Admit: TypeAlias = Callable[[bytes | None, Line, str], None]
+    Authenticate: TypeAlias = Callable[[bytes | None, ClientSocket, str], None]
     """Authenticates a call, given its token, its connection and the method name.
 
     It sets the caller's identity for the current greenlet, or raises an EtcdError.
@@ -47,21 +47,21 @@ if TYPE_CHECKING:
 _log = logging.getLogger("anchor.etcd")
 
 SWEEP_SECONDS = 0.4
-_HEARING_SECONDS = 10.0  # for the request of a unary call to arrive
+_REQUEST_ARRIVAL_SECONDS = 10.0  # for the request of a unary call to arrive
 _WATCH = "watch"
-_MAX_IDLE = 256  # worker greenlets kept for reuse
+_MAX_IDLE_WORKERS = 256  # worker greenlets kept for reuse
 # A raw greenlet can be switched to immediately; gevent's is scheduled by the event loop.
-_bare: type[greenlet] = Greenlet.__mro__[1]
+_RawGreenlet: type[greenlet] = Greenlet.__mro__[1]
 
 
-class Door:
+class GrpcServer:
     """Serves etcd's API over gRPC. Run ``run_sweeper`` in a greenlet."""
 
     def __init__(
         self,
         service: Service,
         store: Store,
-        admit: Admit | None = None,
+        authenticate: Authenticate | None = None,
         single_keys: SingleKeys | None = None,
         watch_limit: WatchLimit | None = None,
     ) -> None:
@@ -75,37 +75,37 @@ class Door:
         self._open_streams: Counter[str] = Counter()  # by method name
         self.now = 0.0  # seconds; each sweep advances it
         self._store = store
-        self._admit = admit
+        self._authenticate = authenticate
         self._connections: set[Connection] = set()
-        self._idle: list[greenlet] = []
+        self._idle_workers: list[greenlet] = []
         self._streams: dict[Call, gevent.Greenlet[..., None]] = {}
         self._is_stopping = False
-        self._unknown = 0  # calls of unknown methods
-        self._together = (
+        self._unknown_calls = 0  # calls of unknown methods
+        self._callback_handlers = (
             {"range": single_keys.range, "put": single_keys.put} if single_keys is not None else {}
         )
         self._handlers = {
             path.encode(): Handler(
                 call.parse,
-                handler_of(service, call.name),
-                call.streams,
+                get_handler(service, call.name),
+                call.is_streaming,
                 call.name,
                 [0] * len(Code),
             )
-            for path, call in {**CALLS, **AUTH_CALLS}.items()
+            for path, call in {**METHODS, **AUTH_METHODS}.items()
             if hasattr(service, call.name)  # without auth, the service has no user and role methods
         }
 
     # --- Connections ---
 
-    def converse(self, line: Line, heard: bytes) -> None:
+    def serve_connection(self, client: ClientSocket, received: bytes) -> None:
         """Serve a connection until it closes. ``received`` starts with the HTTP/2 preface."""
-        connection = Connection(self, line)
+        connection = Connection(self, client)
         self._connections.add(connection)
         if self._is_stopping:
-            connection.say_goodbye()
+            connection.send_goaway()
         try:
-            connection.converse(heard)
+            connection.serve(received)
         finally:
             self._connections.discard(connection)
 
@@ -116,49 +116,56 @@ class Door:
             for call in list(connection.calls.values()):
                 if call.requests is not None:
                     connection.finish(call, Code.UNAVAILABLE, "etcdserver: server stopped")
-            connection.say_goodbye()
+            connection.send_goaway()
 
-    def ended(self) -> Iterator[tuple[str, Code, int]]:
+    def status_counts(self) -> Iterator[tuple[str, Code, int]]:
         """Yield the number of ended calls by path and status.
 
         Unknown methods have an empty path.
         """
         for path, handler in self._handlers.items():
-            for code, count in zip(Code, handler.ended, strict=True):
+            for code, count in zip(Code, handler.status_counts, strict=True):
                 yield path.decode(), code, count
-        yield "", Code.UNIMPLEMENTED, self._unknown
+        yield "", Code.UNIMPLEMENTED, self._unknown_calls
 
     # --- Calls ---
 
-    def begin(
-        self, connection: Connection, number: int, head: Head, seconds: float | None, room: int
+    def start_call(
+        self,
+        connection: Connection,
+        stream_id: int,
+        head: RequestHead,
+        seconds: float | None,
+        send_window: int,
     ) -> Call | None:
         """Create a call, or respond with an error and return None. This runs on the hub."""
         if head.http_status != 200:
-            connection.say(frames.no_grpc(number, head.http_status))
+            connection.say(frames.no_grpc(stream_id, head.http_status))
             return None
         handler = self._handlers.get(head.path)
         if handler is None:
-            self._unknown += 1
-            connection.say(_ending(number, Code.UNIMPLEMENTED, _unknown(head.path)))
+            self._unknown_calls += 1
+            connection.say(
+                _trailers_only(stream_id, Code.UNIMPLEMENTED, _unknown_method(head.path))
+            )
             return None
-        if handler.streams and (why := self._too_many_streams(handler.name)):
-            handler.ended[Code.RESOURCE_EXHAUSTED] += 1
-            connection.say(_ending(number, Code.RESOURCE_EXHAUSTED, why))
-            connection.say(frames.reset(number, NO_ERROR))
+        if handler.is_streaming and (error := self._too_many_streams(handler.name)):
+            handler.status_counts[Code.RESOURCE_EXHAUSTED] += 1
+            connection.say(_trailers_only(stream_id, Code.RESOURCE_EXHAUSTED, error))
+            connection.say(frames.reset(stream_id, NO_ERROR))
             return None
         # The clock lags by up to one sweep, so leave a margin: the client times out first.
-        due = NEVER if seconds is None else self.now + seconds + 2 * SWEEP_SECONDS
-        call = Call(number, handler, room, due)
-        call.needs_leader, call.token = head.needs_leader, head.token
-        connection.add(call)
-        if handler.streams:
-            call.requests = Requests(handler.parse, lambda: connection.request_taken(call))
+        deadline = NEVER if seconds is None else self.now + seconds + 2 * SWEEP_SECONDS
+        call = Call(stream_id, handler, send_window, deadline)
+        call.requires_leader, call.token = head.requires_leader, head.token
+        connection.add_call(call)
+        if handler.is_streaming:
+            call.requests = RequestQueue(handler.parse, lambda: connection.request_taken(call))
             self._count_stream(handler.name, 1)
             connection.add_streaming_call()
-            self._streams[call] = gevent.spawn(self._stream, connection, call, call.requests)
+            self._streams[call] = gevent.spawn(self._run_streaming, connection, call, call.requests)
         else:
-            call.message_due = self.now + _HEARING_SECONDS
+            call.message_deadline = self.now + _REQUEST_ARRIVAL_SECONDS
         return call
 
     def _too_many_streams(self, name: str) -> str:
@@ -178,55 +185,59 @@ class Door:
         if name == _WATCH and self._watch_limit is not None:
             self._watch_limit.taken += change
 
-    def do(self, connection: Connection, call: Call, message: bytes) -> None:
+    def dispatch(self, connection: Connection, call: Call, message: bytes) -> None:
         """Execute a complete unary request.
 
         Call this on the hub; it returns when the call blocks.
         """
-        connection.running += 1
-        if not self._do_with_others(connection, call, message):
-            self.do_alone(connection, call, message)
+        connection.running_calls += 1
+        if not self._try_callback_path(connection, call, message):
+            self.run_in_worker(connection, call, message)
 
-    def _do_with_others(self, connection: Connection, call: Call, message: bytes) -> bool:
+    def _try_callback_path(self, connection: Connection, call: Call, message: bytes) -> bool:
         """Submit the call to the callback path. Return False if it is not eligible."""
-        take = self._together.get(call.handler.name)
-        if take is None or call.needs_leader:
+        submit = self._callback_handlers.get(call.handler.name)
+        if submit is None or call.requires_leader:
             return False
-        return take(message, _AmongOthers(self, connection, call))
+        return submit(message, _AmongOthers(self, connection, call))
 
-    def do_alone(self, connection: Connection, call: Call, message: bytes) -> None:
+    def run_in_worker(self, connection: Connection, call: Call, message: bytes) -> None:
         """Run the call in a worker greenlet, where it may block."""
         call.message, call.is_running = message, True
-        worker = self._idle.pop() if self._idle else _bare(self._work, get_hub())
+        worker = (
+            self._idle_workers.pop()
+            if self._idle_workers
+            else _RawGreenlet(self._worker_loop, get_hub())
+        )
         worker.switch(connection, call)
 
-    def _work(self, connection: Connection, call: Call) -> None:
+    def _worker_loop(self, connection: Connection, call: Call) -> None:
         """Run calls in a loop, because creating a greenlet costs more than most calls do."""
         hub: Any = get_hub()
         while True:
             call.connection_id = id(connection)
             current_requester.set(call)
             try:
-                self._do(connection, call)
+                self._run_unary(connection, call)
             finally:
                 current_requester.set(None)
-                connection.running -= 1
-                if call.held_bytes or call.large_bytes:
+                connection.running_calls -= 1
+                if call.held_bytes or call.reserved_bytes:
                     connection.release_request(call)
                 if call.response_bytes:
                     connection.responses.release(call)
-            if len(self._idle) >= _MAX_IDLE:
+            if len(self._idle_workers) >= _MAX_IDLE_WORKERS:
                 return
             call.message = None  # the arguments of the greenlet keep its first call alive
             del connection, call  # an idle worker must not keep them alive
-            self._idle.append(getcurrent())
+            self._idle_workers.append(getcurrent())
             connection, call = hub.switch()
 
-    def _do(self, connection: Connection, call: Call) -> None:
+    def _run_unary(self, connection: Connection, call: Call) -> None:
         try:
-            if self._admit is not None:
-                self._admit(call.token, connection.line, call.handler.name)
-            if call.needs_leader:
+            if self._authenticate is not None:
+                self._authenticate(call.token, connection.client, call.handler.name)
+            if call.requires_leader:
                 check_leader(self._store)
             response = self._execute(connection, call)
             if response is not None:
@@ -237,7 +248,7 @@ class Door:
         except EtcdError as error:
             connection.finish(call, error.code, error.text)
         except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - a failed call must not affect others
-            self._broke(connection, call, error)
+            self._on_unexpected_error(connection, call, error)
 
     def _execute(self, connection: Connection, call: Call) -> bytes | ChunkedMessage | None:
         """Run a unary call and reserve memory for its response.
@@ -246,12 +257,12 @@ class Door:
         """
         handler, memory = call.handler, connection.responses
         while True:
-            response: bytes | ChunkedMessage = _encoded(
-                handler.do(parsed(handler.parse, call.message or b""))
+            response: bytes | ChunkedMessage = _encode(
+                handler.execute(parse_request(handler.parse, call.message or b""))
             )
             if isinstance(response, ChunkedMessage):
                 size = min(response.length, CHUNK_BYTES)  # Its producer has a budget for the rest.
-            elif connection.answer_at_once(call, response):
+            elif connection.try_respond(call, response):
                 return None
             else:
                 size = len(response)
@@ -263,34 +274,36 @@ class Door:
             if isinstance(response, ChunkedMessage):
                 response.close()
             if not can_rerun:
-                raise failed(Code.UNAVAILABLE, "request timed out")
+                raise server_error(Code.UNAVAILABLE, "request timed out")
             del response
             if not memory.reserve(call, size):
                 return None
             self.resources.sending_time.wait()
 
-    def _stream(self, connection: Connection, call: Call, requests: Requests) -> None:
-        def send(answer: Message | bytes | ChunkedMessage) -> None:
-            if not connection.send(call, _encoded(answer)):
+    def _run_streaming(self, connection: Connection, call: Call, requests: RequestQueue) -> None:
+        def send(response: Message | bytes | ChunkedMessage) -> None:
+            if not connection.send(call, _encode(response)):
                 raise GreenletExit
 
         try:
-            if self._admit is not None:
-                self._admit(call.token, connection.line, call.handler.name)
-            with needing_leader(self._store) if call.needs_leader else nullcontext():
-                call.handler.do(requests, send)
+            if self._authenticate is not None:
+                self._authenticate(call.token, connection.client, call.handler.name)
+            with require_leader(self._store) if call.requires_leader else nullcontext():
+                call.handler.execute(requests, send)
             connection.finish(call)
         except EtcdError as error:
             connection.finish(call, error.code, error.text)
         except (Exception, gevent.Timeout) as error:  # noqa: BLE001 - a failed call must not affect others
-            self._broke(connection, call, error)
+            self._on_unexpected_error(connection, call, error)
 
-    def _broke(self, connection: Connection, call: Call, error: BaseException) -> None:
+    def _on_unexpected_error(
+        self, connection: Connection, call: Call, error: BaseException
+    ) -> None:
         """Log a bug and end the call as UNAVAILABLE, which does not make clients repeat a write."""
         _log.error("a gRPC call failed unexpectedly: %r", error, exc_info=error)
         connection.finish(call, Code.UNAVAILABLE, "etcdserver: request timed out")
 
-    def kill(self, call: Call) -> bool:
+    def kill_stream(self, call: Call) -> bool:
         """End the greenlet of a streaming call. Return False if that was done before."""
         stream = self._streams.pop(call, None)
         if stream is None:
@@ -302,7 +315,7 @@ class Door:
 
     # --- Deadlines ---
 
-    def sweep_for_ever(self) -> None:
+    def run_sweeper(self) -> None:
         """Call ``sweep`` periodically, forever."""
         while True:
             gevent.sleep(aligned_timers.until(SWEEP_SECONDS))
@@ -313,26 +326,26 @@ class Door:
         self.now += seconds
         for connection in [each for each in self._connections if each.calls]:
             for call in list(connection.calls.values()):
-                if min(call.due, call.message_due) <= self.now:
-                    connection.finish(call, *_too_late(call))
+                if min(call.deadline, call.message_deadline) <= self.now:
+                    connection.finish(call, *_deadline_status(call))
             connection.end_stalled_calls(seconds)
 
 
 class _AmongOthers:
     """Receives the result of a single-key call from the callback path."""
 
-    __slots__ = ("_call", "_connection", "_door")
+    __slots__ = ("_call", "_connection", "_server")
 
-    def __init__(self, door: Door, connection: Connection, call: Call) -> None:
-        self._door = door
+    def __init__(self, server: GrpcServer, connection: Connection, call: Call) -> None:
+        self._server = server
         self._connection = connection
         self._call = call
 
     def answer(self, answer: bytes) -> None:
         """Send the response, from a new greenlet if it has to wait for flow control."""
-        if not self._connection.answer_at_once(self._call, answer):
+        if not self._connection.try_respond(self._call, answer):
             gevent.spawn(self._send, answer)
-        self._connection.running -= 1
+        self._connection.running_calls -= 1
 
     def _send(self, answer: bytes) -> None:
         connection, call = self._connection, self._call
@@ -343,31 +356,31 @@ class _AmongOthers:
 
     def refuse(self, error: EtcdError) -> None:
         """End the call with an error."""
-        self._connection.running -= 1
+        self._connection.running_calls -= 1
         self._connection.finish(self._call, error.code, error.text)
 
     def ask_alone(self, request: bytes) -> None:
         """Fall back to running the call in a worker greenlet."""
-        self._door.do_alone(self._connection, self._call, request)
+        self._server.run_in_worker(self._connection, self._call, request)
 
 
-def _encoded(response: Message | bytes | ChunkedMessage) -> bytes | ChunkedMessage:
-    return response if isinstance(response, (bytes, ChunkedMessage)) else serialized(response)
+def _encode(response: Message | bytes | ChunkedMessage) -> bytes | ChunkedMessage:
+    return response if isinstance(response, (bytes, ChunkedMessage)) else serialize(response)
 
 
-def _too_late(call: Call) -> tuple[Code, str]:
+def _deadline_status(call: Call) -> tuple[Code, str]:
     """Return etcd's status for an expired call. Clients retry even writes on DEADLINE_EXCEEDED."""
-    if call.requests is not None and call.due < call.message_due:
+    if call.requests is not None and call.deadline < call.message_deadline:
         return Code.DEADLINE_EXCEEDED, "context deadline exceeded"
-    error = failed(Code.UNAVAILABLE, "request timed out")
+    error = server_error(Code.UNAVAILABLE, "request timed out")
     return error.code, error.text
 
 
-def _unknown(path: bytes) -> str:
+def _unknown_method(path: bytes) -> str:
     """Return grpc-go's message for an unknown method, plus a hint that etcdctl will display."""
     service, _, method = path.decode("latin-1").strip("/").rpartition("/")
     return f"unknown method {method} for service {service}; see `anchor.pyz help etcd`"
 
 
-def _ending(number: int, code: Code, text: str) -> bytes:
-    return frames.ending(number, code, text, has_begun=False)
+def _trailers_only(stream_id: int, code: Code, text: str) -> bytes:
+    return frames.ending(stream_id, code, text, has_begun=False)

@@ -8,14 +8,14 @@ if TYPE_CHECKING:
     import socket
 
 
-class Speaker(Protocol):
+class Flushable(Protocol):
     """A connection with buffered output."""
 
     def flush(self) -> None:
         """Write the buffered output without blocking."""
 
 
-class Line(Protocol):
+class ClientSocket(Protocol):
     """An accepted connection.
 
     The listener shuts it down on timeout, which its reader sees as EOF.
@@ -30,22 +30,22 @@ class Line(Protocol):
     host: str
     """The client's address."""
 
-    def is_idle(self) -> None:
+    def mark_idle(self) -> None:
         """Report that no call is in progress, which starts the idle timeout."""
 
-    def is_busy(self) -> None:
+    def mark_busy(self) -> None:
         """Report that a call is in progress, so that a graceful shutdown waits for it."""
 
-    def flush_soon(self, speaker: Speaker) -> None:
+    def flush_soon(self, writer: Flushable) -> None:
         """Call ``flush`` at the end of this event-loop iteration, batched with other connections."""
 
     def send(self, payload: bytes) -> None:
         """Write all bytes, blocking while the client keeps reading. Raises OSError."""
 
-    def take_in(self, size_bytes: int) -> bool:
+    def reserve_memory(self, size_bytes: int) -> bool:
         """Wait for the node's memory budget for a large request. Return False on timeout."""
 
-    def took_in(self, size_bytes: int) -> None:
+    def release_memory(self, size_bytes: int) -> None:
         """Return memory to that budget."""
 
     def is_memory_contended(self) -> bool:

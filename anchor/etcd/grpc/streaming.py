@@ -16,51 +16,51 @@ if TYPE_CHECKING:
     from google.protobuf.message import Message
 
 
-class Requests:
+class RequestQueue:
     """A blocking iterator over the requests of a call. It ends when the client half-closes.
 
     ``on_drained`` is called when the handler has taken every queued request, so that the receive
     window can be reopened.
     """
 
-    def __init__(self, parse: Callable[[bytes], Message], on_taken: Callable[[], None]) -> None:
+    def __init__(self, parse: Callable[[bytes], Message], on_drained: Callable[[], None]) -> None:
         self._parse = parse
-        self._on_taken = on_taken
-        self._heard: deque[bytes] = deque()
-        self._heard_all = False
-        self._news = Event()
+        self._on_drained = on_drained
+        self._messages: deque[bytes] = deque()
+        self._is_ended = False
+        self._changed = Event()
 
     @property
     def has_unread(self) -> bool:
         """Whether a complete message waits for the handler."""
-        return bool(self._heard)
+        return bool(self._messages)
 
     def add(self, message: bytes) -> None:
-        self._heard.append(message)
-        self._news.set()
+        self._messages.append(message)
+        self._changed.set()
 
     def end(self) -> None:
         """Mark the end of the requests."""
-        self._heard_all = True
-        self._news.set()
+        self._is_ended = True
+        self._changed.set()
 
-    def __iter__(self) -> Requests:
+    def __iter__(self) -> RequestQueue:
         return self
 
     def __next__(self) -> Message:
         """Wait for the next request."""
-        while not self._heard:
-            if self._heard_all:
+        while not self._messages:
+            if self._is_ended:
                 raise StopIteration
-            self._news.clear()
-            self._news.wait()
-        message = self._heard.popleft()
-        if not self._heard:
-            self._on_taken()
-        return parsed(self._parse, message)
+            self._changed.clear()
+            self._changed.wait()
+        message = self._messages.popleft()
+        if not self._messages:
+            self._on_drained()
+        return parse_request(self._parse, message)
 
 
-def parsed(parse: Callable[[bytes], Message], message: bytes) -> Message:
+def parse_request(parse: Callable[[bytes], Message], message: bytes) -> Message:
     """Parse a request. Raises an EtcdError if it is invalid."""
     try:
         return parse(message)

@@ -18,8 +18,8 @@ from anchor.etcd.errors import Code
 if TYPE_CHECKING:
     from anchor.etcd.grpc.call import Call
 
-GATED_CALLS = frozenset({"put", "txn"})
-MIN_GATED_BYTES = 8 << 10
+THROTTLED_METHODS = frozenset({"put", "txn"})
+MIN_THROTTLED_BYTES = 8 << 10
 MAX_RUNNING_BYTES = 4 << 20
 TIMED_OUT = "etcdserver: request timed out"
 TOO_MANY = "etcdserver: too many requests"
@@ -29,7 +29,7 @@ _MIN_TIMEOUT_SECONDS = 1.0  # an earlier error is a rejection of that one call
 _TXN_SECONDS = 2.0
 
 
-class Owner(Protocol):
+class CallOwner(Protocol):
     """The connection of a call."""
 
     @property
@@ -49,18 +49,18 @@ class _Running(NamedTuple):
     completions: int  # the throttle's count when the write started
 
 
-class WriteGate:
+class WriteThrottle:
     """The large writes of all connections of a node."""
 
     def __init__(self) -> None:
         self.running_bytes = 0
-        self.unreceived: dict[Call, Owner] = {}  # writes that wait for request memory
+        self.unreceived: dict[Call, CallOwner] = {}  # writes that wait for request memory
         self._running: dict[Call, _Running] = {}
-        self._queues: OrderedDict[Owner, OrderedDict[Call, bytes]] = OrderedDict()
+        self._queues: OrderedDict[CallOwner, OrderedDict[Call, bytes]] = OrderedDict()
         self._completions = 0
         self._swept = 0.0
 
-    def submit(self, owner: Owner, call: Call, message: bytes) -> None:
+    def submit(self, owner: CallOwner, call: Call, message: bytes) -> None:
         """Start a write now or in its turn. This must run on the hub."""
         self._queues.setdefault(owner, OrderedDict())[call] = message
         self._start_waiting()
@@ -75,7 +75,7 @@ class WriteGate:
             self.running_bytes += len(message)
             owner.execute(call, message)
 
-    def release(self, owner: Owner, call: Call) -> None:
+    def release(self, owner: CallOwner, call: Call) -> None:
         """Remove a call that has completed, or that has ended before its start."""
         if (running := self._running.pop(call, None)) is not None:
             self._completions += 1
@@ -85,7 +85,7 @@ class WriteGate:
             if not queue:
                 del self._queues[owner]
 
-    def failed(self, call: Call, text: str, now: float) -> None:
+    def on_error(self, call: Call, text: str, now: float) -> None:
         """Record the error of a handler, and fail the waiting writes if there is no progress."""
         if text not in {TIMED_OUT, TOO_MANY, _NO_LEADER} or call not in self._running:
             return

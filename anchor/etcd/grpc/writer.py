@@ -17,7 +17,7 @@ from gevent.event import Event
 
 from anchor.etcd.errors import Code
 from anchor.etcd.grpc import frames
-from anchor.etcd.grpc.call import NOTHING
+from anchor.etcd.grpc.call import EMPTY
 from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, PREFIX_BYTES
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.system.yielding import give_way
@@ -28,9 +28,9 @@ if TYPE_CHECKING:
 
     from anchor.etcd.grpc.budget import NodeResources
     from anchor.etcd.grpc.call import Call
-    from anchor.etcd.grpc.socket_protocol import Line
+    from anchor.etcd.grpc.socket_protocol import ClientSocket
 
-SLOWEST_BYTES_PER_SECOND = 16 << 10
+MIN_BYTES_PER_SECOND = 16 << 10
 # How far a client may fall behind that rate before its call is ended:
 STREAM_LAG_SECONDS = 600.0
 RESPONSE_LAG_SECONDS = 30.0
@@ -38,16 +38,16 @@ CONTENDED_LAG_SECONDS = 2.0  # while other calls wait for the memory that its re
 _BATCH_BYTES = 64 << 10
 
 
-class Telling:
+class ResponseWriter:
     """The sending half of a connection."""
 
-    def __init__(self, line: Line, resources: NodeResources) -> None:
-        self.line = line
+    def __init__(self, client: ClientSocket, resources: NodeResources) -> None:
+        self.client = client
         self.resources = resources
         self.said: list[bytes] = [frames.GREETING]
-        self.is_hearing = False  # then what is said leaves at the end of it
-        self.is_late = False  # there is more than the socket took
-        self.is_over = False
+        self._is_receiving = False  # then what is said leaves at the end of it
+        self.is_socket_full = False  # there is more than the socket took
+        self.is_closed = False
         self.room = DEFAULT_WINDOW  # so much may be sent, on all streams together
         self.blocked: set[Call] = set()  # the calls that have unsent bytes
         # Those of them whose stream window is open, in the order in which they are served.
@@ -55,105 +55,110 @@ class Telling:
         self._ready_large: deque[Call] = deque()
         self._is_scheduled = False
         self._sent_bytes = 0  # by go_on, since the last sweep
-        self._told_bytes = 0  # in this turn
+        self._bytes_since_yield = 0  # in this turn
 
-    def end(self) -> None:
+    def close(self) -> None:
         """End the connection now."""
         raise NotImplementedError
 
-    def forget(self, call: Call) -> None:
+    def close_call(self, call: Call) -> None:
         """Have nothing more to do with a call."""
         raise NotImplementedError
 
-    def has_said_all(self) -> None:
+    def on_flushed(self) -> None:
         """There is nothing more to send for now."""
         raise NotImplementedError
 
-    def has_caught_up(self) -> None:
+    def on_socket_drained(self) -> None:
         """The socket took all there was, at last."""
         raise NotImplementedError
 
     def say(self, said: bytes) -> None:
         """Have it sent, together with what else there is to say."""
-        if self.is_over:
+        if self.is_closed:
             return
         self.said.append(said)
-        if len(self.said) == 1 and not self.is_hearing:
-            self.line.flush_soon(self)  # which may be now
+        if len(self.said) == 1 and not self._is_receiving:
+            self.client.flush_soon(self)  # which may be now
 
     def flush(self) -> None:
         """Send what there is to say, or as much of it as the socket takes."""
-        if self.is_late or self.is_over or not self.said:
+        if self.is_socket_full or self.is_closed or not self.said:
             return
         said, self.said = b"".join(self.said), []
         try:
-            sent = self.line.socket.send(said)
+            sent = self.client.socket.send(said)
         except BlockingIOError:
             sent = 0
         except OSError:
-            self.end()
+            self.close()
             return
         if sent < len(said):
-            self.is_late = True
-            gevent.spawn(self._catch_up, said[sent:])
+            self.is_socket_full = True
+            gevent.spawn(self._write_backlog, said[sent:])
         else:
-            self.has_said_all()
+            self.on_flushed()
 
-    def _catch_up(self, said: bytes) -> None:
+    def _write_backlog(self, said: bytes) -> None:
         """Send the rest, as the socket takes it."""
         try:
             while said:
-                self.line.send(said)
+                self.client.send(said)
                 said, self.said = b"".join(self.said), []
         except OSError:
-            self.is_late = False
+            self.is_socket_full = False
             self.said = []
-            self.end()
+            self.close()
             return
-        self.is_late = False
-        if not self.is_over:
-            self.go_on()
-            self.has_caught_up()
+        self.is_socket_full = False
+        if not self.is_closed:
+            self.resume_sending()
+            self.on_socket_drained()
 
-    def answer_at_once(self, call: Call, message: bytes) -> bool:
+    def try_respond(self, call: Call, message: bytes) -> bool:
         """Send a unary response if that needs no waiting. Otherwise return False."""
-        if call.over:
+        if call.is_closed:
             return True
-        if not self._fits(call, len(message)):
+        if not self._try_consume_window(call, len(message)):
             return False
-        call.over = True
-        call.handler.ended[0] += 1
-        self.say(frames.answer(call.number, message))
-        self.forget(call)
+        call.is_closed = True
+        call.handler.status_counts[0] += 1
+        self.say(frames.answer(call.stream_id, message))
+        self.close_call(call)
         return True
 
-    def _fits(self, call: Call, size: int) -> bool:
+    def _try_consume_window(self, call: Call, size: int) -> bool:
         """Whether a message can be said at once, and whole; then there is so much less room."""
-        framed = size + PREFIX_BYTES
-        if framed > FRAME_BYTES or framed > call.room or framed > self.room or self.is_late:
+        framed_size = size + PREFIX_BYTES
+        if (
+            framed_size > FRAME_BYTES
+            or framed_size > call.send_window
+            or framed_size > self.room
+            or self.is_socket_full
+        ):
             return False
-        call.room -= framed
-        self.room -= framed
+        call.send_window -= framed_size
+        self.room -= framed_size
         return True
 
-    def _share_turns(self, size: int) -> None:
+    def _maybe_yield(self, size: int) -> None:
         """Let others have a turn after so much: who tells much and never waits would have all."""
-        self._told_bytes += size + FRAME_BYTES // 64
-        if self._told_bytes > _BATCH_BYTES:
-            self._told_bytes = 0
+        self._bytes_since_yield += size + FRAME_BYTES // 64
+        if self._bytes_since_yield > _BATCH_BYTES:
+            self._bytes_since_yield = 0
             self.flush()
             give_way()
 
     def finish(self, call: Call, code: int = 0, text: str = "") -> None:
         """End a call with this status; the first one counts."""
-        if call.over:
+        if call.is_closed:
             return
-        call.handler.ended[code] += 1
-        said = frames.ending(call.number, code, text, has_begun=call.has_begun)
-        if not call.heard_all:  # and it need not say the rest
-            said += frames.reset(call.number, http2.NO_ERROR)
+        call.handler.status_counts[code] += 1
+        said = frames.ending(call.stream_id, code, text, has_begun=call.headers_sent)
+        if not call.remote_ended:  # and it need not say the rest
+            said += frames.reset(call.stream_id, http2.NO_ERROR)
         self.say(said)
-        self.forget(call)
+        self.close_call(call)
 
     def send(self, call: Call, message: bytes | ChunkedMessage) -> bool:
         """Send one message as the client reads it. Return False if the call ends first.
@@ -165,22 +170,22 @@ class Telling:
                 return self._send_chunks(call, message.length, message.chunks)
             finally:
                 message.close()
-        if call.over:
+        if call.is_closed:
             return False
         size = len(message)
-        if not self._fits(call, size):
+        if not self._try_consume_window(call, size):
             return self._send_chunks(call, size, (message,))
-        self.say(frames.message(call.number, message, is_first=not call.has_begun))
-        call.has_begun = True
-        self._share_turns(size)
+        self.say(frames.message(call.stream_id, message, is_first=not call.headers_sent))
+        call.headers_sent = True
+        self._maybe_yield(size)
         return True
 
     def _send_chunks(self, call: Call, length: int, chunks: Iterable[bytes]) -> bool:
-        if call.over:
+        if call.is_closed:
             return False
-        if not call.has_begun:
-            call.has_begun = True
-            self.say(frames.response(call.number))
+        if not call.headers_sent:
+            call.headers_sent = True
+            self.say(frames.response(call.stream_id))
         call.lag_seconds = 0.0
         call.is_small = length <= FRAME_BYTES
         prefix, remaining = b"\0" + length.to_bytes(4, "big"), length
@@ -202,18 +207,18 @@ class Telling:
         """Wait until the socket has taken these bytes. Return False if the call ends first."""
         if data and not call.is_small:
             self.resources.sending_time.wait()  # then this greenlet can usually send at once
-        if data and not call.over:
+        if data and not call.is_closed:
             sent = call.sent = call.sent or Event()
             sent.clear()
             call.unsent = memoryview(data)
             self.blocked.add(call)
             self.window_opened(call)
             sent.wait()
-        return not call.over
+        return not call.is_closed
 
     def stop_sending(self, call: Call) -> None:
         """Drop the unsent bytes of a call, and wake its greenlet."""
-        call.unsent = NOTHING
+        call.unsent = EMPTY
         self.blocked.discard(call)
         if call.is_ready:
             call.is_ready = False
@@ -226,12 +231,12 @@ class Telling:
 
     def window_opened(self, call: Call) -> None:
         """Continue sending on a stream, if it has unsent bytes and its window allows that."""
-        if call.unsent and call.room > 0 and not call.is_ready:
+        if call.unsent and call.send_window > 0 and not call.is_ready:
             call.is_ready = True
             self._queue_of(call).append(call)
-            self.go_on()
+            self.resume_sending()
 
-    def go_on(self) -> None:
+    def resume_sending(self) -> None:
         """Send what the windows and the socket allow, within the node's time slice."""
         while self._can_send() and not self._is_scheduled:
             if self.resources.sending_time.has_time:
@@ -243,11 +248,11 @@ class Telling:
     def _resume(self) -> None:
         self._is_scheduled = False
         self._send_batch()
-        self.go_on()
+        self.resume_sending()
 
     def _can_send(self) -> bool:
         has_data = bool(self._ready_small or self._ready_large)
-        return has_data and self.room > 0 and not (self.is_late or self.is_over)
+        return has_data and self.room > 0 and not (self.is_socket_full or self.is_closed)
 
     def _send_batch(self) -> None:
         """Send one frame of each ready call in turn, until a batch is full."""
@@ -255,16 +260,16 @@ class Telling:
         while batch_bytes < _BATCH_BYTES and self._can_send():
             queue = self._ready_small or self._ready_large
             call = queue.popleft()
-            size = min(call.room, self.room, FRAME_BYTES, len(call.unsent))
+            size = min(call.send_window, self.room, FRAME_BYTES, len(call.unsent))
             if size > 0:  # a change of SETTINGS can make a window negative
-                self.said.append(frames.frame(http2.DATA, 0, call.number, call.unsent[:size]))
+                self.said.append(frames.frame(http2.DATA, 0, call.stream_id, call.unsent[:size]))
                 call.unsent = call.unsent[size:]
-                call.room -= size
+                call.send_window -= size
                 self.room -= size
                 call.sent_bytes += size
                 self._sent_bytes += size
                 batch_bytes += size + FRAME_BYTES // 64
-            call.is_ready = bool(call.unsent) and call.room > 0
+            call.is_ready = bool(call.unsent) and call.send_window > 0
             if call.is_ready:
                 queue.append(call)
             elif not call.unsent:
@@ -277,9 +282,9 @@ class Telling:
         connection_bytes, self._sent_bytes = self._sent_bytes, 0
         for call in list(self.blocked):
             # A call with an open window only waits for its turn on the connection.
-            progress = connection_bytes if call.room > 0 else call.sent_bytes
+            progress = connection_bytes if call.send_window > 0 else call.sent_bytes
             call.sent_bytes = 0
-            lag = call.lag_seconds + seconds - progress / SLOWEST_BYTES_PER_SECOND
+            lag = call.lag_seconds + seconds - progress / MIN_BYTES_PER_SECOND
             call.lag_seconds = max(0.0, lag)
             if call.requests is not None:
                 limit = STREAM_LAG_SECONDS

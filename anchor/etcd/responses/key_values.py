@@ -6,8 +6,8 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.services.lease import lease_of
-from anchor.fsm.encoding.records import ending_of, ends, header_bytes, unpack_header
+from anchor.etcd.services.lease import lease_id
+from anchor.fsm.encoding.records import expires, expiry_of, header_bytes, unpack_header
 
 if TYPE_CHECKING:
     from anchor.fsm import KeyValue
@@ -18,16 +18,16 @@ Record: TypeAlias = tuple[bytes, bytes]
 _VARINT_BYTES = [max(1, (bits + 6) // 7) for bits in range(65)]  # by the number of bits
 
 
-def key_value_of(key: bytes, found: KeyValue) -> pb.KeyValue:
+def to_key_value(key: bytes, decoded: KeyValue) -> pb.KeyValue:
     """Return the message for a key and its decoded record."""
-    value, _, _, version, create_revision, mod_revision, ending = found
+    value, _, _, version, create_revision, mod_revision, expiry = decoded
     return pb.KeyValue(
         key=key,
         create_revision=create_revision,
         mod_revision=mod_revision,
         version=version,
         value=value,
-        lease=lease_of(ending) if ending else 0,
+        lease=lease_id(expiry) if expiry else 0,
     )
 
 
@@ -42,15 +42,15 @@ def varint(number: int) -> bytes:
     return bytes(encoded)
 
 
-def lease_in(record: bytes) -> int:
+def record_lease(record: bytes) -> int:
     """Return the ID of the lease that a record is attached to, or 0."""
-    return ending_of(record).lease if ends(record) else 0
+    return expiry_of(record).lease if expires(record) else 0
 
 
 def encode_field(tag: bytes, key: bytes, record: bytes) -> bytes:
     """Encode a record as a ``KeyValue`` in the field that has this one-byte tag."""
     _, _, version, created, modified = unpack_header(record)
-    value, lease = memoryview(record)[header_bytes(record) :], lease_in(record)
+    value, lease = memoryview(record)[header_bytes(record) :], record_lease(record)
     head = b"\x0a%b%b\x10%b\x18%b\x20%b%b" % (
         varint(len(key)),
         key,
@@ -71,6 +71,6 @@ def field_size(key: bytes, record: bytes) -> int:
     size += width[created.bit_length()] + width[modified.bit_length()]
     if value_bytes := len(record) - header_bytes(record):
         size += 1 + width[value_bytes.bit_length()] + value_bytes
-    if lease := lease_in(record):
+    if lease := record_lease(record):
         size += 1 + width[(lease % 2**64).bit_length()]
     return 1 + width[size.bit_length()] + size

@@ -10,9 +10,9 @@ from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias, TypeVar
 
-from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.etcd.responses.chunked import ChunkedMessage
-from anchor.etcd.responses.key_values import encode_field, field_size, key_value_of, varint
+from anchor.etcd.responses.key_values import encode_field, field_size, to_key_value, varint
 from anchor.fsm import decode_value
 from anchor.node.reads.context import INLINE_BYTES, MAX_CACHED_BYTES
 from anchor.node.reads.stream import CHUNK_BYTES, ResponseStream
@@ -53,16 +53,16 @@ class Records:
         """Yield the encoded records after a position, in blocks of about one chunk."""
         sent, key = position or (0, b"")
         records = self._context.cache.pop(self, None) or self._reread((sent, key))
-        encoded, size, take_turns = [b""] if sent else [], 0, self._context.turns.take_turns
+        encoded, size, maybe_yield = [b""] if sent else [], 0, self._context.yielder.take_turns
         for key, record in islice(records, self.count - sent):
             encoded.append(encode(key, record))
             sent, size = sent + 1, size + len(encoded[-1])
             if size >= CHUNK_BYTES or sent == self.count:
                 block, encoded, size = separator.join(encoded), [b""], 0
                 yield (sent, key), block
-            take_turns()
+            maybe_yield()
         if sent != self.count:
-            raise failed(Code.UNAVAILABLE, "request timed out")
+            raise server_error(Code.UNAVAILABLE, "request timed out")
 
 
 class PartialMessage(NamedTuple):
@@ -104,25 +104,25 @@ def collect(
         if not kept or (in_order and context.inline_bytes + size <= INLINE_BYTES):
             context.inline_bytes += size
             return kept
-    described = Records(context, reread)
-    take_turns = context.turns.take_turns
+    descriptor = Records(context, reread)
+    maybe_yield = context.yielder.take_turns
     for key, record in kept:
-        described.size_bytes += field_size(key, record)
+        descriptor.size_bytes += field_size(key, record)
         if len(kept) > _MAX_RECORDS_PER_STEP:
-            take_turns()
-    described.count = len(kept)
+            maybe_yield()
+    descriptor.count = len(kept)
     size += _RECORD_OVERHEAD_BYTES * len(kept)
     if in_order and size <= free_bytes:
-        context.cache[described] = kept
+        context.cache[descriptor] = kept
         context.cached_bytes += size
-        return described
+        return descriptor
     del kept
     context.cached_bytes = max(context.cached_bytes, MAX_CACHED_BYTES)  # for reading them again
     for key, record in remaining:
-        described.size_bytes += field_size(key, record)
-        described.count += 1
-        take_turns()
-    return described
+        descriptor.size_bytes += field_size(key, record)
+        descriptor.count += 1
+        maybe_yield()
+    return descriptor
 
 
 def with_records(message: _M, field: str, records: list[Record] | Records) -> _M | PartialMessage:
@@ -133,11 +133,11 @@ def with_records(message: _M, field: str, records: list[Record] | Records) -> _M
         target = getattr(message, field)
         add = target.append if hasattr(target, "append") else target.CopyFrom
         for key, record in records:
-            add(key_value_of(key, decode_value(record)))
+            add(to_key_value(key, decode_value(record)))
     return message
 
 
-def response_of(result: _M | PartialMessage, context: ReadContext) -> _M | LargeResponse:
+def finish_response(result: _M | PartialMessage, context: ReadContext) -> _M | LargeResponse:
     """Finish a call: release the context, or wait until the budget covers it (a NodeError)."""
     if not isinstance(result, PartialMessage):
         context.close()
@@ -146,20 +146,20 @@ def response_of(result: _M | PartialMessage, context: ReadContext) -> _M | Large
     return LargeResponse(result, context)
 
 
-def serialized(result: Message | LargeResponse) -> bytes | ChunkedMessage:
+def serialize(result: Message | LargeResponse) -> bytes | ChunkedMessage:
     """Encode the result of a unary call as protobuf. Raises an EtcdError if it is too large."""
     if not isinstance(result, LargeResponse):
         return result.SerializeToString()
     return _chunked(result)
 
 
-def whole(kind: type[_M], result: _M | LargeResponse) -> _M:
+def materialize(message_type: type[_M], result: _M | LargeResponse) -> _M:
     """Return a result as one message, however large, for a caller in the same process."""
     if not isinstance(result, LargeResponse):
         return result
     message = _chunked(result)
     try:
-        return kind.FromString(b"".join(message.chunks))
+        return message_type.FromString(b"".join(message.chunks))
     finally:
         message.close()
 
@@ -172,21 +172,21 @@ def _chunked(response: LargeResponse) -> ChunkedMessage:
             text = f"grpc: trying to send message larger than max ({length} vs. 2147483647)"
             raise EtcdError(Code.RESOURCE_EXHAUSTED, text)
     stream = ResponseStream(context, sections)
-    return ChunkedMessage(length, _chunks_of(stream), stream.close)
+    return ChunkedMessage(length, _iter_chunks(stream), stream.close)
 
 
-def _chunks_of(stream: ResponseStream) -> Iterator[bytes]:
+def _iter_chunks(stream: ResponseStream) -> Iterator[bytes]:
     try:
         yield from stream
     except NodeError:  # Other errors would claim that a write had no effect.
-        raise failed(Code.UNAVAILABLE, "request timed out") from None
+        raise server_error(Code.UNAVAILABLE, "request timed out") from None
 
 
 def _add_sections(
     part: Message | PartialMessage, sections: list[Section], context: ReadContext
 ) -> int:
     """Append the encoding of a message and return its length. Fields may come in any order."""
-    context.turns.take_turns()
+    context.yielder.take_turns()
     head = (part.message if isinstance(part, PartialMessage) else part).SerializeToString()
     sections.append(head)
     if not isinstance(part, PartialMessage):
@@ -197,9 +197,9 @@ def _add_sections(
         return len(head) + part.content.size_bytes
     length = len(head)
     for child in part.content:
-        place = len(sections)
+        index = len(sections)
         sections.append(b"")
         child_length = _add_sections(child, sections, context)
-        sections[place] = prefix = tag + varint(child_length)
+        sections[index] = prefix = tag + varint(child_length)
         length += len(prefix) + child_length
     return length

@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, TypeAlias
 
-from anchor.etcd.errors import Code, failed
+from anchor.etcd.errors import Code, server_error
 from anchor.etcd.responses.large import collect
 from anchor.node.reads.context import INLINE_BYTES
 
@@ -17,23 +17,23 @@ if TYPE_CHECKING:
     from anchor.etcd.store import Store
     from anchor.node.reads.context import ReadContext
 
-Part: TypeAlias = tuple[int, int, int]
+ChangeSlice: TypeAlias = tuple[int, int, int]
 """A revision, and the start and end of a slice of its changes."""
 
 
-def check_remembered(store: Store, revision: int) -> None:
+def check_not_compacted(store: Store, revision: int) -> None:
     """Raise an EtcdError if the revision is compacted, so that the result cannot be read."""
     if not store.remembers(revision):
-        raise failed(Code.UNAVAILABLE, "request timed out")
+        raise server_error(Code.UNAVAILABLE, "request timed out")
 
 
 def replaced_at(store: Store, revision: int) -> list[tuple[bytes, bytes | None]]:
     """Return what a revision replaced. Raises an EtcdError if that is compacted."""
-    check_remembered(store, revision - 1)
+    check_not_compacted(store, revision - 1)
     return store.replaced_at(revision)
 
 
-class Replaced:
+class PreviousValues:
     """Reads what the revisions of one request replaced, and caches one revision at a time."""
 
     def __init__(self, store: Store, context: ReadContext) -> None:
@@ -58,16 +58,16 @@ class Replaced:
                 context.cached_bytes += size - cached_bytes
         return changes  # type: ignore[no-any-return]
 
-    def collect(self, parts: list[Part]) -> list[Record] | Records:
+    def collect(self, slices: list[ChangeSlice]) -> list[Record] | Records:
         """Collect the previous records of these changes, where there were any."""
 
         def read(position: Position = (0, b"")) -> Iterator[Record]:
-            return islice(self._records(parts), position[0], None)
+            return islice(self._records(slices), position[0], None)
 
         return collect(self.context, read(), read)
 
-    def _records(self, parts: list[Part]) -> Iterator[Record]:
-        for number, (revision, start, end) in enumerate(parts):
-            if number:
+    def _records(self, slices: list[ChangeSlice]) -> Iterator[Record]:
+        for index, (revision, start, end) in enumerate(slices):
+            if index:
                 self.context.take_scan_slot()
             yield from [(key, before) for key, before in self.at(revision)[start:end] if before]

@@ -13,48 +13,48 @@ from gevent import get_hub
 from gevent.lock import BoundedSemaphore
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import refusal_of
-from anchor.etcd.errors import Code, EtcdError, failed
-from anchor.fsm import ALL_BEHIND, prefix_end
+from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.errors import Code, EtcdError, server_error
+from anchor.fsm import FROM_KEY, prefix_end
 from anchor.replica.errors import NodeError
-from anchor.security.access_policy import current
-from anchor.security.passwords import fits, kept_of, login_token
+from anchor.security.access_policy import current_caller
+from anchor.security.passwords import hash_password, login_token, verify_password
 from anchor.security.permissions import (
     ALL_KEYS,
-    Rights,
+    Permissions,
     is_single_key,
-    span_of_key,
-    span_of_prefix,
+    prefix_range,
+    single_key_range,
 )
 from anchor.security.users import (
     ROLE,
     USER,
     User,
     encode_role,
-    hash_of_token,
-    is_name,
-    token_name,
+    hash_token,
+    is_valid_name,
+    token_record_name,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from typing import TypeVar
 
-    from anchor.etcd.context import Member
-    from anchor.fsm import Span
+    from anchor.etcd.context import ServiceContext
+    from anchor.fsm import KeyRange
     from anchor.security.users import Accounts
 
     _T = TypeVar("_T")
 
 ROOT = "root"
-LOGINS_AT_ONCE = 2  # hashing a password takes 50 ms of CPU
-_LEAST_KEY = b"\0"
+MAX_CONCURRENT_LOGINS = 2  # hashing a password takes 50 ms of CPU
+_MIN_KEY = b"\0"
 _Permission = pb.Permission
 _READS = {_Permission.READ, _Permission.READWRITE}
 _WRITES = {_Permission.WRITE, _Permission.READWRITE}
 
 
-class Registrar(Protocol):
+class UserAdmin(Protocol):
     """Reads and changes the auth records. :mod:`anchor.api.auth.user_admin` implements it."""
 
     @property
@@ -64,26 +64,26 @@ class Registrar(Protocol):
     def newest(self) -> Accounts:
         """Return all accounts, with a linearizable read. Raises a NodeError."""
 
-    def change_itself(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> None:
+    def change_as_node(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> None:
         """Write the records that the function returns, without authorization.
 
         Raises a NodeError.
         """
 
-    def change_guarded(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
+    def change_guarded(self, compute: Callable[[Accounts], dict[bytes, bytes]]) -> bool:
         """Write the records that the function returns. Return False if no admin would remain."""
 
     def refused_login(self, name: str) -> None:
         """Record a login with a wrong password."""
 
 
-class Users:
+class AuthService:
     """The methods of the ``Auth`` service."""
 
-    def __init__(self, member: Member, registrar: Registrar) -> None:
-        self._member = member
-        self._registrar = registrar
-        self._turns = BoundedSemaphore(LOGINS_AT_ONCE)
+    def __init__(self, context: ServiceContext, user_admin: UserAdmin) -> None:
+        self._context = context
+        self._user_admin = user_admin
+        self._hash_slots = BoundedSemaphore(MAX_CONCURRENT_LOGINS)
 
     # --- Authentication ---
 
@@ -94,39 +94,41 @@ class Users:
         """
         name, password = request.name, request.password
         if not name:
-            raise failed(Code.INVALID_ARGUMENT, "user name is empty")
-        accounts = self._newest()
-        own = accounts.tokens.get(hash_of_token(password.encode()))
-        if own is not None and own.user == name:
-            return pb.AuthenticateResponse(header=self._member.header(), token=password)
+            raise server_error(Code.INVALID_ARGUMENT, "user name is empty")
+        accounts = self._read_accounts()
+        api_token = accounts.tokens.get(hash_token(password.encode()))
+        if api_token is not None and api_token.user == name:
+            return pb.AuthenticateResponse(header=self._context.header(), token=password)
         user = accounts.users.get(name, User())
-        if not self._in_a_thread(fits, password, user.password):
-            self._registrar.refused_login(name)
-            raise failed(
+        if not self._run_in_thread(verify_password, password, user.password):
+            self._user_admin.refused_login(name)
+            raise server_error(
                 Code.INVALID_ARGUMENT, "authentication failed, invalid user ID or password"
             )
         if not accounts.logins.keys:
-            accounts = self._with_key()
+            accounts = self._ensure_login_key()
         token = login_token(name, user.password, accounts.logins.keys[0])
-        return pb.AuthenticateResponse(header=self._member.header(), token=token.decode())
+        return pb.AuthenticateResponse(header=self._context.header(), token=token.decode())
 
     def auth_status(self, _request: pb.AuthStatusRequest) -> pb.AuthStatusResponse:
         """Report that auth is enabled. Only authenticated callers get the header and revision."""
-        if current.get().rights is None:
+        if current_caller.get().permissions is None:
             return pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
-        header = self._member.header()
+        header = self._context.header()
         return pb.AuthStatusResponse(
-            header=header, enabled=True, authRevision=self._newest().version + 1
+            header=header, enabled=True, authRevision=self._read_accounts().version + 1
         )
 
     def auth_enable(self, _request: pb.AuthEnableRequest) -> pb.AuthResponse:
         """Succeed without a change, because auth is already enabled."""
-        return self._done()
+        return self._ok_response()
 
     def auth_disable(self, _request: pb.AuthDisableRequest) -> pb.AuthResponse:
         """Fail, because only the nodes' flags can disable auth."""
-        why = "auth is enforced while nodes run with --secure, except with --secure-mode permissive"
-        raise EtcdError(Code.FAILED_PRECONDITION, why)
+        message = (
+            "auth is enforced while nodes run with --secure, except with --secure-mode permissive"
+        )
+        raise EtcdError(Code.FAILED_PRECONDITION, message)
 
     # --- Users ---
 
@@ -134,52 +136,59 @@ class Users:
         """Create a user."""
         _check_name(request.name, "user")
         has_password = bool(request.password) and not request.options.no_password
-        kept = self._in_a_thread(kept_of, request.password) if has_password else ""
+        password_hash = self._run_in_thread(hash_password, request.password) if has_password else ""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             if request.name in accounts.users:
-                raise failed(Code.FAILED_PRECONDITION, "user name already exists")
-            return _user(request.name, User(password=kept))
+                raise server_error(Code.FAILED_PRECONDITION, "user name already exists")
+            return _user_record(request.name, User(password=password_hash))
 
         return self._change(change)
 
     def user_get(self, request: pb.AuthUserGetRequest) -> pb.AuthUserGetResponse:
         """Return a user's roles."""
-        user = _user_in(self._newest(), request.name)
-        return pb.AuthUserGetResponse(header=self._member.header(), roles=user.roles)
+        user = _get_user(self._read_accounts(), request.name)
+        return pb.AuthUserGetResponse(header=self._context.header(), roles=user.roles)
 
     def user_list(self, _request: pb.AuthUserListRequest) -> pb.AuthUserListResponse:
         """Return the names of all users."""
-        users = sorted(self._newest().users)
-        return pb.AuthUserListResponse(header=self._member.header(), users=users)
+        users = sorted(self._read_accounts().users)
+        return pb.AuthUserListResponse(header=self._context.header(), users=users)
 
     def user_delete(self, request: pb.AuthUserDeleteRequest) -> pb.AuthResponse:
         """Delete a user and the user's tokens."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            _user_in(accounts, request.name)
-            tokens = {token_name(hashed): b"" for hashed in accounts.tokens_of(request.name)}
+            _get_user(accounts, request.name)
+            tokens = {token_record_name(hashed): b"" for hashed in accounts.tokens_of(request.name)}
             return {USER + request.name.encode(): b"", **tokens}
 
         return self._change(change)
 
     def user_change_password(self, request: pb.AuthUserChangePasswordRequest) -> pb.AuthResponse:
         """Change a user's password, which invalidates logins with the old one."""
-        kept = self._in_a_thread(kept_of, request.password) if request.password else ""
-        return self._change_user(request.name, lambda user: User(user.grants, user.roles, kept))
+        password_hash = (
+            self._run_in_thread(hash_password, request.password) if request.password else ""
+        )
+        return self._change_user(
+            request.name, lambda user: User(user.grants, user.roles, password_hash)
+        )
 
     def user_grant_role(self, request: pb.AuthUserGrantRoleRequest) -> pb.AuthResponse:
         """Grant a role to a user."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            user = _user_in(accounts, request.user)
-            made = {}
+            user = _get_user(accounts, request.user)
+            new_roles = {}
             if request.role == ROOT:
-                made = {ROLE + ROOT.encode(): encode_role(Rights(administers=True))}
+                new_roles = {ROLE + ROOT.encode(): encode_role(Permissions(administers=True))}
             else:
-                _role_in(accounts, request.role)
+                _get_role(accounts, request.role)
             roles = tuple(sorted({*user.roles, request.role}))
-            return {**_user(request.user, User(user.grants, roles, user.password)), **made}
+            return {
+                **_user_record(request.user, User(user.grants, roles, user.password)),
+                **new_roles,
+            }
 
         return self._change(change)
 
@@ -188,9 +197,9 @@ class Users:
 
         def without(user: User) -> User:
             if request.role not in user.roles:
-                raise failed(Code.FAILED_PRECONDITION, "role is not granted to the user")
-            left = tuple(role for role in user.roles if role != request.role)
-            return User(user.grants, left, user.password)
+                raise server_error(Code.FAILED_PRECONDITION, "role is not granted to the user")
+            remaining_roles = tuple(role for role in user.roles if role != request.role)
+            return User(user.grants, remaining_roles, user.password)
 
         return self._change_user(request.name, without)
 
@@ -202,49 +211,53 @@ class Users:
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
             if request.name in accounts.roles:
-                raise failed(Code.FAILED_PRECONDITION, "role name already exists")
-            return _role(request.name, Rights(administers=request.name == ROOT))
+                raise server_error(Code.FAILED_PRECONDITION, "role name already exists")
+            return _role_record(request.name, Permissions(administers=request.name == ROOT))
 
         return self._change(change)
 
     def role_get(self, request: pb.AuthRoleGetRequest) -> pb.AuthRoleGetResponse:
         """Return a role's permissions."""
-        rights = _role_in(self._newest(), request.role)
-        if rights.administers:
-            rights = Rights((ALL_KEYS,), (ALL_KEYS,))
-        spans = dict.fromkeys((*rights.reads, *rights.writes))
-        permissions = [_permission_of(span, rights) for span in spans]
-        return pb.AuthRoleGetResponse(header=self._member.header(), perm=permissions)
+        granted = _get_role(self._read_accounts(), request.role)
+        if granted.administers:
+            granted = Permissions((ALL_KEYS,), (ALL_KEYS,))
+        key_ranges = dict.fromkeys((*granted.reads, *granted.writes))
+        permissions = [_to_permission(key_range, granted) for key_range in key_ranges]
+        return pb.AuthRoleGetResponse(header=self._context.header(), perm=permissions)
 
     def role_list(self, _request: pb.AuthRoleListRequest) -> pb.AuthRoleListResponse:
         """Return the names of all roles."""
-        roles = sorted(self._newest().roles)
-        return pb.AuthRoleListResponse(header=self._member.header(), roles=roles)
+        roles = sorted(self._read_accounts().roles)
+        return pb.AuthRoleListResponse(header=self._context.header(), roles=roles)
 
     def role_delete(self, request: pb.AuthRoleDeleteRequest) -> pb.AuthResponse:
         """Delete a role and revoke it from all users."""
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            _role_in(accounts, request.role)
+            _get_role(accounts, request.role)
             changes = {ROLE + request.role.encode(): b""}
             for name, user in accounts.users.items():
                 if request.role in user.roles:
-                    left = tuple(role for role in user.roles if role != request.role)
-                    changes |= _user(name, User(user.grants, left, user.password))
+                    remaining_roles = tuple(role for role in user.roles if role != request.role)
+                    changes |= _user_record(name, User(user.grants, remaining_roles, user.password))
             return changes
 
         return self._change(change)
 
     def role_grant_permission(self, request: pb.AuthRoleGrantPermissionRequest) -> pb.AuthResponse:
         """Grant access to a key or prefix, replacing the role's earlier permission for it."""
-        asked = request.perm
-        span = span_granted(asked.key, asked.range_end)
+        permission = request.perm
+        key_range = permission_range(permission.key, permission.range_end)
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            rights = _without(_role_in(accounts, request.name), span)
-            reads = (*rights.reads, span) if asked.permType in _READS else rights.reads
-            writes = (*rights.writes, span) if asked.permType in _WRITES else rights.writes
-            return _role(request.name, Rights(reads, writes, rights.sees_state, rights.administers))
+            granted = _without(_get_role(accounts, request.name), key_range)
+            reads = (*granted.reads, key_range) if permission.permType in _READS else granted.reads
+            writes = (
+                (*granted.writes, key_range) if permission.permType in _WRITES else granted.writes
+            )
+            return _role_record(
+                request.name, Permissions(reads, writes, granted.sees_state, granted.administers)
+            )
 
         return self._change(change)
 
@@ -252,118 +265,123 @@ class Users:
         self, request: pb.AuthRoleRevokePermissionRequest
     ) -> pb.AuthResponse:
         """Revoke a permission. The range must be the one that was granted."""
-        span = span_granted(request.key, request.range_end)
+        key_range = permission_range(request.key, request.range_end)
 
         def change(accounts: Accounts) -> dict[bytes, bytes]:
-            rights = _role_in(accounts, request.role)
-            if span not in {*rights.reads, *rights.writes}:
-                raise failed(Code.FAILED_PRECONDITION, "permission is not granted to the role")
-            return _role(request.role, _without(rights, span))
+            granted = _get_role(accounts, request.role)
+            if key_range not in {*granted.reads, *granted.writes}:
+                raise server_error(
+                    Code.FAILED_PRECONDITION, "permission is not granted to the role"
+                )
+            return _role_record(request.role, _without(granted, key_range))
 
         return self._change(change)
 
     # --- Helpers ---
 
-    def _newest(self) -> Accounts:
+    def _read_accounts(self) -> Accounts:
         try:
-            return self._registrar.newest()
+            return self._user_admin.newest()
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None
 
-    def _with_key(self) -> Accounts:
+    def _ensure_login_key(self) -> Accounts:
         """Create the key that signs login tokens. The caller is not authenticated yet."""
-        self._member.count_revisions()
+        self._context.require_revisions()
         try:
-            self._registrar.change_itself(_first_key)
-            return self._registrar.newest()
+            self._user_admin.change_as_node(_create_login_key)
+            return self._user_admin.newest()
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None
 
     def _change_user(self, name: str, change: Callable[[User], User]) -> pb.AuthResponse:
-        return self._change(lambda accounts: _user(name, change(_user_in(accounts, name))))
+        return self._change(lambda accounts: _user_record(name, change(_get_user(accounts, name))))
 
-    def _change(self, work_out: Callable[[Accounts], dict[bytes, bytes]]) -> pb.AuthResponse:
-        self._member.count_revisions()
+    def _change(self, compute_changes: Callable[[Accounts], dict[bytes, bytes]]) -> pb.AuthResponse:
+        self._context.require_revisions()
         try:
-            if not self._registrar.change_guarded(work_out):
-                raise failed(Code.INVALID_ARGUMENT, "invalid auth management")
+            if not self._user_admin.change_guarded(compute_changes):
+                raise server_error(Code.INVALID_ARGUMENT, "invalid auth management")
         except NodeError as error:
-            raise refusal_of(error) from None
-        return self._done()
+            raise to_etcd_error(error) from None
+        return self._ok_response()
 
-    def _done(self) -> pb.AuthResponse:
-        return pb.AuthResponse(header=self._member.header())
+    def _ok_response(self) -> pb.AuthResponse:
+        return pb.AuthResponse(header=self._context.header())
 
-    def _in_a_thread(self, work: Callable[..., _T], *arguments: str) -> _T:
+    def _run_in_thread(self, function: Callable[..., _T], *arguments: str) -> _T:
         """Run a password hash in the thread pool, with limited concurrency."""
-        if not self._turns.acquire(timeout=self._member.timeout_seconds):
-            raise failed(Code.RESOURCE_EXHAUSTED, "too many requests")
+        if not self._hash_slots.acquire(timeout=self._context.timeout_seconds):
+            raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
         try:
-            result: _T = get_hub().threadpool.apply(work, arguments)
+            result: _T = get_hub().threadpool.apply(function, arguments)
             return result
         finally:
-            self._turns.release()
+            self._hash_slots.release()
 
 
-def span_granted(key: bytes, range_end: bytes) -> Span:
+def permission_range(key: bytes, range_end: bytes) -> KeyRange:
     """Return the key range of a permission. Raises an EtcdError unless it is a key or prefix."""
     if not range_end:
         if not key:
-            raise failed(Code.INVALID_ARGUMENT, "permission not given")
-        return span_of_key(key)
-    if range_end == ALL_BEHIND and key in {b"", _LEAST_KEY}:
+            raise server_error(Code.INVALID_ARGUMENT, "permission not given")
+        return single_key_range(key)
+    if range_end == FROM_KEY and key in {b"", _MIN_KEY}:
         return ALL_KEYS
-    if range_end != prefix_end(key) or range_end == ALL_BEHIND:
-        why = "a permission must cover one key or one prefix; other ranges are not supported"
-        raise EtcdError(Code.INVALID_ARGUMENT, why)
-    return span_of_prefix(key)
+    if range_end != prefix_end(key) or range_end == FROM_KEY:
+        message = "a permission must cover one key or one prefix; other ranges are not supported"
+        raise EtcdError(Code.INVALID_ARGUMENT, message)
+    return prefix_range(key)
 
 
-def _permission_of(span: Span, rights: Rights) -> pb.Permission:
-    is_read, is_written = span in rights.reads, span in rights.writes
+def _to_permission(key_range: KeyRange, granted: Permissions) -> pb.Permission:
+    is_read, is_written = key_range in granted.reads, key_range in granted.writes
     kind = _Permission.READWRITE if is_read and is_written else _Permission.READ
     kind = kind if is_read else _Permission.WRITE
-    if is_single_key(span):
-        return pb.Permission(permType=kind, key=span[0])
-    return pb.Permission(permType=kind, key=span[0] or _LEAST_KEY, range_end=span[1] or ALL_BEHIND)
-
-
-def _without(rights: Rights, span: Span) -> Rights:
-    reads, writes = (
-        tuple(each for each in spans if each != span) for spans in (rights.reads, rights.writes)
+    if is_single_key(key_range):
+        return pb.Permission(permType=kind, key=key_range[0])
+    return pb.Permission(
+        permType=kind, key=key_range[0] or _MIN_KEY, range_end=key_range[1] or FROM_KEY
     )
-    return Rights(reads, writes, rights.sees_state, rights.administers)
 
 
-def _first_key(accounts: Accounts) -> dict[bytes, bytes]:
+def _without(granted: Permissions, key_range: KeyRange) -> Permissions:
+    reads, writes = (
+        tuple(each for each in key_ranges if each != key_range)
+        for key_ranges in (granted.reads, granted.writes)
+    )
+    return Permissions(reads, writes, granted.sees_state, granted.administers)
+
+
+def _create_login_key(accounts: Accounts) -> dict[bytes, bytes]:
     return {} if accounts.logins.keys else accounts.with_login_key()
 
 
-def _user(name: str, user: User) -> dict[bytes, bytes]:
+def _user_record(name: str, user: User) -> dict[bytes, bytes]:
     return {USER + name.encode(): user.encode()}
 
 
-def _role(name: str, rights: Rights) -> dict[bytes, bytes]:
-    return {ROLE + name.encode(): encode_role(rights)}
+def _role_record(name: str, granted: Permissions) -> dict[bytes, bytes]:
+    return {ROLE + name.encode(): encode_role(granted)}
 
 
-def _user_in(accounts: Accounts, name: str) -> User:
+def _get_user(accounts: Accounts, name: str) -> User:
     user = accounts.users.get(name)
     if user is None:
-        raise failed(Code.FAILED_PRECONDITION, "user name not found")
+        raise server_error(Code.FAILED_PRECONDITION, "user name not found")
     return user
 
 
-def _role_in(accounts: Accounts, name: str) -> Rights:
-    rights = accounts.roles.get(name)
-    if rights is None:
-        raise failed(Code.FAILED_PRECONDITION, "role name not found")
-    return rights
+def _get_role(accounts: Accounts, name: str) -> Permissions:
+    granted = accounts.roles.get(name)
+    if granted is None:
+        raise server_error(Code.FAILED_PRECONDITION, "role name not found")
+    return granted
 
 
 def _check_name(name: str, kind: str) -> None:
     if not name:
-        raise failed(Code.INVALID_ARGUMENT, f"{kind} name is empty")
-    if not is_name(name):
-        why = "a name has up to 64 letters, digits, and . _ @ -, a letter or digit first"
-        raise EtcdError(Code.INVALID_ARGUMENT, why)
+        raise server_error(Code.INVALID_ARGUMENT, f"{kind} name is empty")
+    if not is_valid_name(name):
+        message = "a name has up to 64 letters, digits, and . _ @ -, a letter or digit first"
+        raise EtcdError(Code.INVALID_ARGUMENT, message)

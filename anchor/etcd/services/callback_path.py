@@ -13,10 +13,10 @@ from gevent import get_hub
 from google.protobuf.message import DecodeError
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.context import Member
-from anchor.etcd.error_mapping import refusal_of
-from anchor.etcd.errors import Code, failed
-from anchor.etcd.responses.key_values import key_value_of
+from anchor.etcd.context import ServiceContext
+from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.responses.key_values import to_key_value
 from anchor.fsm import decode_value, encode_put
 from anchor.node.requests.callbacks import Asked
 
@@ -54,7 +54,7 @@ class SingleKeys:
         self, store: Store, others: AmongOthers, timeout_seconds: float, max_value_bytes: int
     ) -> None:
         self._store = store
-        self._member = Member(store, timeout_seconds)
+        self._member = ServiceContext(store, timeout_seconds)
         self._timeout = timeout_seconds
         self._max_value_bytes = min(max_value_bytes, _LARGE_BYTES)
         self._others = others
@@ -95,7 +95,7 @@ class SingleKeys:
             self._head = pb.RangeResponse(header=header).SerializeToString()
         if record is None:
             return self._head
-        kvs = (key_value_of(key, decode_value(record)),)
+        kvs = (to_key_value(key, decode_value(record)),)
         return self._head + pb.RangeResponse(kvs=kvs).SerializeToString() + _ONE
 
     def answer_to_write(self, revision: int) -> bytes:
@@ -127,7 +127,7 @@ class _Call(Asked):
         self._asker.answer(self._single_keys.answer_to_write(result.revision))
 
     def failed(self, error: NodeError) -> None:
-        self._asker.refuse(refusal_of(error))
+        self._asker.refuse(to_etcd_error(error))
 
     def broke(self) -> None:
-        self._asker.refuse(failed(Code.UNAVAILABLE, "request timed out"))
+        self._asker.refuse(server_error(Code.UNAVAILABLE, "request timed out"))

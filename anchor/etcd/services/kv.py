@@ -9,37 +9,37 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import refusal_of
-from anchor.etcd.errors import Code, failed
-from anchor.etcd.responses.key_values import key_value_of
-from anchor.etcd.responses.large import response_of, with_records
-from anchor.etcd.responses.prev_kv import Replaced, replaced_at
-from anchor.etcd.services.lease import ends_by
-from anchor.etcd.services.range import answer_range, check_range
+from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.responses.key_values import to_key_value
+from anchor.etcd.responses.large import finish_response, with_records
+from anchor.etcd.responses.prev_kv import PreviousValues, replaced_at
+from anchor.etcd.services.lease import lease_expiry
+from anchor.etcd.services.range import build_range_response, check_range
 from anchor.etcd.services.txn_request import (
     check_put,
-    delete_of,
-    previous_asked,
-    puts_of,
-    store_of,
-    transaction_of,
+    iter_puts,
+    to_delete_operation,
+    to_put_operation,
+    to_transaction,
+    writes_with_prev_kv,
 )
-from anchor.etcd.services.txn_response import Results
-from anchor.etcd.watch.events import asked_by
+from anchor.etcd.services.txn_response import TxnResponseBuilder
+from anchor.etcd.watch.events import parse_watch_request
 from anchor.fsm import (
+    AbortReason,
     Compact,
     DeleteRange,
-    Impossible,
     Result,
     Status,
     Transaction,
     decode_counts,
     encode_command,
     encode_delete,
-    encode_ends,
+    encode_lifetime,
     encode_put,
-    keys_of,
-    span_of,
+    key_range_of,
+    written_keys,
 )
 from anchor.node.consistency import Consistency
 from anchor.node.reads.context import INLINE_BYTES, ReadContext
@@ -51,13 +51,13 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from anchor.etcd.context import Member
+    from anchor.etcd.context import ServiceContext
     from anchor.etcd.responses.key_values import Record
     from anchor.etcd.responses.large import LargeResponse, PartialMessage
-    from anchor.etcd.responses.prev_kv import Part
-    from anchor.fsm import SessionResult, Span
+    from anchor.etcd.responses.prev_kv import ChangeSlice
+    from anchor.fsm import KeyRange, SessionResult
 
-MOST_BYTES = 3 << 19
+MAX_REQUEST_BYTES = 3 << 19
 """The size limit of a request: 1.5 MiB, as in etcd."""
 
 # Every member applies a part of a long deletion in one step of its event loop.
@@ -66,22 +66,22 @@ _PART_KEYS, _PART_BYTES = 1000, 2 << 20
 _M = TypeVar("_M", bound="Message")
 
 _IMPOSSIBLE = {
-    Impossible.NO_VALUE: (Code.INVALID_ARGUMENT, "key not found"),
-    Impossible.TOO_LARGE: (Code.INVALID_ARGUMENT, "request is too large"),
-    Impossible.FUTURE_REVISION: (
+    AbortReason.NO_VALUE: (Code.INVALID_ARGUMENT, "key not found"),
+    AbortReason.TOO_LARGE: (Code.INVALID_ARGUMENT, "request is too large"),
+    AbortReason.FUTURE_REVISION: (
         Code.OUT_OF_RANGE,
         "mvcc: required revision is a future revision",
     ),
-    Impossible.COMPACTED: (Code.OUT_OF_RANGE, "mvcc: required revision has been compacted"),
-    Impossible.NO_SESSION: (Code.NOT_FOUND, "requested lease not found"),
-    Impossible.SESSION_FULL: (Code.RESOURCE_EXHAUSTED, "too many requests"),
+    AbortReason.COMPACTED: (Code.OUT_OF_RANGE, "mvcc: required revision has been compacted"),
+    AbortReason.NO_SESSION: (Code.NOT_FOUND, "requested lease not found"),
+    AbortReason.SESSION_FULL: (Code.RESOURCE_EXHAUSTED, "too many requests"),
 }
 
 
-class Keys:
+class KvService:
     """Implements the service on a node."""
 
-    def __init__(self, member: Member, max_value_bytes: int) -> None:
+    def __init__(self, member: ServiceContext, max_value_bytes: int) -> None:
         self._member = member
         self._max_value_bytes = max_value_bytes
         self._store = member.store
@@ -90,10 +90,10 @@ class Keys:
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse | LargeResponse:
         """Read keys at the current or an earlier revision."""
         check_range(request)
-        self._member.count_revisions()
+        self._member.require_revisions()
         consistency = Consistency.STALE if request.serializable else Consistency.LINEARIZABLE
         try:
-            if not _is_plain(request):
+            if not _is_single_get(request):
                 revision = self._await_revision(request.revision, consistency)
             elif (answer := self._get(request.key, consistency)) is not None:
                 return answer
@@ -103,7 +103,7 @@ class Keys:
             with ReadContext() as context:
                 while True:
                     waits = context.waits
-                    response = response_of(self._range(request, revision, context), context)
+                    response = finish_response(self._range(request, revision, context), context)
                     is_pinned = request.revision > 0 or context.snapshot is not None
                     if (
                         is_pinned
@@ -115,7 +115,7 @@ class Keys:
                     context.restart()
                     revision = self._store.revision
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None
 
     def _get(self, key: bytes, consistency: Consistency) -> pb.RangeResponse | None:
         """Read one key, or return None if its value is large."""
@@ -125,24 +125,24 @@ class Keys:
             return pb.RangeResponse(header=header)
         if len(found.value) > INLINE_BYTES:
             return None
-        return pb.RangeResponse(header=header, kvs=(key_value_of(key, found),), count=1)
+        return pb.RangeResponse(header=header, kvs=(to_key_value(key, found),), count=1)
 
     def _range(
         self, request: pb.RangeRequest, revision: int, context: ReadContext
     ) -> pb.RangeResponse | PartialMessage:
-        def source(span: Span) -> Iterable[Record]:
+        def source(span: KeyRange) -> Iterable[Record]:
             return self._store.between(span, revision, context)
 
-        span = span_of(request.key, request.range_end)
+        span = key_range_of(request.key, request.range_end)
         records = source(span)
         if context.snapshot is None:
-            return answer_range(request, self._member.header(), records, source, context)
+            return build_range_response(request, self._member.header(), records, source, context)
         newest = context.snapshot.revision
         if request.revision <= 0 and revision != newest:
             # The request has waited, and the newest state is cheaper to read than the history.
             revision = newest
             records = source(span)
-        return answer_range(request, self._member.header(newest), records, source, context)
+        return build_range_response(request, self._member.header(newest), records, source, context)
 
     def _await_revision(self, revision: int, consistency: Consistency) -> int:
         """Wait until a revision is readable and return it; 0 or less means the newest.
@@ -166,70 +166,80 @@ class Keys:
         _check_size(len(key) + len(value))
         _check_size(len(value), self._max_value_bytes)
         if not self._store.revision:
-            self._member.count_revisions()
+            self._member.require_revisions()
         try:
             if request.prev_kv:
                 self._check_previous(request)
             if request.ignore_value or request.ignore_lease:
-                result = self._transact(Transaction((), (store_of(request),)))
+                result = self._transact(Transaction((), (to_put_operation(request),)))
             else:
                 command = encode_put(key, value)
-                if lease and (ends := ends_by(lease)) is not None:
-                    command += encode_ends(ends)
-                result = _done(self._store.write(command, key, self._timeout))
-            answer = pb.PutResponse(header=self._member.header(result.revision))
+                if lease and (expiry := lease_expiry(lease)) is not None:
+                    command += encode_lifetime(expiry)
+                result = _checked_result(self._store.write(command, key, self._timeout))
+            response = pb.PutResponse(header=self._member.header(result.revision))
             if request.prev_kv:
-                return self._with_previous(answer, "prev_kv", [(result.revision, 0, 1)])
+                return self._with_previous(response, "prev_kv", [(result.revision, 0, 1)])
         except NodeError as error:
-            raise refusal_of(error) from None
-        return answer
+            raise to_etcd_error(error) from None
+        return response
 
     def _with_previous(
-        self, answer: _M, field: str, parts: list[Part], replaced: Replaced | None = None
+        self,
+        response: _M,
+        field: str,
+        parts: list[ChangeSlice],
+        replaced: PreviousValues | None = None,
     ) -> _M | LargeResponse:
         """Add the records that a write replaced. No error may claim that it had no effect."""
-        replaced = replaced or Replaced(self._store, ReadContext(after_write=True))
+        replaced = replaced or PreviousValues(self._store, ReadContext(after_write=True))
         try:
             with replaced.context as context:
-                return response_of(with_records(answer, field, replaced.collect(parts)), context)
+                return finish_response(
+                    with_records(response, field, replaced.collect(parts)), context
+                )
         except NodeError:
-            raise failed(Code.UNAVAILABLE, "request timed out") from None
+            raise server_error(Code.UNAVAILABLE, "request timed out") from None
 
     def _check_previous(self, request: pb.PutRequest | pb.DeleteRangeRequest) -> None:
         """Raise a NodeError unless the caller may read the previous values, as a watch would."""
         range_end = request.range_end if isinstance(request, pb.DeleteRangeRequest) else b""
-        asked = asked_by(pb.WatchCreateRequest(key=request.key, range_end=range_end))
-        if asked is not None:
-            self._store.watches.check_may_follow(*asked)
+        watch_scope = parse_watch_request(
+            pb.WatchCreateRequest(key=request.key, range_end=range_end)
+        )
+        if watch_scope is not None:
+            self._store.watches.authorize_watch(*watch_scope)
 
     def delete_range(
         self, request: pb.DeleteRangeRequest
     ) -> pb.DeleteRangeResponse | LargeResponse:
         """Delete keys: atomically, unless they exceed the limit of one command."""
-        doomed = delete_of(request)
+        deletion = to_delete_operation(request)
         _check_size(request.ByteSize())
-        self._member.count_revisions()
+        self._member.require_revisions()
         try:
             if request.prev_kv:
                 self._check_previous(request)
             if not request.range_end:
                 command = encode_delete(request.key)
-                result = _done(self._store.write(command, request.key, self._timeout))
+                result = _checked_result(self._store.write(command, request.key, self._timeout))
                 return self._deleted(request, result, int(result.existed))
-            result = self._transact(Transaction((), (doomed,)), in_parts=True)
-            if result.status is Status.IMPOSSIBLE:
+            result = self._transact(Transaction((), (deletion,)), in_parts=True)
+            if result.status is Status.ABORTED:
                 return self._delete_in_parts(request)
             return self._deleted(request, result, *decode_counts(result.counts))
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None
 
     def _deleted(
         self, request: pb.DeleteRangeRequest, result: Result, count: int
     ) -> pb.DeleteRangeResponse | LargeResponse:
-        answer = pb.DeleteRangeResponse(header=self._member.header(result.revision), deleted=count)
+        response = pb.DeleteRangeResponse(
+            header=self._member.header(result.revision), deleted=count
+        )
         if count and request.prev_kv:
-            return self._with_previous(answer, "prev_kvs", [(result.revision, 0, count)])
-        return answer
+            return self._with_previous(response, "prev_kvs", [(result.revision, 0, count)])
+        return response
 
     def _delete_in_parts(
         self, request: pb.DeleteRangeRequest
@@ -239,15 +249,15 @@ class Keys:
         A failure may leave the range partly deleted, so its error must not claim that nothing
         happened.
         """
-        replaced = Replaced(self._store, ReadContext(after_write=True))
-        parts: list[Part] = []
+        replaced = PreviousValues(self._store, ReadContext(after_write=True))
+        parts: list[ChangeSlice] = []
         start, deleted, limit = request.key, 0, _PART_KEYS
         while True:
             part = DeleteRange(start, request.range_end, limit)
             try:
                 result = self._transact(Transaction((), (part,)))
             except NodeError:
-                raise failed(Code.UNAVAILABLE, "request timed out") from None
+                raise server_error(Code.UNAVAILABLE, "request timed out") from None
             (count,) = decode_counts(result.counts)
             if not count:
                 break
@@ -256,39 +266,39 @@ class Keys:
             read = replaced.at if request.prev_kv else partial(replaced_at, self._store)
             start, limit = _next_part(read(result.revision))
         header = self._member.header(result.revision)
-        answer = pb.DeleteRangeResponse(header=header, deleted=deleted)
+        response = pb.DeleteRangeResponse(header=header, deleted=deleted)
         if request.prev_kv:
-            return self._with_previous(answer, "prev_kvs", parts, replaced)
-        return answer
+            return self._with_previous(response, "prev_kvs", parts, replaced)
+        return response
 
     def txn(self, request: pb.TxnRequest) -> pb.TxnResponse | LargeResponse:
         """Evaluate the comparisons and apply one of the two lists of operations atomically."""
-        transaction = transaction_of(request)
+        transaction = to_transaction(request)
         size_bytes = request.ByteSize()
         _check_size(size_bytes)
         if size_bytes > self._max_value_bytes:
-            for put in puts_of(request):
+            for put in iter_puts(request):
                 _check_size(len(put.value), self._max_value_bytes)
-        self._member.count_revisions()
+        self._member.require_revisions()
         try:
-            if self._store.watches.judges:
-                for each in previous_asked(request):
+            if self._store.watches.checks_permissions:
+                for each in writes_with_prev_kv(request):
                     self._check_previous(each)
-            return Results(self._member, request, self._transact(transaction)).answer()
+            return TxnResponseBuilder(self._member, request, self._transact(transaction)).build()
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None
 
     def _transact(self, transaction: Transaction, *, in_parts: bool = False) -> Result:
         """Apply a transaction. With ``in_parts``, "too large" is returned instead of raised."""
-        command, keys = encode_command(transaction), keys_of(transaction)
+        command, keys = encode_command(transaction), written_keys(transaction)
         result = self._store.transact(command, keys, self._timeout)
-        if in_parts and isinstance(result, Result) and result.version == Impossible.TOO_LARGE:
+        if in_parts and isinstance(result, Result) and result.version == AbortReason.TOO_LARGE:
             return result
-        return _done(result)
+        return _checked_result(result)
 
     def compact(self, request: pb.CompactionRequest) -> pb.CompactionResponse:
         """Compact the history before a revision. The disk space is reclaimed later."""
-        self._member.count_revisions()
+        self._member.require_revisions()
         store, revision = self._store, request.revision
         try:
             store.read(b"", Consistency.LINEARIZABLE, self._timeout)
@@ -298,7 +308,7 @@ class Keys:
                 raise Compacted(store.compacted)
             store.write(encode_command(Compact(revision)), None, self._timeout)
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None
         return pb.CompactionResponse(header=self._member.header())
 
 
@@ -308,7 +318,7 @@ def _next_part(deleted: list[tuple[bytes, bytes | None]]) -> tuple[bytes, int]:
     return deleted[-1][0] + b"\0", max(1, min(_PART_KEYS, len(deleted) * _PART_BYTES // size))
 
 
-def _is_plain(request: pb.RangeRequest) -> bool:
+def _is_single_get(request: pb.RangeRequest) -> bool:
     """Whether the request is for the current value of one key, with no option but a limit."""
     if request.range_end or request.revision > 0 or request.keys_only or request.count_only:
         return False
@@ -320,15 +330,15 @@ def _is_plain(request: pb.RangeRequest) -> bool:
     )
 
 
-def _check_size(size_bytes: int, most: int = MOST_BYTES) -> None:
-    if size_bytes > most:
-        raise failed(Code.INVALID_ARGUMENT, "request is too large")
+def _check_size(size_bytes: int, max_bytes: int = MAX_REQUEST_BYTES) -> None:
+    if size_bytes > max_bytes:
+        raise server_error(Code.INVALID_ARGUMENT, "request is too large")
 
 
-def _done(result: Result | SessionResult) -> Result:
+def _checked_result(result: Result | SessionResult) -> Result:
     """Return the result of a successful write, or raise the corresponding EtcdError."""
     if not isinstance(result, Result):
         raise TypeError(f"unexpected result of a write: {result}")
-    if result.status is Status.IMPOSSIBLE:
-        raise failed(*_IMPOSSIBLE[Impossible(result.version)])
+    if result.status is Status.ABORTED:
+        raise server_error(*_IMPOSSIBLE[AbortReason(result.version)])
     return result

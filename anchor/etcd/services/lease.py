@@ -3,7 +3,7 @@
 Two helpers convert between lease IDs and the state machine's types:
 
 - ``lease_expiry(lease)`` is the expiry for writing a key with that lease. If the lease does not
-  exist, the write fails as ``Impossible.NO_SESSION``.
+  exist, the write fails as ``AbortReason.NO_SESSION``.
 - ``lease_id(expiry)`` is the lease of a key that was read, or 0.
 
 If the client chooses no ID, the node draws a random one. Other sessions use their log index as ID,
@@ -20,14 +20,14 @@ from typing import TYPE_CHECKING, TypeAlias
 from gevent.queue import Queue
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.error_mapping import refusal_of
-from anchor.etcd.errors import Code, EtcdError, failed
+from anchor.etcd.error_mapping import to_etcd_error
+from anchor.etcd.errors import Code, EtcdError, server_error
 from anchor.fsm import (
-    KEY_TTL_MS_MAX,
+    MAX_TTL_MS,
     CloseSession,
-    Ending,
-    Ends,
+    Expiry,
     KeepAlive,
+    Lifetime,
     OpenSession,
     SessionResult,
     Status,
@@ -43,73 +43,73 @@ if TYPE_CHECKING:
 
     import gevent
 
-    from anchor.etcd.context import Member
+    from anchor.etcd.context import ServiceContext
 
-TTL_SECONDS_MAX = KEY_TTL_MS_MAX // 1000
+MAX_TTL_SECONDS = MAX_TTL_MS // 1000
 
-CHOSEN_HERE = 1 << 62
+GENERATED_ID_BIT = 1 << 62
 """Set in generated IDs. It keeps them above all log indexes, and positive as an int64."""
 
-RENEWALS_AT_ONCE = 100
+MAX_CONCURRENT_RENEWALS = 100
 """Concurrent renewals per keepalive stream. They are written in one batch."""
 
 Renewal: TypeAlias = "gevent.Greenlet[..., pb.LeaseKeepAliveResponse | EtcdError] | Exception"
 """A renewal in progress, or the error that ended the stream of requests."""
 
 
-def ends_by(lease: int) -> Ends | None:
+def lease_expiry(lease: int) -> Lifetime | None:
     """Return the expiry of a key that is attached to this lease, or None for lease 0."""
-    return Ends(session=session_id(_number_of(lease))) if lease else None
+    return Lifetime(session=session_id(_session_number(lease))) if lease else None
 
 
-def lease_of(ending: Ending | None) -> int:
+def lease_id(expiry: Expiry | None) -> int:
     """Return a key's lease ID, or 0 if the key is permanent or has its own TTL."""
-    return 0 if ending is None else ending.lease
+    return 0 if expiry is None else expiry.lease
 
 
-def _number_of(lease: int) -> int:
+def _session_number(lease: int) -> int:
     """Convert a signed lease ID to the unsigned session number."""
     return lease % 2**64
 
 
-class Leases:
+class LeaseService:
     """The methods of the ``Lease`` service."""
 
     def __init__(
         self,
-        member: Member,
+        context: ServiceContext,
         max_sessions: int,
         random_bytes: Callable[[int], bytes] = os.urandom,
     ) -> None:
-        self._member = member
-        self._store = member.store
+        self._context = context
+        self._store = context.store
         self._max_sessions = max_sessions
         self._random_bytes = random_bytes
-        self._ttl_seconds_min = math.ceil(member.store.election_timeout_seconds * 1.5)
+        self._min_ttl_seconds = math.ceil(context.store.election_timeout_seconds * 1.5)
 
     def grant(self, request: pb.LeaseGrantRequest) -> pb.LeaseGrantResponse:
         """Create a lease. Its TTL is raised if necessary, so that it survives a failover."""
-        if request.TTL > TTL_SECONDS_MAX:
-            raise failed(Code.OUT_OF_RANGE, "too large lease TTL")
-        ttl_seconds = max(request.TTL, self._ttl_seconds_min)
-        lease = request.ID or CHOSEN_HERE | self._by_chance() % CHOSEN_HERE
-        token = self._by_chance() or 1  # never revealed, because leases do not deduplicate writes
-        opened = OpenSession(ttl_seconds * 1000, token, self._max_sessions, _number_of(lease))
-        result = self._do(opened)
+        if request.TTL > MAX_TTL_SECONDS:
+            raise server_error(Code.OUT_OF_RANGE, "too large lease TTL")
+        ttl_seconds = max(request.TTL, self._min_ttl_seconds)
+        lease = request.ID or GENERATED_ID_BIT | self._random_id() % GENERATED_ID_BIT
+        token = self._random_id() or 1  # never revealed, because leases do not deduplicate writes
+        command = OpenSession(ttl_seconds * 1000, token, self._max_sessions, _session_number(lease))
+        result = self._execute(command)
         if result.status is Status.REUSED:
-            raise failed(Code.FAILED_PRECONDITION, "lease already exists")
-        if result.status is Status.IMPOSSIBLE:  # at the limit, and every session has keys attached
-            raise failed(Code.RESOURCE_EXHAUSTED, "too many requests")
-        return pb.LeaseGrantResponse(header=self._member.header(), ID=lease, TTL=ttl_seconds)
+            raise server_error(Code.FAILED_PRECONDITION, "lease already exists")
+        if result.status is Status.ABORTED:  # at the limit, and every session has keys attached
+            raise server_error(Code.RESOURCE_EXHAUSTED, "too many requests")
+        return pb.LeaseGrantResponse(header=self._context.header(), ID=lease, TTL=ttl_seconds)
 
-    def _by_chance(self) -> int:
+    def _random_id(self) -> int:
         return int.from_bytes(self._random_bytes(8), "big")
 
     def revoke(self, request: pb.LeaseRevokeRequest) -> pb.LeaseRevokeResponse:
         """Revoke a lease and delete its keys."""
-        if self._do(CloseSession(_number_of(request.ID))).status is not Status.DONE:
-            raise failed(Code.NOT_FOUND, "requested lease not found")
-        return pb.LeaseRevokeResponse(header=self._member.header())
+        if self._execute(CloseSession(_session_number(request.ID))).status is not Status.DONE:
+            raise server_error(Code.NOT_FOUND, "requested lease not found")
+        return pb.LeaseRevokeResponse(header=self._context.header())
 
     def keep_alive(
         self,
@@ -121,18 +121,18 @@ class Leases:
         A client renews all its leases on one stream. With thousands of them, sequential renewals
         would let the last ones expire.
         """
-        renewals: Queue[Renewal | None] = Queue(RENEWALS_AT_ONCE)
-        reading = spawn_on_behalf(self._begin_renewals, requests, renewals)
+        renewals: Queue[Renewal | None] = Queue(MAX_CONCURRENT_RENEWALS)
+        reader = spawn_on_behalf(self._start_renewals, requests, renewals)
         try:
             while (renewal := renewals.get()) is not None:
-                answer = renewal if isinstance(renewal, Exception) else renewal.get()
-                if isinstance(answer, Exception):
-                    raise answer
-                send(answer)
+                response = renewal if isinstance(renewal, Exception) else renewal.get()
+                if isinstance(response, Exception):
+                    raise response
+                send(response)
         finally:
-            reading.kill(block=False)  # renewals in progress finish on their own
+            reader.kill(block=False)  # renewals in progress finish on their own
 
-    def _begin_renewals(
+    def _start_renewals(
         self, requests: Iterator[pb.LeaseKeepAliveRequest], renewals: Queue[Renewal | None]
     ) -> None:
         try:
@@ -157,10 +157,10 @@ class Leases:
         the client's own leases.
         """
         # Take the header first, so that an expiry right after the renewal has a later revision.
-        self._member.count_revisions()
-        header = self._member.header()
+        self._context.require_revisions()
+        header = self._context.header()
         try:
-            ttl_ms = self._do(KeepAlive(_number_of(request.ID))).ttl_ms
+            ttl_ms = self._execute(KeepAlive(_session_number(request.ID))).ttl_ms
         except EtcdError as error:
             if error.code is not Code.PERMISSION_DENIED:
                 raise
@@ -169,42 +169,42 @@ class Leases:
 
     def time_to_live(self, request: pb.LeaseTimeToLiveRequest) -> pb.LeaseTimeToLiveResponse:
         """Return a lease's remaining TTL and, on request, its keys."""
-        self._catch_up()
+        self._read_barrier()
         store = self._store
-        found = store.session(_number_of(request.ID))
-        answer = pb.LeaseTimeToLiveResponse(header=self._member.header(), ID=request.ID, TTL=-1)
-        if found is not None:
-            answer.TTL = int(store.seconds_left(Ending(session=found.id)))
-            answer.grantedTTL = found.ttl_ms // 1000
+        session = store.session(_session_number(request.ID))
+        response = pb.LeaseTimeToLiveResponse(header=self._context.header(), ID=request.ID, TTL=-1)
+        if session is not None:
+            response.TTL = int(store.seconds_left(Expiry(session=session.id)))
+            response.grantedTTL = session.ttl_ms // 1000
             if request.keys:
                 try:
-                    answer.keys.extend(store.keys_of_session(found.id))
+                    response.keys.extend(store.keys_of_session(session.id))
                 except NodeError as error:
-                    raise refusal_of(error) from None
-        return answer
+                    raise to_etcd_error(error) from None
+        return response
 
     def list(self, _request: pb.LeaseLeasesRequest) -> pb.LeaseLeasesResponse:
         """Return all leases, ordered by expiry."""
-        self._catch_up()
-        leases = [lease_of(Ending(session=each.id)) for each in self._store.sessions()]
+        self._read_barrier()
+        leases = [lease_id(Expiry(session=each.id)) for each in self._store.sessions()]
         statuses = [pb.LeaseStatus(ID=lease) for lease in leases]
-        return pb.LeaseLeasesResponse(header=self._member.header(), leases=statuses)
+        return pb.LeaseLeasesResponse(header=self._context.header(), leases=statuses)
 
-    def _do(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
+    def _execute(self, command: OpenSession | KeepAlive | CloseSession) -> SessionResult:
         """Replicate and apply a command. Raises an EtcdError if it failed or may have failed."""
-        self._member.count_revisions()
+        self._context.require_revisions()
         try:
-            result = self._store.write(encode_command(command), None, self._member.timeout_seconds)
+            result = self._store.write(encode_command(command), None, self._context.timeout_seconds)
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None
         if not isinstance(result, SessionResult):
             raise TypeError(f"unexpected result of a session command: {result}")
         return result
 
-    def _catch_up(self) -> None:
+    def _read_barrier(self) -> None:
         """Wait until this node has applied everything that was committed before the request."""
-        self._member.count_revisions()
+        self._context.require_revisions()
         try:
-            self._store.read(b"", Consistency.LINEARIZABLE, self._member.timeout_seconds)
+            self._store.read(b"", Consistency.LINEARIZABLE, self._context.timeout_seconds)
         except NodeError as error:
-            raise refusal_of(error) from None
+            raise to_etcd_error(error) from None

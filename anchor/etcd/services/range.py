@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeAlias
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, failed
-from anchor.etcd.responses.large import collect, serialized, with_records
-from anchor.etcd.responses.sorting import rank_of, sorted_keys
-from anchor.fsm import span_of
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.responses.large import collect, serialize, with_records
+from anchor.etcd.responses.sorting import rank_function, sorted_keys
+from anchor.fsm import key_range_of
 from anchor.fsm.encoding.records import header_bytes, unpack_header
 
 if TYPE_CHECKING:
@@ -17,22 +17,22 @@ if TYPE_CHECKING:
     from anchor.etcd.responses.key_values import Record
     from anchor.etcd.responses.large import PartialMessage, Position
     from anchor.etcd.responses.sorting import Rank
-    from anchor.fsm import Span
+    from anchor.fsm import KeyRange
     from anchor.node.reads.context import ReadContext
 
-__all__ = ["answer_range", "check_range", "serialized"]
+__all__ = ["build_range_response", "check_range", "serialize"]
 
-Source: TypeAlias = "Callable[[Span], Iterable[Record]]"
+Source: TypeAlias = "Callable[[KeyRange], Iterable[Record]]"
 """Reads any key range at one fixed revision. It returns a list if the range is short."""
 
 
 def check_range(request: pb.RangeRequest) -> None:
     """Raise an EtcdError if the request is invalid."""
     if not request.key:
-        raise failed(Code.INVALID_ARGUMENT, "key is not provided")
+        raise server_error(Code.INVALID_ARGUMENT, "key is not provided")
 
 
-def answer_range(
+def build_range_response(
     request: pb.RangeRequest,
     header: pb.ResponseHeader,
     records: Iterable[Record],
@@ -58,10 +58,10 @@ def answer_range(
         chosen = selection.in_sorted_order(rank, limit, first_pass=counted)
     else:  # The size of the response does not depend on the order.
         chosen, in_order = selection.counted(records), False
-    found = collect(context, selection.trimmed(chosen), selection.reread, in_order=in_order)
+    collected = collect(context, selection.trimmed(chosen), selection.reread, in_order=in_order)
     more = 0 < limit < selection.matches
     return with_records(
-        pb.RangeResponse(header=header, count=selection.count, more=more), "kvs", found
+        pb.RangeResponse(header=header, count=selection.count, more=more), "kvs", collected
     )
 
 
@@ -73,8 +73,8 @@ class _Selection:
     def __init__(self, request: pb.RangeRequest, source: Source) -> None:
         self._request = request
         self._source = source
-        self._passes = _filter_of(request)
-        self.rank = rank_of(request)
+        self._passes = _revision_filter(request)
+        self.rank = rank_function(request)
         self.limit = max(0, request.limit)
         self.count = self.matches = 0  # of all keys, and of those that pass the filters
 
@@ -126,24 +126,24 @@ class _Selection:
             yield self._get(key)
 
     def _get(self, key: bytes) -> Record:
-        (found,) = self._source(span_of(key, b""))
-        return found
+        (record,) = self._source(key_range_of(key, b""))
+        return record
 
     def _scan(self, start: bytes) -> Iterable[Record]:
-        _, end = span_of(self._request.key, self._request.range_end)
+        _, end = key_range_of(self._request.key, self._request.range_end)
         records = self._source((start, end))
         return records if self._passes is None else filter(self._passes, records)
 
 
-def _filter_of(request: pb.RangeRequest) -> Callable[[Record], bool] | None:
+def _revision_filter(request: pb.RangeRequest) -> Callable[[Record], bool] | None:
     """Return the predicate for the request's revision filters, or None if it has none."""
     min_mod, max_mod = request.min_mod_revision, request.max_mod_revision
     min_create, max_create = request.min_create_revision, request.max_create_revision
     if not (min_mod or max_mod or min_create or max_create):
         return None
 
-    def passes(found: Record) -> bool:
-        _, _, _, created, modified = unpack_header(found[1])
+    def passes(record: Record) -> bool:
+        _, _, _, created, modified = unpack_header(record[1])
         return (
             (not min_mod or modified >= min_mod)
             and (not max_mod or modified <= max_mod)

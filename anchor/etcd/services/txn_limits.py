@@ -9,14 +9,16 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, failed
-from anchor.fsm.transaction import MOST_OPERATIONS, MOST_STEPS
+from anchor.etcd.errors import Code, server_error
+from anchor.fsm.transaction import MAX_OPERATIONS, MAX_TOTAL_OPERATIONS
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 _UNCHECKED_BYTES = 16 << 10
-_MAX_FIELDS = 3 * MOST_STEPS  # A step is at most two fields: in its list and in a ``RequestOp``.
+_MAX_FIELDS = (
+    3 * MAX_TOTAL_OPERATIONS
+)  # A step is at most two fields: in its list and in a ``RequestOp``.
 _VARINT, _FIXED_64, _LENGTH_DELIMITED, _FIXED_32 = 0, 1, 2, 5
 _OPERATION_LISTS = pb.TxnRequest.SUCCESS_FIELD_NUMBER, pb.TxnRequest.FAILURE_FIELD_NUMBER
 
@@ -35,34 +37,34 @@ def _check_operations(encoded: bytes) -> None:
         is_txn, start, end = pending.pop()
         for count, (number, *content) in enumerate(_fields(encoded, start, end), 1):
             total += 1
-            if count > 3 * MOST_OPERATIONS or total > _MAX_FIELDS:
-                raise failed(Code.INVALID_ARGUMENT, "too many operations in txn request")
+            if count > 3 * MAX_OPERATIONS or total > _MAX_FIELDS:
+                raise server_error(Code.INVALID_ARGUMENT, "too many operations in txn request")
             if is_txn and number in _OPERATION_LISTS:
                 pending.append((False, content[0], content[1]))
             elif not is_txn and number == pb.RequestOp.REQUEST_TXN_FIELD_NUMBER:
                 pending.append((True, content[0], content[1]))
 
 
-def _fields(encoded: bytes, at: int, end: int) -> Iterator[tuple[int, int, int]]:
+def _fields(encoded: bytes, offset: int, end: int) -> Iterator[tuple[int, int, int]]:
     """Yield the number of each field and the bounds of its content, which a scalar lacks."""
-    while at < end:
-        tag, at = _varint(encoded, at)
+    while offset < end:
+        tag, offset = _varint(encoded, offset)
         wire_type, size = tag & 7, 0
         if wire_type == _LENGTH_DELIMITED:
-            size, at = _varint(encoded, at)
+            size, offset = _varint(encoded, offset)
         elif wire_type == _VARINT:
-            _, at = _varint(encoded, at)
+            _, offset = _varint(encoded, offset)
         else:
-            at += {_FIXED_64: 8, _FIXED_32: 4}.get(wire_type, 0)
-        yield tag >> 3, at, at + size
-        at += size
+            offset += {_FIXED_64: 8, _FIXED_32: 4}.get(wire_type, 0)
+        yield tag >> 3, offset, offset + size
+        offset += size
 
 
-def _varint(encoded: bytes, at: int) -> tuple[int, int]:
+def _varint(encoded: bytes, offset: int) -> tuple[int, int]:
     number = 0
     for count in range(10):
-        byte = encoded[at + count]
+        byte = encoded[offset + count]
         number |= (byte & 0x7F) << 7 * count
         if byte < 0x80:
-            return number, at + count + 1
+            return number, offset + count + 1
     raise ValueError("a varint has more than 10 bytes")

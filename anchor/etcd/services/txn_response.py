@@ -10,12 +10,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, failed
-from anchor.etcd.responses.large import PartialMessage, response_of, with_records
-from anchor.etcd.responses.prev_kv import Replaced
-from anchor.etcd.services.range import answer_range
-from anchor.fsm import decode_counts, overlaid, span_of
-from anchor.fsm.machine import MOST_AT_ONCE
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.responses.large import PartialMessage, finish_response, with_records
+from anchor.etcd.responses.prev_kv import PreviousValues
+from anchor.etcd.services.range import build_range_response
+from anchor.fsm import decode_counts, iterate_with_overlay, key_range_of
+from anchor.fsm.machine import MAX_RANGE_KEYS
 from anchor.node.reads.context import ReadContext
 from anchor.node.reads.snapshot import is_single_key
 from anchor.replica.errors import Compacted, NodeError
@@ -25,44 +25,46 @@ if TYPE_CHECKING:
 
     from google.protobuf.message import Message
 
-    from anchor.etcd.context import Member
+    from anchor.etcd.context import ServiceContext
     from anchor.etcd.responses.key_values import Record
     from anchor.etcd.responses.large import LargeResponse, Records
-    from anchor.fsm import Result, Span
+    from anchor.fsm import KeyRange, Result
 
 
-class Results:
+class TxnResponseBuilder:
     """Builds one response by walking through the executed operations in order."""
 
-    def __init__(self, member: Member, request: pb.TxnRequest, result: Result) -> None:
-        self._member = member
+    def __init__(
+        self, service_context: ServiceContext, request: pb.TxnRequest, result: Result
+    ) -> None:
+        self._service_context = service_context
         self._request = request
         self._succeeded = result.existed
         self._revision = result.revision
         counts = decode_counts(result.counts)
         self._counts = iter(counts)
         self._changes = _count_changes(request, iter(counts), succeeded=result.existed)
-        self._done = 0  # the changes made by the operations visited so far
+        self._visited_changes = 0  # the changes made by the operations visited so far
         self._context = ReadContext(after_write=self._changes > 0)
-        self._replaced = Replaced(member.store, self._context)
+        self._previous = PreviousValues(service_context.store, self._context)
 
-    def answer(self) -> pb.TxnResponse | LargeResponse:
+    def build(self) -> pb.TxnResponse | LargeResponse:
         """Build the response. Raises a NodeError, or an EtcdError if the revision is compacted.
 
         A NodeError means that nothing was written, and clients retry some of them. So none is
         raised after a write, even if a permission has been revoked since.
         """
-        header = self._member.header(self._revision)
+        header = self._service_context.header(self._revision)
         try:
             with self._context as context:
-                answer = self._answer(self._request, header, succeeded=self._succeeded)
-                return response_of(answer, context)
+                txn_response = self._build_txn(self._request, header, succeeded=self._succeeded)
+                return finish_response(txn_response, context)
         except NodeError as error:
             if not self._changes and not isinstance(error, Compacted):
                 raise
-            raise failed(Code.UNAVAILABLE, "request timed out") from None
+            raise server_error(Code.UNAVAILABLE, "request timed out") from None
 
-    def _answer(
+    def _build_txn(
         self, request: pb.TxnRequest, header: pb.ResponseHeader, *, succeeded: bool
     ) -> pb.TxnResponse | PartialMessage:
         responses: list[Message | PartialMessage] = []
@@ -76,11 +78,11 @@ class Results:
                 is_partial = True
             else:
                 responses.append(pb.ResponseOp(**{field: response}))  # type: ignore[arg-type]
-        answer = pb.TxnResponse(header=header, succeeded=succeeded)
+        txn_response = pb.TxnResponse(header=header, succeeded=succeeded)
         if is_partial:
-            return PartialMessage(answer, "responses", responses)
-        answer.responses.extend(responses)  # type: ignore[arg-type]
-        return answer
+            return PartialMessage(txn_response, "responses", responses)
+        txn_response.responses.extend(responses)  # type: ignore[arg-type]
+        return txn_response
 
     def _operation(self, request: pb.RequestOp, count: int) -> tuple[str, Message | PartialMessage]:
         """Return the response to an operation, and its field in a ``ResponseOp``."""
@@ -91,47 +93,59 @@ class Results:
             return "response_range", self._range(request.request_range)
         if kind == "request_delete_range":
             return "response_delete_range", self._delete(request.request_delete_range, count)
-        inner = self._answer(request.request_txn, pb.ResponseHeader(), succeeded=count > 0)
+        inner = self._build_txn(request.request_txn, pb.ResponseHeader(), succeeded=count > 0)
         return "response_txn", inner
 
     def _put(self, request: pb.PutRequest) -> pb.PutResponse | PartialMessage:
-        replaced = self._take(1) if request.prev_kv else []
-        self._done += 1
+        replaced = self._previous_records(1) if request.prev_kv else []
+        self._visited_changes += 1
         return with_records(pb.PutResponse(header=self._header()), "prev_kv", replaced)
 
     def _delete(
         self, request: pb.DeleteRangeRequest, count: int
     ) -> pb.DeleteRangeResponse | PartialMessage:
-        replaced = self._take(count) if request.prev_kv and count else []
-        self._done += count
-        answer = pb.DeleteRangeResponse(header=self._header(), deleted=count)
-        return with_records(answer, "prev_kvs", replaced)
+        replaced = self._previous_records(count) if request.prev_kv and count else []
+        self._visited_changes += count
+        txn_response = pb.DeleteRangeResponse(header=self._header(), deleted=count)
+        return with_records(txn_response, "prev_kvs", replaced)
 
     def _range(self, request: pb.RangeRequest) -> pb.RangeResponse | PartialMessage:
-        revision, done = max(0, request.revision) or self._revision, self._done
-        undoes = revision != request.revision and done < self._changes
+        revision, visited_changes = (
+            max(0, request.revision) or self._revision,
+            self._visited_changes,
+        )
+        undoes = revision != request.revision and visited_changes < self._changes
 
-        def source(span: Span) -> Iterable[Record]:
-            records = self._member.store.between(span, revision, self._context)
-            return _without(self._undone_after(done), records, span) if undoes else records
+        def source(key_range: KeyRange) -> Iterable[Record]:
+            records = self._service_context.store.between(key_range, revision, self._context)
+            return (
+                _revert(self._undone_after(visited_changes), records, key_range)
+                if undoes
+                else records
+            )
 
-        records = source(span_of(request.key, request.range_end))
-        return answer_range(request, self._header(), records, source, self._context)
+        records = source(key_range_of(request.key, request.range_end))
+        return build_range_response(request, self._header(), records, source, self._context)
 
     def _header(self) -> pb.ResponseHeader:
         """Return the header of an operation. Before the first change it has the prior revision."""
-        is_before_all = self._changes > 0 and not self._done
+        is_before_all = self._changes > 0 and not self._visited_changes
         return pb.ResponseHeader(revision=self._revision - is_before_all)
 
-    def _take(self, count: int) -> list[Record] | Records:
+    def _previous_records(self, count: int) -> list[Record] | Records:
         """Return the previous records of the next ``count`` changes, where they exist."""
-        return self._replaced.collect([(self._revision, self._done, self._done + count)])
+        return self._previous.collect(
+            [(self._revision, self._visited_changes, self._visited_changes + count)]
+        )
 
-    def _undone_after(self, done: int) -> dict[bytes, bytes | None]:
+    def _undone_after(self, visited_changes: int) -> dict[bytes, bytes | None]:
         """Return the records that the changes after the first ``done`` replaced, by key."""
         cache = self._context.cache
-        if cache.get(self, (None,))[0] != done:
-            cache[self] = done, dict(reversed(self._replaced.at(self._revision)[done:]))
+        if cache.get(self, (None,))[0] != visited_changes:
+            cache[self] = (
+                visited_changes,
+                dict(reversed(self._previous.at(self._revision)[visited_changes:])),
+            )
         undone: dict[bytes, bytes | None] = cache[self][1]
         return undone
 
@@ -150,12 +164,12 @@ def _count_changes(request: pb.TxnRequest, counts: Iterator[int], *, succeeded: 
     return changes
 
 
-def _without(
-    undone: dict[bytes, bytes | None], records: Iterable[Record], span: Span
+def _revert(
+    undone: dict[bytes, bytes | None], records: Iterable[Record], key_range: KeyRange
 ) -> Iterable[Record]:
-    """Return the records of a range as they were before the changes that ``undone`` reverts."""
-    start, end = span
-    if is_single_key(span):
+    """Return the records of a range as they were before the changes that ``previous_records`` reverts."""
+    start, end = key_range
+    if is_single_key(key_range):
         within = {start: undone[start]} if start in undone else {}
     else:
         within = {
@@ -165,6 +179,6 @@ def _without(
         }
     if not within:
         return records
-    reverted = overlaid(lambda _prefix, _start: iter(records), within, b"", b"")
-    is_short = isinstance(records, list) and len(within) <= MOST_AT_ONCE
+    reverted = iterate_with_overlay(lambda _prefix, _start: iter(records), within, b"", b"")
+    is_short = isinstance(records, list) and len(within) <= MAX_RANGE_KEYS
     return list(reverted) if is_short else reverted

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ANSWER_BYTES = 32 << 10
+RESPONSE_BYTES = 32 << 10
 FRAGMENT_BYTES = 2 << 20
 _HEADER = struct.Struct(">QQ?Q")
 
@@ -68,7 +68,7 @@ class PayloadBuilder:
     def _end_revision(self) -> None:
         if not self._events:
             return
-        if self._batch_bytes + self._events_bytes > ANSWER_BYTES:
+        if self._batch_bytes + self._events_bytes > RESPONSE_BYTES:
             self._end_batch()
         if not self._batch:
             self._batch_first = self._revision

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from anchor.etcd import etcd_pb2 as pb
-from anchor.etcd.errors import Code, failed
-from anchor.etcd.gateway import result_of
+from anchor.etcd.errors import Code, server_error
+from anchor.etcd.gateway import encode_stream_response
 from anchor.etcd.responses.chunked import ChunkedMessage
 from anchor.etcd.watch.fragments import batch_at
 from anchor.replica.errors import Compacted
@@ -20,10 +20,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from typing import TypeAlias
 
-    from anchor.etcd.context import Member
+    from anchor.etcd.context import ServiceContext
     from anchor.etcd.watch.fragments import Batch
     from anchor.etcd.watch.watcher import Watcher
-    from anchor.node.watch.unsynced import Parts
+    from anchor.node.watch.unsynced import ChunkCache
 
     Send: TypeAlias = Callable[[pb.WatchResponse | bytes | ChunkedMessage], None]
     """Sends a response. Responses with events are already encoded, as protobuf or as JSON."""
@@ -47,9 +47,9 @@ class QueuedEvents(NamedTuple):
 class EventSender:
     """Turns payloads into the responses of one stream."""
 
-    def __init__(self, member: Member, parts: Parts, send: Send) -> None:
-        self._member = member
-        self._parts = parts
+    def __init__(self, context: ServiceContext, history: ChunkCache, send: Send) -> None:
+        self._context = context
+        self._history = history
         self._send = send
 
     def send(self, events: QueuedEvents) -> None:
@@ -80,12 +80,14 @@ class EventSender:
         could conclude that it has received everything up to the node's revision.
         """
         response = pb.WatchResponse(
-            header=self._member.header(batch.revision),
-            watch_id=watcher.number,
+            header=self._context.header(batch.revision),
+            watch_id=watcher.watch_id,
             fragment=batch.is_fragment,
         )
-        if watcher.form.as_json:
-            return result_of(response).removesuffix(_JSON_END) + b',"events":[', b"]" + _JSON_END
+        if watcher.event_format.as_json:
+            return encode_stream_response(response).removesuffix(
+                _JSON_END
+            ) + b',"events":[', b"]" + _JSON_END
         return response.SerializeToString(), b""
 
     def _chunks(
@@ -96,8 +98,8 @@ class EventSender:
         while offset < rest.stop:
             yield chunk
             watcher = events.watcher
-            place = watcher.scope, watcher.form, events.after
-            if not (events.payload or self._parts.has(place, events.revision)):
+            cache_key = watcher.scope, watcher.event_format, events.after
+            if not (events.payload or self._history.has(cache_key, events.revision)):
                 size = min(2 * size, _MAX_CHUNK_BYTES)
             chunk = self._load_rest(events)[offset : min(rest.stop, offset + size)]
             offset += len(chunk)
@@ -107,11 +109,13 @@ class EventSender:
         if events.payload:
             return events.payload
         watcher = events.watcher
-        if watcher.form.as_json:  # the gRPC server has a time slice of its own
-            self._parts.sending_time.wait()
-        part = self._parts.after((watcher.scope, watcher.form, events.after), events.revision)
+        if watcher.event_format.as_json:  # the gRPC server has a time slice of its own
+            self._history.sending_time.wait()
+        part = self._history.after(
+            (watcher.scope, watcher.event_format, events.after), events.revision
+        )
         if len(part.payload) != events.size:  # a compaction has removed previous values
-            raise Compacted(self._member.store.compacted)
+            raise Compacted(self._context.store.compacted)
         return part.payload
 
     def _load_rest(self, events: QueuedEvents) -> bytes:
@@ -122,5 +126,5 @@ class EventSender:
         try:
             return self._load(events)
         except Compacted:
-            why = "unread watch events were compacted; watch again"
-            raise failed(Code.UNAVAILABLE, why) from None
+            message = "unread watch events were compacted; watch again"
+            raise server_error(Code.UNAVAILABLE, message) from None

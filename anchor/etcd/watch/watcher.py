@@ -10,20 +10,20 @@ from anchor.etcd.watch.fragments import batch_at
 if TYPE_CHECKING:
     from anchor.etcd.store import Watches
     from anchor.etcd.watch.events import EventFormat
-    from anchor.node.watch.fan_out import Scope
+    from anchor.node.watch.fan_out import WatchScope
     from anchor.replica.errors import NodeError
 
 
-class Stream(Protocol):
+class WatchStream(Protocol):
     """The methods that a watcher calls on its stream. None of them blocks."""
 
     def offer(self, watcher: Watcher, payload: bytes, revision: int) -> bool:
         """Queue the events. Return False if the send queue is full."""
 
-    def report(self, watcher: Watcher, revision: int) -> None:
+    def send_progress(self, watcher: Watcher, revision: int) -> None:
         """Queue a progress notification for this watch."""
 
-    def leave_behind(self, watcher: Watcher, payload: bytes = b"", revision: int = 0) -> None:
+    def mark_unsynced(self, watcher: Watcher, payload: bytes = b"", revision: int = 0) -> None:
         """Let the watch catch up from history. ``payload`` has the events that did not fit."""
 
     def resume(self, watcher: Watcher) -> None:
@@ -37,65 +37,70 @@ class Watcher:
     """
 
     __slots__ = (
+        "_sent_at",
         "_stream",
-        "_told_at",
-        "form",
+        "event_format",
         "is_open",
-        "keeps_up",
-        "known",
-        "number",
-        "reports_after",
+        "is_synced",
+        "progress_seconds",
+        "revision",
         "scope",
+        "watch_id",
     )
 
     def __init__(
-        self, stream: Stream, number: int, scope: Scope, form: EventFormat, known: int
+        self,
+        stream: WatchStream,
+        watch_id: int,
+        scope: WatchScope,
+        event_format: EventFormat,
+        revision: int,
     ) -> None:
         self._stream = stream
-        self.number = number
+        self.watch_id = watch_id
         self.scope = scope
-        self.form = form
-        self.known = known
-        self.reports_after = 0.0  # idle seconds before a progress notification; 0 disables them
+        self.event_format = event_format
+        self.revision = revision
+        self.progress_seconds = 0.0  # idle seconds before a progress notification; 0 disables them
         self.is_open = True
-        self.keeps_up = False
-        self._told_at = time.monotonic()
+        self.is_synced = False
+        self._sent_at = time.monotonic()
 
-    def leave(self, watches: Watches) -> None:
+    def unsubscribe(self, watches: Watches) -> None:
         """Unsubscribe from the node's changes."""
-        self.is_open = self.keeps_up = False
-        watches.leave(self, self.scope, self.form)
-        watches.forget(self.arrive)
+        self.is_open = self.is_synced = False
+        watches.unsubscribe(self, self.scope, self.event_format)
+        watches.cancel_call(self.on_start_revision)
 
-    def told(self) -> None:
+    def mark_sent(self) -> None:
         """Restart the idle time for progress notifications."""
-        if self.reports_after:
-            self._told_at = time.monotonic()
+        if self.progress_seconds:
+            self._sent_at = time.monotonic()
 
-    def arrive(self) -> None:
+    def on_start_revision(self) -> None:
         """Resume a watch that waited for a future revision. The node also calls this to cancel."""
         self._stream.resume(self)
 
     # --- Callbacks from the fan-out, on the hub ---
 
-    def take(self, payload: bytes, revision: int) -> bool:
+    def deliver(self, payload: bytes, revision: int) -> bool:
         """Queue the events. Return False, and become unsynced, if the send queue is full."""
         if payload:
             # The range has not changed between the last delivery and this payload.
-            self.known = max(self.known, batch_at(payload).first_revision - 1)
+            self.revision = max(self.revision, batch_at(payload).first_revision - 1)
             if not self._stream.offer(self, payload, revision):
-                self._stream.leave_behind(self, payload, revision)
+                self._stream.mark_unsynced(self, payload, revision)
                 return False
-        elif self.reports_after and time.monotonic() >= self._told_at + self.reports_after:
-            self._stream.report(self, revision)
-        self.known = revision
+        elif self.progress_seconds and time.monotonic() >= self._sent_at + self.progress_seconds:
+            self._stream.send_progress(self, revision)
+        self.revision = revision
         return True
 
     def fall_behind(self, revision: int) -> None:
         """Become unsynced, and catch up from this revision or from a later start revision."""
-        self.known = max(self.known, revision)
-        self._stream.leave_behind(self)
+        self.revision = max(self.revision, revision)
+        self._stream.mark_unsynced(self)
 
-    def end(self, why: NodeError) -> None:  # noqa: ARG002 - the stream checks the cause itself
+    def cancel(self, error: NodeError) -> None:  # noqa: ARG002 - the stream checks the cause itself
         """Become unsynced because the node cancelled all watches; resume if a leader returns."""
-        self._stream.leave_behind(self)
+        self._stream.mark_unsynced(self)

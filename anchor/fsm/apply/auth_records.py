@@ -21,35 +21,35 @@ from anchor.fsm.encoding.records import (
 
 if TYPE_CHECKING:
     from anchor.fsm.apply.context import EntryContext
-    from anchor.fsm.apply.kv import ValuesDraft
+    from anchor.fsm.apply.kv import StagedKv
     from anchor.fsm.commands import ResultFields, SetAccess
-    from anchor.fsm.mvcc.reader import Readable
+    from anchor.fsm.mvcc.reader import ReadableStore
     from anchor.fsm.store import StateStore
 
 
-def access_version_of(store: StateStore) -> int:
+def read_access_version(store: StateStore) -> int:
     """Return the number of updates to the access records so far."""
-    return _version_in(store.get(ACCESS_VERSION_KEY))
+    return _decode_version(store.get(ACCESS_VERSION_KEY))
 
 
-def _version_in(record: bytes | None) -> int:
+def _decode_version(record: bytes | None) -> int:
     return 0 if record is None else decode_access_version(record)
 
 
-def access_records(store: Readable) -> dict[bytes, bytes]:
+def access_records(store: ReadableStore) -> dict[bytes, bytes]:
     """Return all access records by name."""
     start = len(ACCESS_PREFIX)
     return {key[start:]: decode_access(record) for key, record in store.iterate(ACCESS_PREFIX)}
 
 
-def set_access(command: SetAccess, values: ValuesDraft, context: EntryContext) -> ResultFields:
+def set_access(command: SetAccess, kv: StagedKv, context: EntryContext) -> ResultFields:
     """Update the records, unless their version differs from the one in the command."""
-    version = _version_in(values.record(ACCESS_VERSION_KEY))
+    version = _decode_version(kv.record(ACCESS_VERSION_KEY))
     if command.version != version:
-        return Status.CONDITION_FAILED << 1, 0, 0, version, values.revision, b""
+        return Status.CONDITION_FAILED << 1, 0, 0, version, kv.revision, b""
     version += 1
     for name, record in command.changes:
-        values.changes[ACCESS_PREFIX + name] = encode_access(record) if record else None
-    values.changes[ACCESS_VERSION_KEY] = encode_access_version(version)
+        kv.changes[ACCESS_PREFIX + name] = encode_access(record) if record else None
+    kv.changes[ACCESS_VERSION_KEY] = encode_access_version(version)
     context.trace.append(b"x%d " % version)
-    return Status.DONE << 1, 0, context.index, version, values.revision, b""
+    return Status.DONE << 1, 0, context.index, version, kv.revision, b""

@@ -12,59 +12,59 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
 
 from anchor.fsm.apply.auth_records import set_access
 from anchor.fsm.apply.context import EntryContext
-from anchor.fsm.apply.expiry import KeysThatEnd
-from anchor.fsm.apply.history import HistoryDraft
-from anchor.fsm.apply.idempotency import KeysDraft, RememberedKeys
-from anchor.fsm.apply.kv import ValuesDraft
-from anchor.fsm.apply.txn import Transactions
+from anchor.fsm.apply.expiry import ExpiringKeys
+from anchor.fsm.apply.history import StagedHistory
+from anchor.fsm.apply.idempotency import IdempotencySummary, StagedIdempotencyKeys
+from anchor.fsm.apply.kv import StagedKv
+from anchor.fsm.apply.txn import TransactionExecutor
 from anchor.fsm.commands import (
     ANY_TOKEN,
-    ByKey,
+    BumpRevision,
     CloseSession,
     Command,
     Compact,
-    InSession,
+    IdempotencyKey,
     KeepAlive,
-    Leap,
     OpenSession,
     Result,
     ResultFields,
     SessionResult,
+    SessionSequence,
     SetAccess,
     Status,
     Write,
     WriteFields,
-    named_write,
-    result_of,
+    result_from_fields,
+    write_from_fields,
 )
 from anchor.fsm.encoding import records
 from anchor.fsm.encoding.commands import decode_batch
-from anchor.fsm.encoding.records import Applied, Origin
+from anchor.fsm.encoding.records import AppliedState, Origin
 from anchor.fsm.errors import FsmError, MalformedPayloadError, OutOfOrderError
 from anchor.fsm.transaction import Transaction
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-    from anchor.fsm.apply.expiry import Line
+    from anchor.fsm.apply.expiry import TtlQueueHead
     from anchor.fsm.apply.sessions import Sessions
-    from anchor.fsm.write_buffer import Unwritten
+    from anchor.fsm.write_buffer import WriteBuffer
 
-_Once = TypeVar("_Once", Write, Transaction)
+_Deduplicated = TypeVar("_Deduplicated", Write, Transaction)
 
-ORIGINS_KEPT = 256
+MAX_ORIGINS = 256
 
 # hashlib releases the GIL for larger inputs. Reacquiring it from a busy thread takes longer than
 # hashing hundreds of chunks of this size.
-HASHED_BYTES = 2047
+HASH_CHUNK_BYTES = 2047
 
 # Expiry runs in the first entry of each second of the clock, and in later ones if work remains.
-EXPIRY_MS = 1000
+EXPIRY_INTERVAL_MS = 1000
 
 
 # From this many writes on, all keys are fetched in one lookup. For fewer it does not pay: the
 # RocksDB binding releases the GIL, and reacquiring it from a busy thread may take milliseconds.
-MANY_WRITES = 250
+MIN_BULK_WRITES = 250
 
 
 class EntryKind(IntEnum):
@@ -104,51 +104,56 @@ class BatchOutcome(NamedTuple):
 
     origin: int
     number: int
-    did: Sequence[ResultFields | SessionResult]
+    raw_results: Sequence[ResultFields | SessionResult]
     replayed: bool
 
     @property
     def revision(self) -> int:
         """The revision after the batch's last write; 0 if revisions are disabled."""
-        writes = (each for each in reversed(self.did) if not isinstance(each, SessionResult))
+        writes = (
+            result for result in reversed(self.raw_results) if not isinstance(result, SessionResult)
+        )
         return next((revision for _, _, _, _, revision, _ in writes), 0)
 
-    def first_impossible(self) -> tuple[int, int] | None:
+    def first_aborted(self) -> tuple[int, int] | None:
         """Return the position and reason of the first aborted command, or None."""
-        impossible = Status.IMPOSSIBLE << 1
-        for place, each in enumerate(self.did):
-            if len(each) > 4 and each[0] == impossible:
-                return place, each[3]
+        aborted = Status.ABORTED << 1
+        for position, result in enumerate(self.raw_results):
+            if len(result) > 4 and result[0] == aborted:
+                return position, result[3]
         return None
 
     @property
     def results(self) -> list[Result | SessionResult]:
         """One result per command, in order. Empty if the batch was ``replayed``."""
-        return [each if isinstance(each, SessionResult) else result_of(each) for each in self.did]
+        return [
+            result if isinstance(result, SessionResult) else result_from_fields(result)
+            for result in self.raw_results
+        ]
 
 
-class Draft:
+class StagedEntries:
     """The effects of entries that have been executed but not yet written to the store."""
 
     def __init__(
         self,
-        store: Unwritten,
-        applied: Applied,
+        store: WriteBuffer,
+        applied: AppliedState,
         origins: dict[int, Origin],
         sessions: Sessions,
-        ends: tuple[RememberedKeys, Line, bool],
+        expiry_state: tuple[IdempotencySummary, TtlQueueHead, bool],
     ) -> None:
-        keys, line, self.has_more_to_end = ends
+        idempotency_keys, ttl_queue, self.has_more_to_expire = expiry_state
         self._known_origins = origins
-        self._values = ValuesDraft(store, applied.revision, line, sessions)
-        self._changes = self._values.changes
+        self._kv = StagedKv(store, applied.revision, ttl_queue, sessions)
+        self._changes = self._kv.changes
         self.applied_index, self.applied_term, self.digest = applied[:3]
         self._clock_ms, self._grace = applied.clock_ms, applied.grace
         self.origins: dict[int, Origin] | None = None
         self.sessions = sessions
-        self.keys = KeysDraft(keys, self._values, store.iterate)
-        self.history = HistoryDraft(applied, self._values)
-        self._transactions = Transactions(self._values, self.history, sessions)
+        self.idempotency_keys = StagedIdempotencyKeys(idempotency_keys, self._kv, store.iterate)
+        self.history = StagedHistory(applied, self._kv)
+        self._transactions = TransactionExecutor(self._kv, self.history, sessions)
         self.configuration: tuple[int, bytes] | None = None
         self.access_version: int | None = None  # set if an entry contained SetAccess
         self.digests: list[tuple[int, bytes]] = []
@@ -164,21 +169,21 @@ class Draft:
             self.entries.append(entry)
             self.payload_bytes += len(entry.payload)
 
-    def begins(self, entries: Sequence[AppliedEntry]) -> bool:
+    def is_prefix_of(self, entries: Sequence[AppliedEntry]) -> bool:
         """Return whether the staged entries are a prefix of ``entries``."""
         return self.entries == list(entries[: len(self.entries)])
 
     @property
-    def applied(self) -> Applied:
+    def applied(self) -> AppliedState:
         """The applied state after the staged entries."""
-        return Applied(
+        return AppliedState(
             self.applied_index,
             self.applied_term,
             self.digest,
             self._clock_ms,
             self._grace.restarted_ms,
-            self.keys.count,
-            self._values.revision,
+            self.idempotency_keys.count,
+            self._kv.revision,
             self.history.compacted,
             self.history.trimmed,
             self.history.written_bytes,
@@ -199,7 +204,7 @@ class Draft:
             raise FsmError(
                 f"entry {entry.index} is of kind {entry.kind:d}, unknown to this version"
             )
-        self._advance(entry, trace)
+        self._advance_digest(entry, trace)
         return outcome
 
     def finish(self) -> dict[bytes, bytes | None]:
@@ -228,113 +233,119 @@ class Draft:
         except MalformedPayloadError as error:
             raise MalformedPayloadError(f"entry {index}: {error}") from None
         origin, number, clock_ms, writes, others, *_ = batch
-        before_ms = self._clock_ms
-        self._clock_ms = max(before_ms, clock_ms)  # the clock never goes back
+        previous_ms = self._clock_ms
+        self._clock_ms = max(previous_ms, clock_ms)  # the clock never goes back
         if batch.limits_grace:
             self._grace = self._grace.limited()
         context = EntryContext(index, self._clock_ms, self._grace, trace)
         if batch.revisions_by_clock:
-            is_written = bool(self._known_origins if self.origins is None else self.origins)
-            self.history.begin(context, batch.revisions_by_clock, is_written=is_written)
-        if self._clock_ms // EXPIRY_MS != before_ms // EXPIRY_MS:
-            self._end_what_is_due(context)
-            self.keys.expire(context)
-        elif self.has_more_to_end:
-            self._end_what_is_due(context)
-        replayed = not self._is_new(origin, number, index)
-        did: list[ResultFields | SessionResult] = []
+            has_writes = bool(self._known_origins if self.origins is None else self.origins)
+            self.history.enable_revisions(context, batch.revisions_by_clock, has_writes=has_writes)
+        if self._clock_ms // EXPIRY_INTERVAL_MS != previous_ms // EXPIRY_INTERVAL_MS:
+            self._expire_due(context)
+            self.idempotency_keys.expire(context)
+        elif self.has_more_to_expire:
+            self._expire_due(context)
+        replayed = not self._record_batch(origin, number, index)
+        results: list[ResultFields | SessionResult] = []
         if not replayed:
-            did = self._do_writes(writes, context)
-            for place, command in enumerate(others, len(writes)):
-                did.append(self._do(command, place, context))
-        self.history.add(context, len(entry.payload), keeps=not batch.keeps_no_past)
+            results = self._execute_writes(writes, context)
+            for position, command in enumerate(others, len(writes)):
+                results.append(self._execute(command, position, context))
+        self.history.add(context, len(entry.payload), keep_history=not batch.skips_history)
         trace.append(b"r" if replayed else b"a")
-        return BatchOutcome(origin, number, did, replayed)
+        return BatchOutcome(origin, number, results, replayed)
 
     @property
-    def line(self) -> Line:
+    def ttl_queue(self) -> TtlQueueHead:
         """The state of the TTL queue after the staged entries."""
-        return self._values.line
+        return self._kv.ttl_queue
 
     @property
-    def _ending(self) -> KeysThatEnd:
-        return KeysThatEnd(self._values, self.sessions)
+    def _expiring_keys(self) -> ExpiringKeys:
+        return ExpiringKeys(self._kv, self.sessions)
 
-    def _end_what_is_due(self, context: EntryContext) -> None:
+    def _expire_due(self, context: EntryContext) -> None:
         clock_ms = context.clock_ms
-        if self._values.revision:
-            self.has_more_to_end = self._ending.end(clock_ms - clock_ms % EXPIRY_MS, context)
+        if self._kv.revision:
+            self.has_more_to_expire = self._expiring_keys.expire(
+                clock_ms - clock_ms % EXPIRY_INTERVAL_MS, context
+            )
         else:  # without revisions, behave like the first release
-            for called in self.sessions.due(clock_ms, context.grace):
-                self.sessions.end(called, context)
+            for full_id in self.sessions.due(clock_ms, context.grace):
+                self.sessions.remove(full_id, context)
 
-    def _do_writes(
+    def _execute_writes(
         self, writes: Sequence[WriteFields], context: EntryContext
     ) -> list[ResultFields | SessionResult]:
-        if len(writes) >= MANY_WRITES and not any(write[3] for write in writes):
-            return [*self._values.write_many(writes, context)]
-        did: list[ResultFields | SessionResult] = []
-        values, write_in_session = self._values, self.sessions.write
+        if len(writes) >= MIN_BULK_WRITES and not any(write[3] for write in writes):
+            return [*self._kv.write_many(writes, context)]
+        results: list[ResultFields | SessionResult] = []
+        kv, write_in_session = self._kv, self.sessions.write
         for write in writes:
-            once = write[3]
-            if once is None:
-                did.append(values.write(write, context))
-            elif isinstance(once, InSession):
-                did.append(write_in_session(write, once, values.write, context))
-            elif isinstance(once, ByKey):
-                did.append(self.keys.write(write, once, values.write, context))
+            dedup = write[3]
+            if dedup is None:
+                results.append(kv.write(write, context))
+            elif isinstance(dedup, SessionSequence):
+                results.append(write_in_session(write, dedup, kv.write, context))
+            elif isinstance(dedup, IdempotencyKey):
+                results.append(self.idempotency_keys.write(write, dedup, kv.write, context))
             else:
-                renewed = values.renew(write, once, context)
-                did.append(renewed or self._ending.write(named_write(write), context))
-        return did
+                renewed = kv.renew(write, dedup, context)
+                results.append(
+                    renewed or self._expiring_keys.write(write_from_fields(write), context)
+                )
+        return results
 
-    def _do(
-        self, command: Command, place: int, context: EntryContext
+    def _execute(
+        self, command: Command, position: int, context: EntryContext
     ) -> ResultFields | SessionResult:
         """Execute a command of any type. ``position`` is its index in the batch."""
         if isinstance(command, Write):
-            if command.ends is None:
-                return self._do_writes([command[:4]], context)[0]
-            return self._do_once(command, self._ending.write, context)
+            if command.lifetime is None:
+                return self._execute_writes([command[:4]], context)[0]
+            return self._execute_once(command, self._expiring_keys.write, context)
         if isinstance(command, Transaction):
-            return self._do_once(command, self._transactions.write, context)
-        if isinstance(command, Compact | Leap | SetAccess):
-            return self._do_rare(command, context)
+            return self._execute_once(command, self._transactions.write, context)
+        if isinstance(command, Compact | BumpRevision | SetAccess):
+            return self._execute_admin(command, context)
         if isinstance(command, OpenSession):
-            return self.sessions.open(command, place, context)
-        return self._use_session(command, context)
+            return self.sessions.open(command, position, context)
+        return self._renew_or_close_session(command, context)
 
-    def _do_rare(self, command: Compact | Leap | SetAccess, context: EntryContext) -> ResultFields:
+    def _execute_admin(
+        self, command: Compact | BumpRevision | SetAccess, context: EntryContext
+    ) -> ResultFields:
         if not isinstance(command, SetAccess):
-            return self.history.do(command, context)
-        did = set_access(command, self._values, context)
-        self.access_version = did[3]
-        return did
+            return self.history.execute(command, context)
+        result = set_access(command, self._kv, context)
+        self.access_version = result[3]
+        return result
 
-    def _use_session(
+    def _renew_or_close_session(
         self, command: KeepAlive | CloseSession, context: EntryContext
     ) -> SessionResult:
         # the first release requires the token
-        if command.token == ANY_TOKEN and self._values.revision:
+        if command.token == ANY_TOKEN and self._kv.revision:
             command = self.sessions.with_token(command)
         if isinstance(command, CloseSession):
-            return self._ending.close(command, context)
+            return self._expiring_keys.close(command, context)
         return self.sessions.keep_alive(command, context)
 
-    def _do_once(
+    def _execute_once(
         self,
-        command: _Once,
-        do: Callable[[_Once, EntryContext], ResultFields],
+        command: _Deduplicated,
+        execute: Callable[[_Deduplicated, EntryContext], ResultFields],
         context: EntryContext,
     ) -> ResultFields:
-        once = command.once
-        if once is None:
-            return do(command, context)
-        if isinstance(once, InSession):
-            return self.sessions.write(command, once, do, context)
-        return self.keys.write(command, once, do, context)
+        dedup = command.once
+        if dedup is None:
+            return execute(command, context)
+        if isinstance(dedup, SessionSequence):
+            return self.sessions.write(command, dedup, execute, context)
+        return self.idempotency_keys.write(command, dedup, execute, context)
 
-    def _is_new(self, origin: int, number: int, index: int) -> bool:
+    def _record_batch(self, origin: int, number: int, index: int) -> bool:
         """Return whether the batch has not been applied before, and record it as applied."""
         if not origin:
             return True
@@ -347,19 +358,19 @@ class Draft:
         origins.pop(origin, None)
         origins[origin] = Origin(number, index)
         self._changes[_origin_key(origin)] = records.encode_origin(origins[origin])
-        if len(origins) > ORIGINS_KEPT:
+        if len(origins) > MAX_ORIGINS:
             oldest = next(iter(origins))
             del origins[oldest]
             self._changes[_origin_key(oldest)] = None
         return True
 
-    def _advance(self, entry: AppliedEntry, trace: Sequence[bytes]) -> None:
+    def _advance_digest(self, entry: AppliedEntry, trace: Sequence[bytes]) -> None:
         """Extend the digest's hash chain with the entry and its effects."""
         chain = blake2b(self.digest, digest_size=records.DIGEST_BYTES)
         head = b"%d %d %d %d " % (entry.index, entry.term, entry.kind, len(entry.payload))
         content = b"".join((head, entry.payload, *trace))
-        for start in range(0, len(content), HASHED_BYTES):
-            chain.update(content[start : start + HASHED_BYTES])
+        for start in range(0, len(content), HASH_CHUNK_BYTES):
+            chain.update(content[start : start + HASH_CHUNK_BYTES])
         self.digest = chain.digest()
         self.digests.append((entry.index, self.digest))
         self.applied_index, self.applied_term = entry.index, entry.term

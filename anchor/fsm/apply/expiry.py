@@ -25,230 +25,240 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.fsm.commands import Impossible, Status, session_id
+from anchor.fsm.commands import AbortReason, Status, session_id
 from anchor.fsm.encoding.records import (
+    ATTACHED_PREFIX,
     HEADER_WITH_REVISIONS_BYTES,
-    HELD_PREFIX,
     KEY_PREFIX,
-    TIMED_PREFIX,
-    Ending,
-    ending_of,
-    ends,
+    TTL_QUEUE_PREFIX,
+    Expiry,
+    expires,
+    expiry_of,
     session_of,
 )
-from anchor.fsm.encoding.session_records import Held
+from anchor.fsm.encoding.session_records import AttachedKeys
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from anchor.fsm.apply.context import EntryContext
-    from anchor.fsm.apply.kv import ValuesDraft
+    from anchor.fsm.apply.kv import StagedKv
     from anchor.fsm.apply.sessions import Sessions
-    from anchor.fsm.commands import CloseSession, Ends, ResultFields, SessionResult, Write
+    from anchor.fsm.commands import CloseSession, Lifetime, ResultFields, SessionResult, Write
     from anchor.fsm.store import StateStore
 
-MOST_HELD = Held(10_000, 16 << 20)
+MAX_ATTACHED = AttachedKeys(10_000, 16 << 20)
 """The limit for the keys of one session, which are all deleted by one command."""
 
-MOST_AT_ONCE = Held(250, 1 << 20)
+MAX_EXPIRED_PER_ENTRY = AttachedKeys(250, 1 << 20)
 """The work per entry, which takes a few milliseconds. One larger session may exceed it."""
 
 NEVER_MS = 2**63
-_TIME_END = len(TIMED_PREFIX) + 8
-_MARK = b"\x01"
+_TIME_END = len(TTL_QUEUE_PREFIX) + 8
+_INDEX_RECORD = b"\x01"
 
 
-class Line(NamedTuple):
+class TtlQueueHead(NamedTuple):
     """Cached bounds on the head of the TTL queue, which avoid reading the store."""
 
-    none_ends_before_ms: int
+    earliest_expiry_ms: int
     # No queue entry precedes this key. Seeking to it skips RocksDB tombstones, which are slow.
-    begins_at: bytes = b""
+    start_key: bytes = b""
 
     @classmethod
-    def load(cls, store: StateStore) -> Line:
+    def load(cls, store: StateStore) -> TtlQueueHead:
         """Read the head of the queue from the store."""
-        first = next(iter(store.iterate(TIMED_PREFIX)), None)
-        return cls(NEVER_MS if first is None else _time_of(first[0]))
+        first = next(iter(store.iterate(TTL_QUEUE_PREFIX)), None)
+        return cls(NEVER_MS if first is None else _due_time_of(first[0]))
 
 
-class Places:
+class ExpiryIndex:
     """Stages changes to the TTL queue and to the index of keys by session."""
 
-    def __init__(self, line: Line, changes: dict[bytes, bytes | None], sessions: Sessions) -> None:
-        self.none_ends_before_ms, self.begins_at = line
+    def __init__(
+        self, ttl_queue: TtlQueueHead, changes: dict[bytes, bytes | None], sessions: Sessions
+    ) -> None:
+        self.earliest_expiry_ms, self.start_key = ttl_queue
         self._changes = changes
         self._sessions = sessions
 
     @property
-    def line(self) -> Line:
+    def ttl_queue(self) -> TtlQueueHead:
         """The current bounds on the head of the TTL queue."""
-        return Line(self.none_ends_before_ms, self.begins_at)
+        return TtlQueueHead(self.earliest_expiry_ms, self.start_key)
 
-    def enter(self, stored_key: bytes, ending: Ending, size_bytes: int) -> None:
+    def add(self, stored_key: bytes, expiry: Expiry, size_bytes: int) -> None:
         """Index an expiring key whose record has ``size_bytes``."""
-        if ending.ttl_ms:
-            self._changes[_timed_key(ending.due_ms, stored_key)] = _MARK
-            self.none_ends_before_ms = min(self.none_ends_before_ms, ending.due_ms)
+        if expiry.ttl_ms:
+            self._changes[_queue_key(expiry.due_ms, stored_key)] = _INDEX_RECORD
+            self.earliest_expiry_ms = min(self.earliest_expiry_ms, expiry.due_ms)
         else:
-            self._changes[HELD_PREFIX + ending.session + stored_key] = _MARK
-            self._sessions.hold(ending.session, 1, size_bytes)
+            self._changes[ATTACHED_PREFIX + expiry.session + stored_key] = _INDEX_RECORD
+            self._sessions.adjust_attached(expiry.session, 1, size_bytes)
 
-    def leave(self, stored_key: bytes, record: bytes) -> None:
+    def remove(self, stored_key: bytes, record: bytes) -> None:
         """Remove the index entry for this record of a key."""
-        ending = ending_of(record)
-        if ending.ttl_ms:
-            self._changes[_timed_key(ending.due_ms, stored_key)] = None
+        expiry = expiry_of(record)
+        if expiry.ttl_ms:
+            self._changes[_queue_key(expiry.due_ms, stored_key)] = None
         else:
-            self._changes[HELD_PREFIX + ending.session + stored_key] = None
-            self._sessions.hold(ending.session, -1, -len(record))
+            self._changes[ATTACHED_PREFIX + expiry.session + stored_key] = None
+            self._sessions.adjust_attached(expiry.session, -1, -len(record))
 
-    def leave_many(self, records: Mapping[bytes, bytes]) -> None:
+    def remove_many(self, records: Mapping[bytes, bytes]) -> None:
         """Like ``remove`` for each stored key, but update each session only once."""
         sizes: dict[bytes, list[int]] = {}
         for stored_key, record in records.items():
             if session := session_of(record):
-                self._changes[HELD_PREFIX + session + stored_key] = None
+                self._changes[ATTACHED_PREFIX + session + stored_key] = None
                 sizes.setdefault(session, []).append(len(record))
             else:
-                self.leave(stored_key, record)
-        for session, each in sizes.items():
-            self._sessions.hold(session, -len(each), -sum(each))
+                self.remove(stored_key, record)
+        for session, record_sizes in sizes.items():
+            self._sessions.adjust_attached(session, -len(record_sizes), -sum(record_sizes))
 
-    def change(self, stored_key: bytes, previous: bytes | None, record: bytes) -> None:
+    def replace(self, stored_key: bytes, previous: bytes | None, record: bytes) -> None:
         """Replace a key's index entry, unless it is unchanged. ``record`` must be expiring."""
-        ending = ending_of(record)
-        if previous is not None and ends(previous):
-            before = ending_of(previous)
-            if ending.session and ending.session == before.session:
-                self._sessions.hold(ending.session, 0, len(record) - len(previous))
+        expiry = expiry_of(record)
+        if previous is not None and expires(previous):
+            before = expiry_of(previous)
+            if expiry.session and expiry.session == before.session:
+                self._sessions.adjust_attached(expiry.session, 0, len(record) - len(previous))
                 return
-            if ending.ttl_ms and ending.due_ms == before.due_ms:
+            if expiry.ttl_ms and expiry.due_ms == before.due_ms:
                 return
-            self.leave(stored_key, previous)
-        self.enter(stored_key, ending, len(record))
+            self.remove(stored_key, previous)
+        self.add(stored_key, expiry, len(record))
 
 
-class KeysThatEnd:
+class ExpiringKeys:
     """Writes and expires keys that have a TTL or a session."""
 
-    def __init__(self, values: ValuesDraft, sessions: Sessions) -> None:
-        self._values = values
+    def __init__(self, kv: StagedKv, sessions: Sessions) -> None:
+        self._kv = kv
         self._sessions = sessions
 
     def write(self, write: Write, context: EntryContext) -> ResultFields:
         """Put an expiring key, if its condition holds and its session exists and can take it."""
-        key, value, condition, _, by = write
+        key, value, condition, _, lifetime = write
         assert value is not None  # noqa: S101 - only a put has a lifetime
-        by = self._sessions.with_whole_id(by)
-        assert by is not None  # noqa: S101
-        if why := self.refusal([(key, len(value), by)]):
-            return Status.IMPOSSIBLE << 1, 0, 0, why, self._values.revision, b""
-        return self._values.write_ending((key, value, condition, None), by, context)
+        lifetime = self._sessions.with_full_id(lifetime)
+        assert lifetime is not None  # noqa: S101
+        if reason := self.abort_reason([(key, len(value), lifetime)]):
+            return Status.ABORTED << 1, 0, 0, reason, self._kv.revision, b""
+        return self._kv.write_expiring((key, value, condition, None), lifetime, context)
 
-    def refusal(self, wanted: Iterable[tuple[bytes, int, Ends]]) -> Impossible | None:
+    def abort_reason(self, puts: Iterable[tuple[bytes, int, Lifetime]]) -> AbortReason | None:
         """Return why these (key, value size, lifetime) puts must be aborted, or None."""
-        more: dict[bytes, Held] = {}
-        for key, value_bytes, by in wanted:
-            if not self._values.revision:  # leaders never propose this without revisions
-                return Impossible.NO_SESSION
-            if not by.session:
+        totals: dict[bytes, AttachedKeys] = {}
+        for key, value_bytes, lifetime in puts:
+            if not self._kv.revision:  # leaders never propose this without revisions
+                return AbortReason.NO_SESSION
+            if not lifetime.session:
                 continue
-            keys, size_bytes = more.get(by.session) or self._sessions.held_by(by.session) or (-1, 0)
+            keys, size_bytes = (
+                totals.get(lifetime.session)
+                or self._sessions.attached_to(lifetime.session)
+                or (-1, 0)
+            )
             if keys < 0:
-                return Impossible.NO_SESSION
-            record = self._values.record(KEY_PREFIX + key)
-            size_bytes += HEADER_WITH_REVISIONS_BYTES + len(by.session) + value_bytes
-            if record is not None and ends(record) and ending_of(record).session == by.session:
+                return AbortReason.NO_SESSION
+            record = self._kv.record(KEY_PREFIX + key)
+            size_bytes += HEADER_WITH_REVISIONS_BYTES + len(lifetime.session) + value_bytes
+            if (
+                record is not None
+                and expires(record)
+                and expiry_of(record).session == lifetime.session
+            ):
                 keys, size_bytes = keys - 1, size_bytes - len(record)
-            more[by.session] = Held(keys + 1, size_bytes)
+            totals[lifetime.session] = AttachedKeys(keys + 1, size_bytes)
         if any(
-            held.keys > MOST_HELD.keys or held.size_bytes > MOST_HELD.size_bytes
-            for held in more.values()
+            attached.keys > MAX_ATTACHED.keys or attached.size_bytes > MAX_ATTACHED.size_bytes
+            for attached in totals.values()
         ):
-            return Impossible.SESSION_FULL
+            return AbortReason.SESSION_FULL
         return None
 
     def close(self, command: CloseSession, context: EntryContext) -> SessionResult:
         """Close a session and delete its keys."""
-        self._end_keys_of([session_id(*command)], context)
+        self._delete_attached_keys([session_id(*command)], context)
         return self._sessions.close(command, context)
 
     # ----------------------------------------------------------------- expiry
 
-    def end(self, due_ms: int, context: EntryContext) -> bool:
+    def expire(self, due_ms: int, context: EntryContext) -> bool:
         """Expire a bounded part of what is due by ``due_ms``. Return True if more may remain."""
-        due = self._sessions.due(due_ms, context.grace, MOST_AT_ONCE)
+        due = self._sessions.due(due_ms, context.grace, MAX_EXPIRED_PER_ENTRY)
         if due:
-            self._end_keys_of(due, context)
-            for called in due:
-                self._sessions.end(called, context)
-        if due_ms >= self._values.line.none_ends_before_ms:
-            self._end_timed(due_ms, context)
-        first_ms = min(self._sessions.none_ends_before_ms, self._values.line.none_ends_before_ms)
+            self._delete_attached_keys(due, context)
+            for full_id in due:
+                self._sessions.remove(full_id, context)
+        if due_ms >= self._kv.ttl_queue.earliest_expiry_ms:
+            self._expire_ttl_keys(due_ms, context)
+        first_ms = min(self._sessions.earliest_expiry_ms, self._kv.ttl_queue.earliest_expiry_ms)
         return first_ms <= due_ms
 
-    def _end_timed(self, due_ms: int, context: EntryContext) -> None:
+    def _expire_ttl_keys(self, due_ms: int, context: EntryContext) -> None:
         """Process a bounded number of due entries of the TTL queue."""
-        places, most = self._values.places, MOST_AT_ONCE
-        places.none_ends_before_ms = NEVER_MS
-        in_line = self._values.iterate(TIMED_PREFIX, places.begins_at)
-        places.begins_at = _timed_key(due_ms, b"")  # all later insertions sort after this
+        expiry_index, limit = self._kv.expiry_index, MAX_EXPIRED_PER_ENTRY
+        expiry_index.earliest_expiry_ms = NEVER_MS
+        queue = self._kv.iterate(TTL_QUEUE_PREFIX, expiry_index.start_key)
+        expiry_index.start_key = _queue_key(due_ms, b"")  # all later insertions sort after this
         size_bytes = 0
-        for place, (timed_key, _) in enumerate(list(islice(in_line, most.keys + 1))):
-            time_ms = _time_of(timed_key)
-            if time_ms > due_ms or place == most.keys or size_bytes >= most.size_bytes:
-                places.none_ends_before_ms = min(places.none_ends_before_ms, time_ms)
-                places.begins_at = min(places.begins_at, timed_key)
+        for position, (queue_key, _) in enumerate(list(islice(queue, limit.keys + 1))):
+            time_ms = _due_time_of(queue_key)
+            if time_ms > due_ms or position == limit.keys or size_bytes >= limit.size_bytes:
+                expiry_index.earliest_expiry_ms = min(expiry_index.earliest_expiry_ms, time_ms)
+                expiry_index.start_key = min(expiry_index.start_key, queue_key)
                 return
-            size_bytes += self._look_at(timed_key, due_ms, context)
+            size_bytes += self._expire_or_requeue(queue_key, due_ms, context)
 
-    def _look_at(self, timed_key: bytes, due_ms: int, context: EntryContext) -> int:
+    def _expire_or_requeue(self, queue_key: bytes, due_ms: int, context: EntryContext) -> int:
         """Delete or requeue the key of a due queue entry. Return the size of its record."""
-        stored_key = timed_key[_TIME_END:]
-        record = self._values.record(stored_key) or b""
-        ending = ending_of(record)
-        end_ms = context.grace.expiry_ms(ending.since_ms, ending.ttl_ms)
-        if end_ms > due_ms:
-            self._values.put_off(stored_key, record, ending._replace(due_ms=end_ms), context)
+        stored_key = queue_key[_TIME_END:]
+        record = self._kv.record(stored_key) or b""
+        expiry = expiry_of(record)
+        expires_at_ms = context.grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)
+        if expires_at_ms > due_ms:
+            self._kv.requeue(stored_key, record, expiry._replace(due_ms=expires_at_ms), context)
         else:
-            self._values.changes[timed_key] = None
-            self._values.end(stored_key, record, context)
+            self._kv.changes[queue_key] = None
+            self._kv.delete_expired(stored_key, record, context)
         return len(record)
 
-    def _end_keys_of(self, sessions: Sequence[bytes], context: EntryContext) -> None:
+    def _delete_attached_keys(self, sessions: Sequence[bytes], context: EntryContext) -> None:
         """Delete the keys attached to these sessions, at one revision per session."""
-        holding = [
-            (called, held.keys)
-            for called in sessions
-            if (held := self._sessions.held_by(called)) is not None and held.keys
+        key_counts = [
+            (full_id, attached.keys)
+            for full_id in sessions
+            if (attached := self._sessions.attached_to(full_id)) is not None and attached.keys
         ]
-        if not holding:
+        if not key_counts:
             return
-        values = self._values
-        iterate = values.iterate_parts(HELD_PREFIX, len(HELD_PREFIX) + len(holding[0][0]))
-        for called, count in holding:
-            prefix = HELD_PREFIX + called
-            held_keys = [key for key, _ in islice(iterate(prefix), count)]
-            values.changes.update(dict.fromkeys(held_keys))
-            values.begin_together()
-            values.end_many([key[len(prefix) :] for key in held_keys], context)
-            values.end_together()
+        kv = self._kv
+        iterate = kv.iterate_parts(ATTACHED_PREFIX, len(ATTACHED_PREFIX) + len(key_counts[0][0]))
+        for full_id, count in key_counts:
+            prefix = ATTACHED_PREFIX + full_id
+            index_keys = [key for key, _ in islice(iterate(prefix), count)]
+            kv.changes.update(dict.fromkeys(index_keys))
+            kv.begin_shared_revision()
+            kv.delete_expired_many([key[len(prefix) :] for key in index_keys], context)
+            kv.end_shared_revision()
 
 
-def ending_by(by: Ends, previous: bytes | None, clock_ms: int) -> Ending:
+def compute_expiry(lifetime: Lifetime, previous: bytes | None, clock_ms: int) -> Expiry:
     """Return the expiry of a key that is written now and replaces the record ``previous``."""
-    if by.session:
-        return Ending(session=by.session)
-    end_ms = due_ms = clock_ms + by.ttl_ms
-    if previous is not None and ends(previous):
-        due_ms = ending_of(previous).due_ms or end_ms
-    return Ending(by.ttl_ms, clock_ms, min(due_ms, end_ms))
+    if lifetime.session:
+        return Expiry(session=lifetime.session)
+    expires_at_ms = due_ms = clock_ms + lifetime.ttl_ms
+    if previous is not None and expires(previous):
+        due_ms = expiry_of(previous).due_ms or expires_at_ms
+    return Expiry(lifetime.ttl_ms, clock_ms, min(due_ms, expires_at_ms))
 
 
-def _timed_key(due_ms: int, stored_key: bytes) -> bytes:
-    return TIMED_PREFIX + due_ms.to_bytes(8, "big") + stored_key
+def _queue_key(due_ms: int, stored_key: bytes) -> bytes:
+    return TTL_QUEUE_PREFIX + due_ms.to_bytes(8, "big") + stored_key
 
 
-def _time_of(timed_key: bytes) -> int:
-    return int.from_bytes(timed_key[len(TIMED_PREFIX) : _TIME_END], "big")
+def _due_time_of(queue_key: bytes) -> int:
+    return int.from_bytes(queue_key[len(TTL_QUEUE_PREFIX) : _TIME_END], "big")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm.apply.expiry import Places, ending_by
+from anchor.fsm.apply.expiry import ExpiryIndex, compute_expiry
 from anchor.fsm.commands import EXISTED, Status
 from anchor.fsm.encoding.records import (
     FORMAT,
@@ -12,66 +12,68 @@ from anchor.fsm.encoding.records import (
     FORMAT_WITH_TTL,
     KEY_PREFIX,
     VALUE_HEADER_BYTES,
-    as_ended,
-    ends,
-    header_alone,
+    as_expired,
+    expires,
     header_bytes,
     pack_header_with_revisions,
     pack_header_with_ttl,
     pack_value_header,
+    permanent_header,
     unpack_header,
     unpack_header_with_ttl,
-    with_ending,
+    with_expiry,
 )
-from anchor.fsm.overlay import overlaid
+from anchor.fsm.overlay import iterate_with_overlay
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
 
     from anchor.fsm.apply.context import EntryContext
-    from anchor.fsm.apply.expiry import Line
+    from anchor.fsm.apply.expiry import TtlQueueHead
     from anchor.fsm.apply.sessions import Sessions
-    from anchor.fsm.commands import Condition, Ends, ResultFields, WriteFields
-    from anchor.fsm.encoding.records import Ending
+    from anchor.fsm.commands import Condition, Lifetime, ResultFields, WriteFields
+    from anchor.fsm.encoding.records import Expiry
     from anchor.fsm.mvcc.records import Change
-    from anchor.fsm.write_buffer import Unwritten
+    from anchor.fsm.write_buffer import WriteBuffer
 
 _FAILED = Status.CONDITION_FAILED << 1
 
 # For fewer keys one lookup of all does not pay: RocksDB's binding releases the GIL meanwhile, and
 # getting it back from a busy thread may take milliseconds.
-MANY_KEYS = 250
+MIN_BULK_KEYS = 250
 # Records that are copied after their lookup are read in slices, which reuse each other's memory.
 KEYS_PER_LOOKUP = 1000
 
 
-class ValuesDraft:
+class StagedKv:
     """Staged changes to the store. Reads through this class see them."""
 
-    def __init__(self, store: Unwritten, revision: int, line: Line, sessions: Sessions) -> None:
+    def __init__(
+        self, store: WriteBuffer, revision: int, ttl_queue: TtlQueueHead, sessions: Sessions
+    ) -> None:
         """``revision`` is the current revision, or 0 if revisions are not enabled."""
         self._store = store
         self._get_stored = store.get
         self.changes: dict[bytes, bytes | None] = {}
-        self._line = line
+        self._ttl_queue = ttl_queue
         self._sessions = sessions
-        self._places: Places | None = None  # created lazily: most entries do not need it
+        self._expiry_index: ExpiryIndex | None = None  # created lazily: most entries do not need it
         self.revision = revision
-        self.happened: list[Change] = []  # not yet added to the history; needs revisions
+        self.events: list[Change] = []  # not yet added to the history; needs revisions
         self.has_deleted = False  # whether the events may include a deletion
         self._shared_revision = 0  # if not 0, the revision of every change
 
     @property
-    def places(self) -> Places:
+    def expiry_index(self) -> ExpiryIndex:
         """The staged index of expiring keys."""
-        if self._places is None:
-            self._places = Places(self._line, self.changes, self._sessions)
-        return self._places
+        if self._expiry_index is None:
+            self._expiry_index = ExpiryIndex(self._ttl_queue, self.changes, self._sessions)
+        return self._expiry_index
 
     @property
-    def line(self) -> Line:
+    def ttl_queue(self) -> TtlQueueHead:
         """The current bounds on the head of the TTL queue."""
-        return self._line if self._places is None else self._places.line
+        return self._ttl_queue if self._expiry_index is None else self._expiry_index.ttl_queue
 
     def record(self, stored_key: bytes) -> bytes | None:
         """Return a record, including the effects of earlier commands."""
@@ -81,13 +83,13 @@ class ValuesDraft:
 
     def records(self, stored_keys: list[bytes]) -> list[bytes | None]:
         """Return the ``record`` of each key. Many keys are looked up in one call."""
-        if len(stored_keys) < MANY_KEYS:
+        if len(stored_keys) < MIN_BULK_KEYS:
             return [*map(self.record, stored_keys)]
         return [*map(self.changes.get, stored_keys, self._store.get_many(stored_keys))]
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield the records with ``prefix`` from ``start`` on, including staged changes."""
-        return overlaid(self._store.iterate, self.changes, prefix, start)
+        return iterate_with_overlay(self._store.iterate, self.changes, prefix, start)
 
     def iterate_parts(
         self, prefix: bytes, part_bytes: int
@@ -98,18 +100,18 @@ class ValuesDraft:
         visible.
         """
         changed = self._store.changed(prefix)
-        changed |= {key: each for key, each in self.changes.items() if key.startswith(prefix)}
+        changed |= {key: record for key, record in self.changes.items() if key.startswith(prefix)}
         parts: dict[bytes, dict[bytes, bytes | None]] = {}
         for key, record in changed.items():
             parts.setdefault(key[:part_bytes], {})[key] = record
         stored = self._store.iterate_stored
-        return lambda part: overlaid(stored, parts.get(part, {}), part, part)
+        return lambda part: iterate_with_overlay(stored, parts.get(part, {}), part, part)
 
-    def begin_together(self) -> None:
+    def begin_shared_revision(self) -> None:
         """Give all following changes the same revision, as in a transaction."""
         self._shared_revision = self.revision and self.revision + 1
 
-    def end_together(self) -> None:
+    def end_shared_revision(self) -> None:
         """Give each following change its own revision again."""
         self._shared_revision = 0
 
@@ -120,11 +122,11 @@ class ValuesDraft:
         changes = self.changes
         stored_keys = [KEY_PREFIX + write[0] for write in writes]
         stored = self._store.get_many(stored_keys)
-        did: list[ResultFields] = []
+        results: list[ResultFields] = []
         for write, stored_key, record in zip(writes, stored_keys, stored, strict=True):
             previous = changes.get(stored_key, record)
-            did.append(self._write(stored_key, previous, write[1], write[2], context))
-        return did
+            results.append(self._write(stored_key, previous, write[1], write[2], context))
+        return results
 
     def write(self, write: WriteFields, context: EntryContext) -> ResultFields:
         """Put or delete a key, if its condition holds."""
@@ -143,8 +145,8 @@ class ValuesDraft:
         """
         changes = self.changes
         previous = {key: changes.get(key) or record for key, record in found.items()}
-        if ending := {key: record for key, record in previous.items() if ends(record)}:
-            self.places.leave_many(ending)
+        if expiring := {key: record for key, record in previous.items() if expires(record)}:
+            self.expiry_index.remove_many(expiring)
         context.trace.extend([record[:VALUE_HEADER_BYTES] for record in previous.values()])
         self._record_deletions(previous)
 
@@ -158,7 +160,7 @@ class ValuesDraft:
         self.changes.update(dict.fromkeys(previous))
         if revision := self._shared_revision:
             self.revision = revision
-            self.happened += [(revision, key, None, record) for key, record in previous.items()]
+            self.events += [(revision, key, None, record) for key, record in previous.items()]
 
     def _write(
         self,
@@ -196,23 +198,25 @@ class ValuesDraft:
                 trace = pack_value_header(FORMAT, create_index, index, version)
             record = trace + value
         if previous is not None and previous[0] > FORMAT_WITH_REVISIONS:  # ``expires``, inlined
-            self.places.leave(stored_key, previous)
+            self.expiry_index.remove(stored_key, previous)
         self.changes[stored_key] = record
         context.trace.append(trace)
         if revision:
-            self.happened.append((revision, stored_key, record, previous))
+            self.events.append((revision, stored_key, record, previous))
         return existed, create_index, index, version, revision, b""
 
     # ----------------------------------------------------------------- expiring keys
 
-    def renew(self, write: WriteFields, by: Ends, context: EntryContext) -> ResultFields | None:
+    def renew(
+        self, write: WriteFields, lifetime: Lifetime, context: EntryContext
+    ) -> ResultFields | None:
         """Rewrite a key with a TTL whose queue entry can stay. Return None in any other case.
 
         This fast path has the effect of ``write_expiring`` at the cost of a plain write, since
         renewals may be frequent.
         """
         key, value, condition, _ = write
-        stored_key, ttl_ms, clock_ms = KEY_PREFIX + key, by.ttl_ms, context.clock_ms
+        stored_key, ttl_ms, clock_ms = KEY_PREFIX + key, lifetime.ttl_ms, context.clock_ms
         previous = self.record(stored_key)
         if previous is None or previous[0] != FORMAT_WITH_TTL or not ttl_ms or condition:
             return None
@@ -225,46 +229,52 @@ class ValuesDraft:
         header = pack_header_with_ttl(FORMAT_WITH_TTL, *numbers)
         record = self.changes[stored_key] = header + value
         context.trace.append(header)
-        self.happened.append((revision, stored_key, record, previous))
+        self.events.append((revision, stored_key, record, previous))
         return EXISTED, create_index, index, version, revision, b""
 
-    def write_ending(self, write: WriteFields, by: Ends, context: EntryContext) -> ResultFields:
+    def write_expiring(
+        self, write: WriteFields, lifetime: Lifetime, context: EntryContext
+    ) -> ResultFields:
         """Put a key with a TTL or a session, if its condition holds."""
         stored_key = KEY_PREFIX + write[0]
         previous = self.record(stored_key)
         # The key may keep its index entry, so hide its expiry from ``_write``, which would remove
         # it.
-        seen = previous if previous is None or not ends(previous) else header_alone(previous)
-        did = self._write(stored_key, seen, write[1], write[2], context)
-        if did[0] > EXISTED:  # the condition failed
-            return did
+        visible = (
+            previous if previous is None or not expires(previous) else permanent_header(previous)
+        )
+        result = self._write(stored_key, visible, write[1], write[2], context)
+        if result[0] > EXISTED:  # the condition failed
+            return result
         written = self.changes[stored_key] or b""
-        record = with_ending(written, ending_by(by, previous, context.clock_ms))
+        record = with_expiry(written, compute_expiry(lifetime, previous, context.clock_ms))
         self.changes[stored_key] = record
         context.trace[-1] = record[: header_bytes(record)]
-        self.happened[-1] = did[4], stored_key, record, previous
-        self.places.change(stored_key, previous, record)
-        return did
+        self.events[-1] = result[4], stored_key, record, previous
+        self.expiry_index.replace(stored_key, previous, record)
+        return result
 
-    def put_off(
-        self, stored_key: bytes, record: bytes, ending: Ending, context: EntryContext
+    def requeue(
+        self, stored_key: bytes, record: bytes, expiry: Expiry, context: EntryContext
     ) -> None:
         """Move a key to a later position in the TTL queue, without creating a revision."""
-        after = self.changes[stored_key] = with_ending(record, ending)
+        after = self.changes[stored_key] = with_expiry(record, expiry)
         context.trace.append(after[: header_bytes(after)])
-        self.places.change(stored_key, record, after)
+        self.expiry_index.replace(stored_key, record, after)
 
-    def end(self, stored_key: bytes, record: bytes, context: EntryContext) -> None:
+    def delete_expired(self, stored_key: bytes, record: bytes, context: EntryContext) -> None:
         """Delete an expired key whose index entry the caller has removed."""
-        did = self._write(stored_key, header_alone(record), None, None, context)
-        self.happened[-1] = did[4], stored_key, None, as_ended(record)
+        result = self._write(stored_key, permanent_header(record), None, None, context)
+        self.events[-1] = result[4], stored_key, None, as_expired(record)
 
-    def end_many(self, stored_keys: list[bytes], context: EntryContext) -> None:
+    def delete_expired_many(self, stored_keys: list[bytes], context: EntryContext) -> None:
         """Like ``delete_expired`` for each key. Requires a shared revision."""
-        ended: dict[bytes, bytes] = {}
+        expired: dict[bytes, bytes] = {}
         for start in range(0, len(stored_keys), KEYS_PER_LOOKUP):
             keys = stored_keys[start : start + KEYS_PER_LOOKUP]
             found = [record or b"" for record in self.records(keys)]
-            context.trace.extend([header_alone(record)[:VALUE_HEADER_BYTES] for record in found])
-            ended.update(zip(keys, map(as_ended, found), strict=True))
-        self._record_deletions(ended)
+            context.trace.extend(
+                [permanent_header(record)[:VALUE_HEADER_BYTES] for record in found]
+            )
+            expired.update(zip(keys, map(as_expired, found), strict=True))
+        self._record_deletions(expired)

@@ -32,43 +32,43 @@ from typing import TYPE_CHECKING, TypeVar
 from anchor.fsm.apply.lease_grace import NO_GRACE, Grace
 from anchor.fsm.commands import (
     ANY_TOKEN,
+    BATCH_POSITION_BITS,
     NUMBER_BYTES,
-    PLACE_BITS,
     SESSION_ID_BYTES,
     CloseSession,
-    Ends,
     KeepAlive,
+    Lifetime,
     OpenSession,
     SessionResult,
     Status,
     session_id,
 )
-from anchor.fsm.encoding.cached_results import ANSWER_FIELDS, refusal, replay
+from anchor.fsm.encoding.cached_results import CACHED_RESULT_FIELDS, rejection, replay
 from anchor.fsm.encoding.records import SESSION_PREFIX
 from anchor.fsm.encoding.session_records import (
-    ANSWERS_KEPT,
-    NOTHING,
-    Held,
-    KnownSession,
+    MAX_CACHED_RESULTS,
+    NO_KEYS,
+    AttachedKeys,
     Session,
     SessionFields,
+    SessionInfo,
     decode,
+    decode_attached,
     encode,
-    held_by,
 )
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.fsm.apply.context import EntryContext
-    from anchor.fsm.commands import InSession, ResultFields
+    from anchor.fsm.commands import ResultFields, SessionSequence
 
 NEVER_MS = 2**63
 _ANY_TOKEN = ANY_TOKEN.to_bytes(SESSION_ID_BYTES - NUMBER_BYTES, "big")
 
-Fields = TypeVar("Fields", SessionFields, Held)
+Fields = TypeVar("Fields", SessionFields, AttachedKeys)
 
-Asked = TypeVar("Asked")
+Request = TypeVar("Request")
 """A request that is applied exactly once: a write or a transaction."""
 
 
@@ -78,108 +78,110 @@ class Sessions:
     def __init__(self, records: Iterable[tuple[bytes, bytes]], stored_index: int) -> None:
         """Load the session records of a store that has applied ``stored_index``."""
         start = len(SESSION_PREFIX)
-        self._known: dict[bytes, SessionFields] = {}
-        self._held: dict[bytes, Held] = {}  # only sessions that have attached keys
+        self._by_id: dict[bytes, SessionFields] = {}
+        self._attached: dict[bytes, AttachedKeys] = {}  # only sessions that have attached keys
         for key, record in records:
-            self._known[key[start:]] = decode(record)
-            if (held := held_by(record)).keys:
-                self._held[key[start:]] = held
-        self._ids = {called[:NUMBER_BYTES]: called for called in self._known}  # by session number
+            self._by_id[key[start:]] = decode(record)
+            if (attached := decode_attached(record)).keys:
+                self._attached[key[start:]] = attached
+        self._ids = {
+            full_id[:NUMBER_BYTES]: full_id for full_id in self._by_id
+        }  # by session number
         # The undo logs: the ID and previous value for each staged change, in order.
-        self._before: list[tuple[bytes, SessionFields | None]] = []
-        self._held_before: list[tuple[bytes, Held | None]] = []
-        self._put_off: list[tuple[int, bytes]] = []  # expiry heap entries that were corrected
+        self._undo_log: list[tuple[bytes, SessionFields | None]] = []
+        self._attached_undo_log: list[tuple[bytes, AttachedKeys | None]] = []
+        self._requeued: list[tuple[int, bytes]] = []  # expiry heap entries that were corrected
         # Sessions that may have changed since ``_stored_index``. A session that was used after that
         # index is already listed, so repeated writes do not add it again.
-        self._unstored: list[bytes] = []
+        self._dirty: list[bytes] = []
         self._stored_index = stored_index
         # Heaps by expiry time and by the index of last use. The second may omit sessions with
         # attached keys.
-        self._ends: list[tuple[int, bytes]] = []
-        self._uses: list[tuple[int, bytes]] = []
-        self._order()
-        self.count = len(self._known)  # excludes staged changes
+        self._expiry_heap: list[tuple[int, bytes]] = []
+        self._lru_heap: list[tuple[int, bytes]] = []
+        self._rebuild_heaps()
+        self.count = len(self._by_id)  # excludes staged changes
 
     # ----------------------------------------------------------------- commands
 
     def write(
         self,
-        write: Asked,
-        once: InSession,
-        do: Callable[[Asked, EntryContext], ResultFields],
+        write: Request,
+        dedup: SessionSequence,
+        execute: Callable[[Request, EntryContext], ResultFields],
         context: EntryContext,
     ) -> ResultFields:
         """Execute the session's next write. For any other, return the cached result or an error.
 
         Every write in a session runs this, so it avoids function calls.
         """
-        called, sequence, kept, fingerprint = once
-        known = self._known
-        session = known.get(called)
+        full_id, sequence, kept, fingerprint = dedup
+        by_id = self._by_id
+        session = by_id.get(full_id)
         if session is None:
-            return refusal(Status.NO_SESSION)
+            return rejection(Status.NO_SESSION)
         if sequence != session[4] + 1:
             return _out_of_order(session, sequence, fingerprint)
-        did = do(write, context)
-        earlier = () if kept == 1 else _earlier(session, kept)
-        self._before.append((called, session))
+        result = execute(write, context)
+        earlier = () if kept == 1 else _earlier_results(session, kept)
+        self._undo_log.append((full_id, session))
         if session[2] <= self._stored_index:
-            self._unstored.append(called)
-        known[called] = (
+            self._dirty.append(full_id)
+        by_id[full_id] = (
             session[0],
             context.clock_ms,
             context.index,
             session[3],
             sequence,
             fingerprint,
-            did,
+            result,
             earlier,
         )
-        return did
+        return result
 
-    def open(self, command: OpenSession, place: int, context: EntryContext) -> SessionResult:
+    def open(self, command: OpenSession, position: int, context: EntryContext) -> SessionResult:
         """Create a session, evicting others at the limit.
 
         ``position`` is its index in the batch.
         """
-        ttl_ms, token, most, number, owner = command
-        most = max(1, most)
+        ttl_ms, token, max_sessions, number, owner = command
+        max_sessions = max(1, max_sessions)
         if self.id_of(number) is not None:
             return SessionResult(number, 0, Status.REUSED)
-        if len(self._held) >= most:
-            return SessionResult(0, 0, Status.IMPOSSIBLE)
-        while len(self._known) >= most:
-            self.end(self._unused_for_longest(), context)
+        if len(self._attached) >= max_sessions:
+            return SessionResult(0, 0, Status.ABORTED)
+        while len(self._by_id) >= max_sessions:
+            self.remove(self._least_recently_used(), context)
         if not number:
-            number = (context.index << PLACE_BITS) + place
+            number = (context.index << BATCH_POSITION_BITS) + position
             while self.id_of(number) is not None:
                 number += 1
-        called = session_id(number, token)
-        self._ids[called[:NUMBER_BYTES]] = called
+        full_id = session_id(number, token)
+        self._ids[full_id[:NUMBER_BYTES]] = full_id
         session = Session(ttl_ms, context.clock_ms, context.index, owner)
-        self._use(called, session, context)
-        self._line_up(called, session)
+        self._use(full_id, session, context)
+        self._push(full_id, session)
         return SessionResult(number, ttl_ms)
 
     def keep_alive(self, command: KeepAlive, context: EntryContext) -> SessionResult:
         """Restart a session's TTL."""
-        called = session_id(*command)
-        session = self._known.get(called)
+        full_id = session_id(*command)
+        session = self._by_id.get(full_id)
         if session is None:
             return SessionResult(command.session, 0, Status.NO_SESSION)
-        used = Session._make(session)._replace(used_ms=context.clock_ms, used_at=context.index)
-        self._use(called, used, context)
+        used = Session._make(session)._replace(used_ms=context.clock_ms, used_index=context.index)
+        self._use(full_id, used, context)
         return SessionResult(command.session, used.ttl_ms)
 
     def close(self, command: CloseSession, context: EntryContext) -> SessionResult:
         """Close a session whose keys have been deleted."""
-        called = session_id(*command)
-        if called not in self._known:
+        full_id = session_id(*command)
+        if full_id not in self._by_id:
             return SessionResult(command.session, 0, Status.NO_SESSION)
-        self.end(called, context)
+        self.remove(full_id, context)
         return SessionResult(command.session, 0)
 
-    def due(self, due_ms: int, grace: Grace, most: Held | None = None) -> list[bytes]:
+    def due(self, due_ms: int, grace: Grace, limit: AttachedKeys | None = None) -> list[bytes]:
         """Return the sorted IDs of sessions that expire by ``due_ms``.
 
         The caller must ``remove`` them.
@@ -187,43 +189,43 @@ class Sessions:
         With a ``limit``, it takes the earliest sessions until their attached keys reach the limit,
         which the last one may exceed. Each session also counts as one key.
         """
-        ends, due, keys, size_bytes = self._ends, set[bytes](), 0, 0
-        while ends and ends[0][0] <= due_ms:
-            if most is not None and (keys >= most.keys or size_bytes >= most.size_bytes):
+        heap, due, keys, size_bytes = self._expiry_heap, set[bytes](), 0, 0
+        while heap and heap[0][0] <= due_ms:
+            if limit is not None and (keys >= limit.keys or size_bytes >= limit.size_bytes):
                 break
-            said = said_ms, called = heappop(ends)
-            session = self._known.get(called)
-            if session is None or called in due:
+            heap_entry = queued_ms, full_id = heappop(heap)
+            session = self._by_id.get(full_id)
+            if session is None or full_id in due:
                 continue
-            end_ms = _end_ms(session, grace)
-            if end_ms > said_ms:
-                self._put_off.append(said)
-                heappush(ends, (end_ms, called))
+            expires_at_ms = _expires_at_ms(session, grace)
+            if expires_at_ms > queued_ms:
+                self._requeued.append(heap_entry)
+                heappush(heap, (expires_at_ms, full_id))
                 continue
-            due.add(called)
-            held = self._held.get(called, NOTHING)
-            keys, size_bytes = keys + held.keys + 1, size_bytes + held.size_bytes
+            due.add(full_id)
+            attached = self._attached.get(full_id, NO_KEYS)
+            keys, size_bytes = keys + attached.keys + 1, size_bytes + attached.size_bytes
         return sorted(due)
 
-    def end(self, called: bytes, context: EntryContext) -> None:
+    def remove(self, full_id: bytes, context: EntryContext) -> None:
         """Remove a session whose keys have been deleted."""
-        self._change(called, self._known.pop(called))
-        del self._ids[called[:NUMBER_BYTES]]
-        if called in self._held:
-            self._held_before.append((called, self._held.pop(called)))
-        context.trace.append(b"e%b " % called)
+        self._log_change(full_id, self._by_id.pop(full_id))
+        del self._ids[full_id[:NUMBER_BYTES]]
+        if full_id in self._attached:
+            self._attached_undo_log.append((full_id, self._attached.pop(full_id)))
+        context.trace.append(b"e%b " % full_id)
 
-    def _unused_for_longest(self) -> bytes:
+    def _least_recently_used(self) -> bytes:
         """Return the session to evict. At least one must have no attached keys."""
-        known, uses = self._known, self._uses
+        by_id, heap = self._by_id, self._lru_heap
         while True:
-            said, called = heappop(uses)
-            if called not in known or called in self._held:
+            queued_index, full_id = heappop(heap)
+            if full_id not in by_id or full_id in self._attached:
                 continue
-            used_at = known[called][2]
-            if used_at == said:
-                return called
-            heappush(uses, (used_at, called))
+            used_index = by_id[full_id][2]
+            if used_index == queued_index:
+                return full_id
+            heappush(heap, (used_index, full_id))
 
     # ----------------------------------------------------------------- lookup by number
 
@@ -233,160 +235,162 @@ class Sessions:
 
     def with_token(self, command: KeepAlive | CloseSession) -> KeepAlive | CloseSession:
         """Fill in the token of a command that names its session only by number."""
-        called = self.id_of(command.session)
-        if called is None:
+        full_id = self.id_of(command.session)
+        if full_id is None:
             return command
-        return command._replace(token=int.from_bytes(called[NUMBER_BYTES:], "big"))
+        return command._replace(token=int.from_bytes(full_id[NUMBER_BYTES:], "big"))
 
-    def with_whole_id(self, ends: Ends | None) -> Ends | None:
+    def with_full_id(self, lifetime: Lifetime | None) -> Lifetime | None:
         """Fill in the token of a lifetime that names its session only by number."""
-        if ends is None or ends.session[NUMBER_BYTES:] != _ANY_TOKEN:
-            return ends
-        return Ends(session=self._ids.get(ends.session[:NUMBER_BYTES], ends.session))
+        if lifetime is None or lifetime.session[NUMBER_BYTES:] != _ANY_TOKEN:
+            return lifetime
+        return Lifetime(session=self._ids.get(lifetime.session[:NUMBER_BYTES], lifetime.session))
 
     # ----------------------------------------------------------------- attached keys
 
-    def held_by(self, called: bytes) -> Held | None:
+    def attached_to(self, full_id: bytes) -> AttachedKeys | None:
         """Return the count and size of a session's keys, or None if the session does not exist."""
-        return self._held.get(called, NOTHING) if called in self._known else None
+        return self._attached.get(full_id, NO_KEYS) if full_id in self._by_id else None
 
-    def hold(self, called: bytes, keys: int, size_bytes: int) -> None:
+    def adjust_attached(self, full_id: bytes, keys: int, size_bytes: int) -> None:
         """Add to the count and size of a session's keys. The amounts may be negative."""
-        before = self._held.get(called)
-        self._held_before.append((called, before))
-        self._unstored.append(called)
-        had = before or NOTHING
-        if had.keys + keys:
-            self._held[called] = Held(had.keys + keys, had.size_bytes + size_bytes)
+        before = self._attached.get(full_id)
+        self._attached_undo_log.append((full_id, before))
+        self._dirty.append(full_id)
+        totals = before or NO_KEYS
+        if totals.keys + keys:
+            self._attached[full_id] = AttachedKeys(
+                totals.keys + keys, totals.size_bytes + size_bytes
+            )
         else:
-            del self._held[called]
-            self._line_up(called, self._known[called])
+            del self._attached[full_id]
+            self._push(full_id, self._by_id[full_id])
 
     # ----------------------------------------------------------------- heaps
 
-    def _line_up(self, called: bytes, session: SessionFields) -> None:
+    def _push(self, full_id: bytes, session: SessionFields) -> None:
         """Add a session to both heaps, and rebuild them if most of their entries are stale."""
-        heappush(self._ends, (_end_ms(session, NO_GRACE), called))
-        heappush(self._uses, (session[2], called))
-        if max(len(self._ends), len(self._uses)) > 2 * len(self._known) + 100:
-            self._order()
+        heappush(self._expiry_heap, (_expires_at_ms(session, NO_GRACE), full_id))
+        heappush(self._lru_heap, (session[2], full_id))
+        if max(len(self._expiry_heap), len(self._lru_heap)) > 2 * len(self._by_id) + 100:
+            self._rebuild_heaps()
 
-    def _order(self) -> None:
+    def _rebuild_heaps(self) -> None:
         """Rebuild both heaps without stale entries."""
-        self._ends = [
-            (_end_ms(session, NO_GRACE), called) for called, session in self._known.items()
+        self._expiry_heap = [
+            (_expires_at_ms(session, NO_GRACE), full_id) for full_id, session in self._by_id.items()
         ]
-        self._uses = [(session[2], called) for called, session in self._known.items()]
-        heapify(self._ends)
-        heapify(self._uses)
+        self._lru_heap = [(session[2], full_id) for full_id, session in self._by_id.items()]
+        heapify(self._expiry_heap)
+        heapify(self._lru_heap)
 
     @property
-    def none_ends_before_ms(self) -> int:
+    def earliest_expiry_ms(self) -> int:
         """A lower bound on the next expiry time."""
-        while self._ends and self._ends[0][1] not in self._known:
-            heappop(self._ends)
-        return self._ends[0][0] if self._ends else NEVER_MS
+        while self._expiry_heap and self._expiry_heap[0][1] not in self._by_id:
+            heappop(self._expiry_heap)
+        return self._expiry_heap[0][0] if self._expiry_heap else NEVER_MS
 
-    def _use(self, called: bytes, session: Session, context: EntryContext) -> None:
-        self._change(called, self._known.get(called))
-        self._known[called] = session
-        context.trace.append(b"u%b " % called)
+    def _use(self, full_id: bytes, session: Session, context: EntryContext) -> None:
+        self._log_change(full_id, self._by_id.get(full_id))
+        self._by_id[full_id] = session
+        context.trace.append(b"u%b " % full_id)
 
-    def _change(self, called: bytes, before: SessionFields | None) -> None:
-        self._before.append((called, before))
-        self._unstored.append(called)
+    def _log_change(self, full_id: bytes, before: SessionFields | None) -> None:
+        self._undo_log.append((full_id, before))
+        self._dirty.append(full_id)
 
     # ----------------------------------------------------------------- queries, undo and storage
 
-    def end_ms(self, called: bytes, grace: Grace) -> int | None:
+    def expires_at_ms(self, full_id: bytes, grace: Grace) -> int | None:
         """Return when the session expires unless it is used, or None if it does not exist."""
-        session = self._known.get(called)
-        return None if session is None else _end_ms(session, grace)
+        session = self._by_id.get(full_id)
+        return None if session is None else _expires_at_ms(session, grace)
 
-    def described(self, called: bytes, grace: Grace) -> KnownSession:
+    def describe(self, full_id: bytes, grace: Grace) -> SessionInfo:
         """Return the public description of an existing session."""
-        session = self._known[called]
-        return KnownSession(called, session[0], _end_ms(session, grace), session[3])
+        session = self._by_id[full_id]
+        return SessionInfo(full_id, session[0], _expires_at_ms(session, grace), session[3])
 
     def ids(self) -> list[bytes]:
         """Return the IDs of all sessions."""
-        return list(self._known)
+        return list(self._by_id)
 
-    def keep_changes(self) -> None:
+    def commit(self) -> None:
         """Make the staged changes permanent by clearing the undo logs."""
-        if self._before:
-            self._before.clear()
-            self.count = len(self._known)
-        if self._held_before or self._put_off:
-            self._held_before.clear()
-            self._put_off.clear()
+        if self._undo_log:
+            self._undo_log.clear()
+            self.count = len(self._by_id)
+        if self._attached_undo_log or self._requeued:
+            self._attached_undo_log.clear()
+            self._requeued.clear()
 
     @property
     def has_changes(self) -> bool:
         """Whether there are staged changes to ``undo``."""
-        return bool(self._before or self._held_before or self._put_off)
+        return bool(self._undo_log or self._attached_undo_log or self._requeued)
 
     def undo(self) -> None:
         """Revert the staged changes."""
-        changed = {called for called, _ in (*self._before, *self._held_before)}
-        _put_back(self._before, self._known)
-        _put_back(self._held_before, self._held)
-        for said in self._put_off:
-            heappush(self._ends, said)
-        self._put_off.clear()
-        for called in changed - self._known.keys():
-            self._ids.pop(called[:NUMBER_BYTES], None)
-        for called in changed & self._known.keys():
-            self._ids[called[:NUMBER_BYTES]] = called
-            self._line_up(called, self._known[called])
+        changed = {full_id for full_id, _ in (*self._undo_log, *self._attached_undo_log)}
+        _roll_back(self._undo_log, self._by_id)
+        _roll_back(self._attached_undo_log, self._attached)
+        for heap_entry in self._requeued:
+            heappush(self._expiry_heap, heap_entry)
+        self._requeued.clear()
+        for full_id in changed - self._by_id.keys():
+            self._ids.pop(full_id[:NUMBER_BYTES], None)
+        for full_id in changed & self._by_id.keys():
+            self._ids[full_id[:NUMBER_BYTES]] = full_id
+            self._push(full_id, self._by_id[full_id])
 
     def changes(self) -> dict[bytes, bytes | None]:
         """Return the records of at least all sessions that changed since ``mark_stored``."""
         found: dict[bytes, bytes | None] = {}
-        for called in dict.fromkeys(self._unstored):
-            session = self._known.get(called)
-            held = self._held.get(called, NOTHING)
-            found[SESSION_PREFIX + called] = None if session is None else encode(session, held)
+        for full_id in dict.fromkeys(self._dirty):
+            session = self._by_id.get(full_id)
+            attached = self._attached.get(full_id, NO_KEYS)
+            found[SESSION_PREFIX + full_id] = None if session is None else encode(session, attached)
         return found
 
-    def stored(self, index: int) -> None:
+    def mark_stored(self, index: int) -> None:
         """Record that the store has all sessions as of the entry at ``index``."""
-        self.keep_changes()
-        self._unstored.clear()
+        self.commit()
+        self._dirty.clear()
         self._stored_index = index
 
 
-def _put_back(before: list[tuple[bytes, Fields | None]], known: dict[bytes, Fields]) -> None:
-    for called, fields in reversed(before):
+def _roll_back(before: list[tuple[bytes, Fields | None]], by_id: dict[bytes, Fields]) -> None:
+    for full_id, fields in reversed(before):
         if fields is None:
-            known.pop(called, None)
+            by_id.pop(full_id, None)
         else:
-            known[called] = fields
+            by_id[full_id] = fields
     before.clear()
 
 
-def _end_ms(session: SessionFields, grace: Grace) -> int:
+def _expires_at_ms(session: SessionFields, grace: Grace) -> int:
     ttl_ms, used_ms, *_ = session
     return grace.expiry_ms(used_ms, ttl_ms)
 
 
-def _earlier(session: SessionFields, kept: int) -> tuple[int | bytes, ...]:
+def _earlier_results(session: SessionFields, kept: int) -> tuple[int | bytes, ...]:
     """Return the older cached results to retain, so that ``kept`` remain with the new one."""
-    *_, sequence, fingerprint, did, earlier = session
-    others = min(kept, ANSWERS_KEPT) - 1
+    *_, sequence, fingerprint, result, earlier = session
+    others = min(kept, MAX_CACHED_RESULTS) - 1
     if others < 1 or not sequence:
         return ()
-    return (*earlier, fingerprint, *did)[-ANSWER_FIELDS * others :]
+    return (*earlier, fingerprint, *result)[-CACHED_RESULT_FIELDS * others :]
 
 
 def _out_of_order(session: SessionFields, sequence: int, fingerprint: int) -> ResultFields:
     """Return the cached result or the error for a write that is not the next in sequence."""
-    *_, last, remembered, did, earlier = session
+    *_, last, last_fingerprint, result, earlier = session
     if sequence > last:
-        return refusal(Status.SEQUENCE_GAP)
-    first = ANSWER_FIELDS * (sequence - last) + len(earlier)
+        return rejection(Status.SEQUENCE_GAP)
+    first = CACHED_RESULT_FIELDS * (sequence - last) + len(earlier)
     if first < 0 or not sequence:
-        return refusal(Status.SEQUENCE_FORGOTTEN)
-    answers = (*earlier, remembered, *did)
-    answer = answers[first : first + ANSWER_FIELDS]
-    return replay(fingerprint, answer)  # type: ignore[arg-type]  # the slice is one CachedResult
+        return rejection(Status.SEQUENCE_TOO_OLD)
+    results = (*earlier, last_fingerprint, *result)
+    cached = results[first : first + CACHED_RESULT_FIELDS]
+    return replay(fingerprint, cached)  # type: ignore[arg-type]  # the slice is one CachedResult

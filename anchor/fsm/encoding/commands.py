@@ -11,20 +11,20 @@ from google.protobuf.message import DecodeError
 
 from anchor.fsm.commands import (
     ANY_TOKEN,
-    KEY_TTL_MS_MAX,
-    OWNER_BYTES_MAX,
-    PLACES,
-    SESSIONS_MAX,
-    ByKey,
+    MAX_BATCH_COMMANDS,
+    MAX_OWNER_BYTES,
+    MAX_SESSIONS,
+    MAX_TTL_MS,
+    BumpRevision,
     CloseSession,
     Command,
     Compact,
     Condition,
-    Ends,
-    InSession,
+    IdempotencyKey,
     KeepAlive,
-    Leap,
+    Lifetime,
     OpenSession,
+    SessionSequence,
     SetAccess,
     Write,
     WriteFields,
@@ -33,16 +33,20 @@ from anchor.fsm.encoding.fast_path import (
     COMMAND_TAG,
     DELETE_TAG,
     PUT_TAG,
-    decode_in_session,
-    encode_by_key,
+    decode_session_sequence,
     encode_delete,
-    encode_ends,
-    encode_in_session,
+    encode_idempotency_key,
+    encode_lifetime,
     encode_put,
+    encode_session_sequence,
     read_writes,
     varint,
 )
-from anchor.fsm.encoding.transactions import decode_transaction, ends_of, message_of
+from anchor.fsm.encoding.transactions import (
+    decode_lifetime,
+    decode_transaction,
+    transaction_to_message,
+)
 from anchor.fsm.errors import MalformedPayloadError
 from anchor.fsm.fsm_pb2 import AccessRecord as _AccessRecord
 from anchor.fsm.fsm_pb2 import Batch as _Batch
@@ -69,11 +73,11 @@ _ORIGIN_TAG = b"\x11"  # field 2 of a batch, fixed 64 bits
 _NUMBER_TAG = b"\x18"  # field 3, varint
 _CLOCK_TAG = b"\x20"  # field 4, varint
 _REVISIONS_TAG = b"\x28"  # field 5, varint
-_KEEPS_NO_PAST = b"\x30\x01"  # field 6, true
+_NO_HISTORY = b"\x30\x01"  # field 6, true
 LIMITS_GRACE_SUFFIX = b"\x38\x01"  # field 7, true: see anchor.fsm.apply.lease_grace
-DIGEST_OF_KEY_BYTES = 16
+IDEMPOTENCY_DIGEST_BYTES = 16
 # Times derived from the state machine's clock must still fit in 64 bits.
-CLOCK_MS_MAX = 2**62
+MAX_CLOCK_MS = 2**62
 
 
 class Batch(NamedTuple):
@@ -91,26 +95,32 @@ class Batch(NamedTuple):
     writes: list[WriteFields]
     others: list[Command]
     revisions_by_clock: int
-    keeps_no_past: bool
+    skips_history: bool
     limits_grace: bool
 
 
-More: TypeAlias = "tuple[Condition | None, InSession | ByKey | None, Ends | None]"
+WriteOptions: TypeAlias = (
+    "tuple[Condition | None, SessionSequence | IdempotencyKey | None, Lifetime | None]"
+)
 """The fields of a ``Write`` after its key and value."""
 
 
 def encode_write(write: Write) -> bytes:
     """Encode a put or delete with its options."""
-    key, value, condition, once, ends = write
+    key, value, condition, dedup, lifetime = write
     command = encode_delete(key) if value is None else encode_put(key, value)
-    return command + encode_more(condition, once, ends)
+    return command + encode_write_options(condition, dedup, lifetime)
 
 
-def encode_once(once: InSession | ByKey | None) -> bytes:
+def encode_dedup(dedup: SessionSequence | IdempotencyKey | None) -> bytes:
     """Return the suffix that makes an encoded write or transaction exactly-once."""
-    if once is None:
+    if dedup is None:
         return b""
-    return encode_by_key(*once) if isinstance(once, ByKey) else encode_in_session(*once)
+    return (
+        encode_idempotency_key(*dedup)
+        if isinstance(dedup, IdempotencyKey)
+        else encode_session_sequence(*dedup)
+    )
 
 
 def encode_condition(condition: Condition) -> bytes:
@@ -129,15 +139,15 @@ def encode_command(command: Command) -> bytes:
         changes = [_AccessRecord(name=name, record=record) for name, record in command.changes]
         message = _Command(set_access=_SetAccess(version=command.version, changes=changes))
     else:
-        message = _message_of(command)
+        message = _to_message(command)
     encoded: bytes = message.SerializeToString()
     if isinstance(command, Transaction):
-        return encode_once(command.once) + encoded  # in field number order
+        return encode_dedup(command.dedup) + encoded  # in field number order
     return encoded
 
 
-def _message_of(
-    command: OpenSession | KeepAlive | CloseSession | Transaction | Compact | Leap,
+def _to_message(
+    command: OpenSession | KeepAlive | CloseSession | Transaction | Compact | BumpRevision,
 ) -> _Command:
     match command:
         case OpenSession():
@@ -147,31 +157,33 @@ def _message_of(
         case CloseSession():
             return _Command(close_session=_CloseSession(**command._asdict()))
         case Transaction():
-            return _Command(transaction=message_of(command))
+            return _Command(transaction=transaction_to_message(command))
         case Compact():
             return _Command(compact=_Compact(**command._asdict()))
         case _:
             return _Command(leap=_Leap(**command._asdict()))
 
 
-def decode_more(more: bytes) -> More:
+def decode_write_options(options: bytes) -> WriteOptions:
     """Decode the part of an encoded write that follows its key and value."""
-    found = _Command.FromString(more)
-    return *_conditions(found), ends_of(found)
+    message = _Command.FromString(options)
+    return *_conditions(message), decode_lifetime(message)
 
 
-def encode_more(
-    condition: Condition | None, once: InSession | ByKey | None, ends: Ends | None
+def encode_write_options(
+    condition: Condition | None,
+    dedup: SessionSequence | IdempotencyKey | None,
+    lifetime: Lifetime | None,
 ) -> bytes:
     """Encode the part of a write that follows its key and value."""
-    more = b"" if condition is None else encode_condition(condition)
-    more += encode_once(once)
-    return more if ends is None else more + encode_ends(ends)
+    options = b"" if condition is None else encode_condition(condition)
+    options += encode_dedup(dedup)
+    return options if lifetime is None else options + encode_lifetime(lifetime)
 
 
-def ends_of_write(command: bytes) -> Ends | None:
+def lifetime_of_write(command: bytes) -> Lifetime | None:
     """Return the lifetime of an encoded put, or None."""
-    return ends_of(_Command.FromString(command))
+    return decode_lifetime(_Command.FromString(command))
 
 
 def decode_command(command: bytes) -> Command:
@@ -208,7 +220,7 @@ def batch_takes_space(payload: bytes) -> bool:
     return _has_values(decode_batch(payload))
 
 
-def may_wait(payloads: Sequence[bytes]) -> bool:
+def may_delay(payloads: Sequence[bytes]) -> bool:
     """Return whether these batches store values and contain no session command.
 
     Only such batches may be delayed: a delayed keep-alive could let its session expire. Raises
@@ -257,9 +269,9 @@ def revisions_suffix(by_clock: int) -> bytes:
     return _REVISIONS_TAG + varint(by_clock)
 
 
-def forgetful_suffix() -> bytes:
+def no_history_suffix() -> bytes:
     """Return the suffix, after the revisions, that disables history while disk space is low."""
-    return _KEEPS_NO_PAST
+    return _NO_HISTORY
 
 
 def decode_batch(payload: bytes) -> Batch:
@@ -282,7 +294,7 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
     message.DiscardUnknownFields()
     if message.ByteSize() != len(rest):
         raise MalformedPayloadError("the batch has fields this version does not know")
-    if message.clock_ms > CLOCK_MS_MAX:
+    if message.clock_ms > MAX_CLOCK_MS:
         raise MalformedPayloadError(f"the batch's clock of {message.clock_ms} ms is out of range")
     others = [_decode_command(command) for command in message.commands]
     batch = Batch(
@@ -300,17 +312,17 @@ def _decode(payload: bytes) -> tuple[Batch, _Batch, bytes]:
 
 def _decode_command(command: _Command) -> Command:
     operation = command.WhichOneof("operation")
-    condition, once = _conditions(command)
-    ends = ends_of(command)
+    condition, dedup = _conditions(command)
+    lifetime = decode_lifetime(command)
     if operation == "put":
-        return Write(command.put.key, command.put.value, condition, once, ends)
-    if ends:
+        return Write(command.put.key, command.put.value, condition, dedup, lifetime)
+    if lifetime:
         raise MalformedPayloadError("only a put can have a TTL or a session")
     if operation == "delete":
-        return Write(command.delete.key, None, condition, once)
+        return Write(command.delete.key, None, condition, dedup)
     if operation == "transaction" and condition is None:
-        return decode_transaction(command.transaction)._replace(once=once)
-    if condition or once:
+        return decode_transaction(command.transaction)._replace(dedup=dedup)
+    if condition or dedup:
         raise MalformedPayloadError("a command has conditions that only a write can have")
     if operation == "set_access":
         changes = command.set_access.changes
@@ -325,27 +337,33 @@ def _decode_command(command: _Command) -> Command:
 
 
 # Commands whose fields have the same names as those of their protobuf messages.
-_PLAIN_COMMANDS: dict[str | None, type[OpenSession | KeepAlive | CloseSession | Compact | Leap]] = {
+_PLAIN_COMMANDS: dict[
+    str | None, type[OpenSession | KeepAlive | CloseSession | Compact | BumpRevision]
+] = {
     "open_session": OpenSession,
     "keep_alive": KeepAlive,
     "close_session": CloseSession,
     "compact": Compact,
-    "leap": Leap,
+    "leap": BumpRevision,
 }
 
 
-def _conditions(command: _Command) -> tuple[Condition | None, InSession | ByKey | None]:
+def _conditions(
+    command: _Command,
+) -> tuple[Condition | None, SessionSequence | IdempotencyKey | None]:
     """Return a command's precondition and deduplication marker."""
     condition: Condition | None = None
     if command.HasField("condition"):
-        found = command.condition
-        condition = Condition(tuple(found.mod_indexes), found.absent, found.present)
+        message = command.condition
+        condition = Condition(tuple(message.mod_indexes), message.absent, message.present)
     in_session = command.in_session
     if not command.HasField("by_key"):
-        return condition, decode_in_session(in_session) if in_session else None
-    by_key = ByKey(command.by_key.digest, command.by_key.fingerprint, command.by_key.other_digest)
+        return condition, decode_session_sequence(in_session) if in_session else None
+    by_key = IdempotencyKey(
+        command.by_key.digest, command.by_key.fingerprint, command.by_key.other_digest
+    )
     for digest in (by_key.digest, by_key.other_digest or by_key.digest):
-        if in_session or len(digest) != DIGEST_OF_KEY_BYTES:
+        if in_session or len(digest) != IDEMPOTENCY_DIGEST_BYTES:
             raise MalformedPayloadError(
                 f"an idempotency key with a session, or with a digest of {len(digest)} bytes"
             )
@@ -362,12 +380,12 @@ def check_batch(payload: bytes) -> None:
     batch, known, rest = _decode(payload)
     if known.SerializeToString() != rest:
         raise MalformedPayloadError("the batch is not canonically encoded")
-    if batch.clock_ms or batch.revisions_by_clock or batch.keeps_no_past or batch.limits_grace:
+    if batch.clock_ms or batch.revisions_by_clock or batch.skips_history or batch.limits_grace:
         raise MalformedPayloadError(
             "the batch has a clock or other field that only the leader may set"
         )
     count = len(batch.writes) + len(batch.others)
-    if count > PLACES:
+    if count > MAX_BATCH_COMMANDS:
         raise MalformedPayloadError(f"too many commands in a batch: {count}")
     for command in batch.others:
         _check(command)
@@ -375,10 +393,10 @@ def check_batch(payload: bytes) -> None:
 
 def _check(command: Command) -> None:
     if isinstance(command, OpenSession) and not (
-        0 < command.ttl_ms <= KEY_TTL_MS_MAX
-        and 0 < command.max_sessions <= SESSIONS_MAX
+        0 < command.ttl_ms <= MAX_TTL_MS
+        and 0 < command.max_sessions <= MAX_SESSIONS
         and command.token != ANY_TOKEN
-        and len(command.owner) <= OWNER_BYTES_MAX
+        and len(command.owner) <= MAX_OWNER_BYTES
     ):
         raise MalformedPayloadError(f"invalid session: {command}")
     if isinstance(command, Transaction):
@@ -386,5 +404,5 @@ def _check(command: Command) -> None:
             check_transaction(command)
         except InvalidTransactionError as error:
             raise MalformedPayloadError(f"invalid transaction: {error}") from None
-    if isinstance(command, Leap):
+    if isinstance(command, BumpRevision):
         raise MalformedPayloadError("only a restore or recovery may bump the revision")

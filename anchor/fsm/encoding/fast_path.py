@@ -12,12 +12,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from anchor.fsm.commands import (
-    KEY_TTL_MS_MAX,
+    MAX_TTL_MS,
     SESSION_ID_BYTES,
-    ByKey,
-    Ends,
-    InSession,
-    named,
+    IdempotencyKey,
+    Lifetime,
+    SessionSequence,
+    make_tuple,
 )
 from anchor.fsm.errors import MalformedPayloadError
 
@@ -47,7 +47,7 @@ _ONE_BYTE = [bytes((number,)) for number in range(_SHORT)]
 # A longer put, up to 16 KiB, starts with eight bytes because both lengths take two. There are many
 # more such layouts, so only the first ones seen are cached and the rest use protobuf.
 _HEAD_BYTES, _LONGER_HEAD_BYTES = 6, 8
-_LONGER_LAYOUTS_MAX = 4096
+_MAX_LONGER_LAYOUTS = 4096
 _Layout: TypeAlias = "tuple[int, int, bytes, Callable[[bytes, int], tuple[Any, ...]]]"
 """The size of the write, the size of its suffix, the value's tag and length, and the unpacker."""
 _layouts: dict[bytes, _Layout] = {}
@@ -63,15 +63,15 @@ _IN_SESSION_BYTES = len(_IN_SESSION_HEAD) + _IN_SESSION_SIZE
 _WITH_SESSION_HEAD = bytes((SESSION_TAG, SESSION_ID_BYTES))
 _TTL_BYTES, _WITH_SESSION_BYTES = 1 + 8, len(_WITH_SESSION_HEAD) + SESSION_ID_BYTES
 # The struct format of each suffix, by its size.
-_ONCE = {
+_SUFFIX_FORMATS = {
     0: "",
     _IN_SESSION_BYTES: f"{len(_IN_SESSION_HEAD)}s{_IN_SESSION}",
     len(_BY_KEY_HEAD) + _BY_KEY_SIZE: f"{len(_BY_KEY_HEAD)}s{_BY_KEY}",
     _TTL_BYTES: "BQ",
     _WITH_SESSION_BYTES: f"{len(_WITH_SESSION_HEAD)}s{SESSION_ID_BYTES}s",
 }
-encode_in_session: Callable[[bytes, int, int, int], bytes] = partial(
-    struct.Struct("<" + _ONCE[_IN_SESSION_BYTES]).pack, _IN_SESSION_HEAD
+encode_session_sequence: Callable[[bytes, int, int, int], bytes] = partial(
+    struct.Struct("<" + _SUFFIX_FORMATS[_IN_SESSION_BYTES]).pack, _IN_SESSION_HEAD
 )
 """Returns the suffix for a write in a session, given the fields of SessionSequence."""
 
@@ -111,25 +111,25 @@ def encode_delete(key: bytes) -> bytes:
     return _ONE_BYTE[DELETE_TAG] + varint(len(delete)) + delete
 
 
-def more_at(command: bytes) -> int:
+def write_options_offset(command: bytes) -> int:
     """Return the offset after the key and value of an encoded put or delete."""
     size = command[1]
     if size < _SHORT:
         return 2 + size
-    size, place, shift = size & 0x7F, 2, 7
-    while command[place] >= _SHORT:
-        size |= (command[place] & 0x7F) << shift
-        place, shift = place + 1, shift + 7
-    return place + 1 + size + (command[place] << shift)
+    size, offset, shift = size & 0x7F, 2, 7
+    while command[offset] >= _SHORT:
+        size |= (command[offset] & 0x7F) << shift
+        offset, shift = offset + 1, shift + 7
+    return offset + 1 + size + (command[offset] << shift)
 
 
-def session_written_in(more: bytes) -> bytes:
+def session_of_options(options: bytes) -> bytes:
     """Return the session ID if a write's only option is a session sequence, else ``b""``."""
-    is_place = len(more) == _IN_SESSION_BYTES and more.startswith(_IN_SESSION_HEAD)
-    return more[2 : 2 + SESSION_ID_BYTES] if is_place else b""
+    is_sequence = len(options) == _IN_SESSION_BYTES and options.startswith(_IN_SESSION_HEAD)
+    return options[2 : 2 + SESSION_ID_BYTES] if is_sequence else b""
 
 
-def encode_by_key(digest: bytes, fingerprint: int, other_digest: bytes = b"") -> bytes:
+def encode_idempotency_key(digest: bytes, fingerprint: int, other_digest: bytes = b"") -> bytes:
     """Return the suffix that adds an idempotency key to an encoded put or delete."""
     by_key = _field(DIGEST_TAG, digest)
     if fingerprint:
@@ -138,18 +138,18 @@ def encode_by_key(digest: bytes, fingerprint: int, other_digest: bytes = b"") ->
     return _ONE_BYTE[BY_KEY_TAG] + varint(len(by_key)) + by_key
 
 
-def encode_ends(ends: Ends) -> bytes:
+def encode_lifetime(lifetime: Lifetime) -> bytes:
     """Return the suffix that gives an encoded put a TTL or a session. It must come last."""
-    if ends.ttl_ms:
-        return _ONE_BYTE[TTL_TAG] + ends.ttl_ms.to_bytes(8, "little")
-    return _field(SESSION_TAG, ends.session)
+    if lifetime.ttl_ms:
+        return _ONE_BYTE[TTL_TAG] + lifetime.ttl_ms.to_bytes(8, "little")
+    return _field(SESSION_TAG, lifetime.session)
 
 
-def decode_in_session(encoded: bytes) -> InSession:
+def decode_session_sequence(encoded: bytes) -> SessionSequence:
     """Decode the ``in_session`` field of a command. Raises MalformedPayloadError."""
     if len(encoded) != _IN_SESSION_SIZE:
         raise MalformedPayloadError(f"invalid session sequence of {len(encoded)} bytes")
-    return InSession._make(struct.unpack("<" + _IN_SESSION, encoded))
+    return SessionSequence._make(struct.unpack("<" + _IN_SESSION, encoded))
 
 
 def read_writes(  # noqa: C901, PLR0912 - a call per write would be a measurable cost
@@ -161,47 +161,47 @@ def read_writes(  # noqa: C901, PLR0912 - a call per write would be a measurable
     reject or encode differently. A delete unpacks with an empty value.
     """
     writes: list[WriteFields] = []
-    begin, batch_bytes, known = 0, len(batch), _layouts.get
+    begin, batch_bytes, cached_layout = 0, len(batch), _layouts.get
     while begin < batch_bytes:
         head = batch[begin : begin + _HEAD_BYTES]
-        layout = known(head) or _layout_of(head) or _layout_of_longer(batch, begin)
+        layout = cached_layout(head) or _layout_of(head) or _layout_of_longer(batch, begin)
         if layout is None:
             break
-        size, once_bytes, value_head, unpack = layout
+        size, suffix_bytes, value_head, unpack = layout
         if begin + size > batch_bytes:
             break
-        if not once_bytes:
+        if not suffix_bytes:
             key, found, value = unpack(batch, begin)
             if found != value_head:
                 break
             writes.append((key, value or None, None, None))
-        elif once_bytes == _IN_SESSION_BYTES:
-            key, found, value, once_head, session, sequence, kept, fingerprint = unpack(
+        elif suffix_bytes == _IN_SESSION_BYTES:
+            key, found, value, suffix_head, session, sequence, kept, fingerprint = unpack(
                 batch, begin
             )
-            if found != value_head or once_head != _IN_SESSION_HEAD:
+            if found != value_head or suffix_head != _IN_SESSION_HEAD:
                 break
-            once = named(InSession, (session, sequence, kept, fingerprint))
-            writes.append((key, value or None, None, once))
-        elif once_bytes == _TTL_BYTES:
+            dedup = make_tuple(SessionSequence, (session, sequence, kept, fingerprint))
+            writes.append((key, value or None, None, dedup))
+        elif suffix_bytes == _TTL_BYTES:
             key, found, value, ttl_head, ttl_ms = unpack(batch, begin)
-            if found != value_head or ttl_head != TTL_TAG or not 0 < ttl_ms <= KEY_TTL_MS_MAX:
+            if found != value_head or ttl_head != TTL_TAG or not 0 < ttl_ms <= MAX_TTL_MS:
                 break
             if not value:
                 break
-            writes.append((key, value, None, named(Ends, (ttl_ms, b""))))
-        elif once_bytes == _WITH_SESSION_BYTES:
+            writes.append((key, value, None, make_tuple(Lifetime, (ttl_ms, b""))))
+        elif suffix_bytes == _WITH_SESSION_BYTES:
             key, found, value, session_head, session = unpack(batch, begin)
             if found != value_head or session_head != _WITH_SESSION_HEAD or not value:
                 break
-            writes.append((key, value, None, named(Ends, (0, session))))
+            writes.append((key, value, None, make_tuple(Lifetime, (0, session))))
         else:
-            key, found, value, once_head, digest, tag, fingerprint = unpack(batch, begin)
-            heads = found, once_head, tag
+            key, found, value, suffix_head, digest, tag, fingerprint = unpack(batch, begin)
+            heads = found, suffix_head, tag
             if heads != (value_head, _BY_KEY_HEAD, FINGERPRINT_TAG) or not fingerprint:
                 break
-            once = named(ByKey, (digest, fingerprint, b""))
-            writes.append((key, value or None, None, once))
+            dedup = make_tuple(IdempotencyKey, (digest, fingerprint, b""))
+            writes.append((key, value or None, None, dedup))
         begin += size
     return writes, begin
 
@@ -213,7 +213,7 @@ def _layout_of(head: bytes) -> _Layout | None:
     tag, size, operation, put_bytes, key_tag, key_bytes = head
     if tag != COMMAND_TAG or key_tag != KEY_TAG or not key_bytes:
         return None
-    once_bytes = size - 2 - put_bytes
+    suffix_bytes = size - 2 - put_bytes
     left_bytes = put_bytes - 2 - key_bytes  # the value with its tag and length
     if operation == PUT_TAG and left_bytes > 2:
         value_head = bytes((VALUE_TAG, left_bytes - 2))
@@ -221,7 +221,7 @@ def _layout_of(head: bytes) -> _Layout | None:
         value_head = b""
     else:
         return None
-    layout = _layout((_HEAD_BYTES, key_bytes, left_bytes, once_bytes), value_head)
+    layout = _layout((_HEAD_BYTES, key_bytes, left_bytes, suffix_bytes), value_head)
     if layout is not None:
         _layouts[head] = layout
     return layout
@@ -231,7 +231,7 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
     """Compile and cache the layout of a longer put; None if it is left to protobuf."""
     head = batch[begin : begin + _LONGER_HEAD_BYTES]
     layout = _longer_layouts.get(head)
-    if layout or len(head) < _LONGER_HEAD_BYTES or len(_longer_layouts) == _LONGER_LAYOUTS_MAX:
+    if layout or len(head) < _LONGER_HEAD_BYTES or len(_longer_layouts) == _MAX_LONGER_LAYOUTS:
         return layout
     tag, low, high, operation, put_low, put_high, key_tag, key_bytes = head
     sizes_take_two = low >= _SHORT > high > 0 and put_low >= _SHORT > put_high > 0
@@ -255,15 +255,15 @@ def _layout_of_longer(batch: bytes, begin: int) -> _Layout | None:
 
 def _layout(sizes: tuple[int, int, int, int], value_head: bytes) -> _Layout | None:
     """Compile a layout from the sizes of the header, key, tagged value and suffix."""
-    head_bytes, key_bytes, left_bytes, once_bytes = sizes
-    if once_bytes not in _ONCE:
+    head_bytes, key_bytes, left_bytes, suffix_bytes = sizes
+    if suffix_bytes not in _SUFFIX_FORMATS:
         return None
     value_head_bytes = len(value_head)
     reader = struct.Struct(
         f"<{head_bytes}x{key_bytes}s{value_head_bytes}s{left_bytes - value_head_bytes}s"
-        f"{_ONCE[once_bytes]}"
+        f"{_SUFFIX_FORMATS[suffix_bytes]}"
     )
-    return reader.size, once_bytes, value_head, reader.unpack_from
+    return reader.size, suffix_bytes, value_head, reader.unpack_from
 
 
 def _field(tag: int, content: bytes) -> bytes:

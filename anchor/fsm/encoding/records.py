@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 FORMAT = 1
 FORMAT_WITH_REVISIONS = 2  # of a value record
 FORMAT_WITH_TTL, FORMAT_WITH_SESSION = 3, 4  # of the value record of an expiring key
-HAS_ENDED = 0x80  # added to those two formats in the history when the key expires
+EXPIRED_FLAG = 0x80  # added to those two formats in the history when the key expires
 APPLIED_FORMAT_WITH_CLOCK = 3  # format 2 was never released
 APPLIED_FORMAT_WITH_REVISIONS = 4
 APPLIED_FORMAT_WITH_ELECTION = 5
@@ -24,12 +24,12 @@ DIGEST_BYTES = 16
 KEY_PREFIX = b"k"
 ORIGIN_PREFIX = b"o"
 SESSION_PREFIX = b"s"
-ANSWER_PREFIX = b"i"
-EXPIRY_PREFIX = b"j"
-TIMED_PREFIX = b"t"
-HELD_PREFIX = b"l"
-CHANGES_PREFIX = b"h"
-DELETION_PREFIX = b"d"
+IDEMPOTENCY_PREFIX = b"i"
+IDEMPOTENCY_QUEUE_PREFIX = b"j"
+TTL_QUEUE_PREFIX = b"t"
+ATTACHED_PREFIX = b"l"
+HISTORY_PREFIX = b"h"
+TOMBSTONE_PREFIX = b"d"
 ACCESS_PREFIX = b"a"
 UNSAVED_ACCESS_PREFIX = b"a~"  # access records that backups omit
 ACCESS_VERSION_KEY = b"maccess"
@@ -65,17 +65,17 @@ _HEADER_BYTES = {
     FORMAT_WITH_TTL: HEADER_WITH_REVISIONS_BYTES + _TTL.size,
     FORMAT_WITH_SESSION: HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES,
 }
-_STAYS_MARK, _TTL_MARK, _SESSION_MARK = (
+_PERMANENT_MARK, _TTL_MARK, _SESSION_MARK = (
     bytes((number,)) for number in (FORMAT_WITH_REVISIONS, FORMAT_WITH_TTL, FORMAT_WITH_SESSION)
 )
-_HEADER_BYTES |= {HAS_ENDED + number: _HEADER_BYTES[number] for number in (3, 4)}
+_HEADER_BYTES |= {EXPIRED_FLAG + number: _HEADER_BYTES[number] for number in (3, 4)}
 
 
 Header: TypeAlias = tuple[int, int, int, int, int]
 """A key's metadata: create_index, mod_index, version, create_revision and mod_revision."""
 
 
-class Ending(NamedTuple):
+class Expiry(NamedTuple):
     """When a key expires: ``ttl_ms`` after its last write at ``since_ms``, or with a session.
 
     The times are on the state machine's clock. ``due_ms`` is the key's position in the TTL queue,
@@ -106,10 +106,10 @@ class KeyValue(NamedTuple):
     version: int
     create_revision: int
     mod_revision: int
-    ending: Ending | None = None  # None if the key is permanent
+    expiry: Expiry | None = None  # None if the key is permanent
 
 
-class Applied(NamedTuple):
+class AppliedState(NamedTuple):
     """The last applied entry and the counters that are stored atomically with it.
 
     ``digest`` is a hash chain over all applied entries, and ``clock_ms`` is the state machine's
@@ -125,7 +125,7 @@ class Applied(NamedTuple):
     digest: bytes
     clock_ms: int = 0
     grace_ms: int = 0
-    remembered_keys: int = 0
+    idempotency_key_count: int = 0
     revision: int = 0
     compacted: int = 0
     trimmed: int = 0
@@ -150,14 +150,18 @@ def unpack_header(record: bytes) -> Header:
     try:
         if record[0] == FORMAT_WITH_REVISIONS:
             return _unpack_revisions(record)
-        found, create_index, mod_index, version = _VALUE_HEADER.unpack_from(record)
+        record_format, create_index, mod_index, version = _VALUE_HEADER.unpack_from(record)
     except (struct.error, IndexError):
         raise MalformedStateError(f"a value record is truncated at {len(record)} bytes") from None
-    if found in _HEADER_BYTES and found != FORMAT and len(record) >= _HEADER_BYTES[found]:
+    if (
+        record_format in _HEADER_BYTES
+        and record_format != FORMAT
+        and len(record) >= _HEADER_BYTES[record_format]
+    ):
         return _unpack_revisions(record)
-    if found != FORMAT:
+    if record_format != FORMAT:
         raise MalformedStateError(
-            f"a value record has format {found}; this version knows {FORMAT_WITH_SESSION}"
+            f"a value record has format {record_format}; this version knows {FORMAT_WITH_SESSION}"
         )
     return create_index, mod_index, version, create_index, mod_index
 
@@ -176,23 +180,23 @@ def decode_value(record: bytes) -> KeyValue:
     """Decode a value record."""
     header = unpack_header(record)
     number = record[0]
-    ending = None if number <= FORMAT_WITH_REVISIONS else ending_of(record)
-    fields = (record[_HEADER_BYTES[number] :], *header, ending)
+    expiry = None if number <= FORMAT_WITH_REVISIONS else expiry_of(record)
+    fields = (record[_HEADER_BYTES[number] :], *header, expiry)
     value: KeyValue = tuple.__new__(KeyValue, fields)  # twice as fast as KeyValue(...)
     return value
 
 
-def ends(record: bytes) -> bool:
+def expires(record: bytes) -> bool:
     """Return whether a value record has a TTL or a session."""
     return record[0] > FORMAT_WITH_REVISIONS
 
 
-def ending_of(record: bytes) -> Ending:
+def expiry_of(record: bytes) -> Expiry:
     """Return the expiry of a record that has a TTL or a session."""
-    if record[0] & ~HAS_ENDED == FORMAT_WITH_TTL:
-        return Ending(*_TTL.unpack_from(record, HEADER_WITH_REVISIONS_BYTES))
+    if record[0] & ~EXPIRED_FLAG == FORMAT_WITH_TTL:
+        return Expiry(*_TTL.unpack_from(record, HEADER_WITH_REVISIONS_BYTES))
     end = HEADER_WITH_REVISIONS_BYTES + SESSION_ID_BYTES
-    return Ending(session=record[HEADER_WITH_REVISIONS_BYTES:end])
+    return Expiry(session=record[HEADER_WITH_REVISIONS_BYTES:end])
 
 
 def session_of(record: bytes) -> bytes:
@@ -201,28 +205,28 @@ def session_of(record: bytes) -> bytes:
     return record[HEADER_WITH_REVISIONS_BYTES:end] if record[0] == FORMAT_WITH_SESSION else b""
 
 
-def with_ending(record: bytes, ending: Ending) -> bytes:
+def with_expiry(record: bytes, expiry: Expiry) -> bytes:
     """Return a copy of a value record, which must have revisions, with this expiry."""
     header = record[1:HEADER_WITH_REVISIONS_BYTES]
     value = record[_HEADER_BYTES[record[0]] :]
-    if ending.ttl_ms:
-        return b"".join((_TTL_MARK, header, _TTL.pack(*ending[:3]), value))
-    return b"".join((_SESSION_MARK, header, ending.session, value))
+    if expiry.ttl_ms:
+        return b"".join((_TTL_MARK, header, _TTL.pack(*expiry[:3]), value))
+    return b"".join((_SESSION_MARK, header, expiry.session, value))
 
 
-def header_alone(record: bytes) -> bytes:
+def permanent_header(record: bytes) -> bytes:
     """Return the header of an expiring key's record as that of a permanent key, without a value."""
-    return _STAYS_MARK + record[1:HEADER_WITH_REVISIONS_BYTES]
+    return _PERMANENT_MARK + record[1:HEADER_WITH_REVISIONS_BYTES]
 
 
-def as_ended(record: bytes) -> bytes:
+def as_expired(record: bytes) -> bytes:
     """Return a record marked as expired, for the history."""
-    return bytes((record[0] | HAS_ENDED,)) + record[1:]
+    return bytes((record[0] | EXPIRED_FLAG,)) + record[1:]
 
 
-def has_ended(record: bytes) -> bool:
+def has_expired(record: bytes) -> bool:
     """Return whether a history record was deleted by expiry rather than by a delete request."""
-    return record[0] >= HAS_ENDED
+    return record[0] >= EXPIRED_FLAG
 
 
 def encode_origin(origin: Origin) -> bytes:
@@ -235,7 +239,7 @@ def decode_origin(record: bytes) -> Origin:
     return Origin(*_unpack(_ORIGIN, record, "an origin's record"))
 
 
-def encode_applied(applied: Applied) -> bytes:
+def encode_applied(applied: AppliedState) -> bytes:
     """Encode the applied state in the oldest format that can represent it."""
     if applied.elected_ms:
         return _APPLIED_WITH_ELECTION.pack(APPLIED_FORMAT_WITH_ELECTION, *applied)
@@ -246,13 +250,13 @@ def encode_applied(applied: Applied) -> bytes:
     return _APPLIED_WITH_CLOCK.pack(APPLIED_FORMAT_WITH_CLOCK, *applied[:6])
 
 
-def decode_applied(record: bytes) -> Applied:
+def decode_applied(record: bytes) -> AppliedState:
     """Decode the applied state."""
     layout = _APPLIED_LAYOUTS.get(record[:1])
     if layout is None:
-        return Applied(*_unpack(_APPLIED, record, "the applied record"))
+        return AppliedState(*_unpack(_APPLIED, record, "the applied record"))
     _check_size(layout, record, "the applied record")
-    return Applied(*layout.unpack(record)[1:])
+    return AppliedState(*layout.unpack(record)[1:])
 
 
 _APPLIED_LAYOUTS = {
@@ -297,15 +301,17 @@ def decode_configuration(record: bytes) -> tuple[int, bytes]:
     return index, record[size:]
 
 
-def _unpack(layout: struct.Struct, record: bytes, what: str) -> tuple[Any, ...]:
+def _unpack(layout: struct.Struct, record: bytes, description: str) -> tuple[Any, ...]:
     """Unpack a fixed-size record and return its fields after the format byte."""
-    _check_size(layout, record, what)
-    found, *fields = layout.unpack(record)
-    if found != FORMAT:
-        raise MalformedStateError(f"{what} is of format {found}; this version knows {FORMAT}")
+    _check_size(layout, record, description)
+    record_format, *fields = layout.unpack(record)
+    if record_format != FORMAT:
+        raise MalformedStateError(
+            f"{description} is of format {record_format}; this version knows {FORMAT}"
+        )
     return tuple(fields)
 
 
-def _check_size(layout: struct.Struct, record: bytes, what: str) -> None:
+def _check_size(layout: struct.Struct, record: bytes, description: str) -> None:
     if len(record) != layout.size:
-        raise MalformedStateError(f"{what} has {len(record)} bytes, not {layout.size}")
+        raise MalformedStateError(f"{description} has {len(record)} bytes, not {layout.size}")

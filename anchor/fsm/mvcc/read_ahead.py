@@ -11,24 +11,24 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING
 
-from anchor.fsm.encoding.records import CHANGES_PREFIX
-from anchor.fsm.mvcc.records import changes_key, decode_changes, last_revision_of, next_of
+from anchor.fsm.encoding.records import HISTORY_PREFIX
+from anchor.fsm.mvcc.records import decode_changes, history_key, last_revision_of, next_change
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.fsm.mvcc.records import KeyChanges, PastChange
+    from anchor.fsm.mvcc.records import KeyChanges, StoredChange
 
-AHEAD_BYTES = 8 << 20
+MAX_BUFFER_BYTES = 8 << 20
 """The size limit of the buffer. A single larger entry may exceed it."""
 
 # The limits of one read, about a millisecond. The first is smaller, as it may serve one change.
-READ_BYTES, READ_CHANGES, READ_FIRST = 64 << 10, 500, 50
+READ_BYTES, READ_CHANGES, FIRST_READ_CHANGES = 64 << 10, 500, 50
 
 _ENTRY_BYTES, _CHANGE_BYTES = 200, 280  # memory overhead in addition to the record
 
 
-class Ahead:
+class ReadAhead:
     """The buffered changes after revision ``since``, up to revision ``last``."""
 
     def __init__(
@@ -37,37 +37,37 @@ class Ahead:
         """``iterate`` is the store's method of that name."""
         self._iterate = iterate
         self.since = self.last = since
-        self._entries: deque[tuple[int, list[PastChange], int]] = deque()
+        self._entries: deque[tuple[int, list[StoredChange], int]] = deque()
         self._by_key: KeyChanges = {}
         self._size_bytes = 0
 
-    def next_of(self, stored_key: bytes, revision: int) -> PastChange | None:
+    def next_change(self, stored_key: bytes, revision: int) -> StoredChange | None:
         """Return a key's first change after a buffered revision, or None if it is too far ahead.
 
         Later calls must not pass an earlier revision.
         """
-        self._leave_behind(revision)
-        found = next_of(self._by_key, stored_key, revision)
-        if found is None and self._size_bytes < AHEAD_BYTES:
-            self._read_on()
-            found = next_of(self._by_key, stored_key, revision)
+        self._evict_through(revision)
+        found = next_change(self._by_key, stored_key, revision)
+        if found is None and self._size_bytes < MAX_BUFFER_BYTES:
+            self._read_more()
+            found = next_change(self._by_key, stored_key, revision)
         return found
 
-    def _leave_behind(self, revision: int) -> None:
+    def _evict_through(self, revision: int) -> None:
         """Evict the entries whose last revision is at most ``revision``."""
         while self._entries and self._entries[0][0] <= revision:
             self.since, changes, size_bytes = self._entries.popleft()
             self._size_bytes -= size_bytes
             for change in changes:
-                others = self._by_key[change.stored_key]
-                del others[0]
-                if not others:
+                key_changes = self._by_key[change.stored_key]
+                del key_changes[0]
+                if not key_changes:
                     del self._by_key[change.stored_key]
 
-    def _read_on(self) -> None:
+    def _read_more(self) -> None:
         read_bytes = read_changes = 0
-        most_changes = min(READ_FIRST + len(self._by_key), READ_CHANGES)
-        for key, record in self._iterate(CHANGES_PREFIX, changes_key(self.last + 1)):
+        max_changes = min(FIRST_READ_CHANGES + len(self._by_key), READ_CHANGES)
+        for key, record in self._iterate(HISTORY_PREFIX, history_key(self.last + 1)):
             self.last, changes = last_revision_of(key), decode_changes(record)
             for change in changes:
                 self._by_key.setdefault(change.stored_key, []).append(change)
@@ -75,5 +75,5 @@ class Ahead:
             self._entries.append((self.last, changes, size_bytes))
             self._size_bytes += size_bytes
             read_bytes, read_changes = read_bytes + len(record), read_changes + len(changes)
-            if read_bytes >= READ_BYTES or read_changes >= most_changes:
+            if read_bytes >= READ_BYTES or read_changes >= max_changes:
                 return

@@ -17,19 +17,19 @@ from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm.encoding.records import CHANGES_PREFIX, unpack_header
+from anchor.fsm.encoding.records import HISTORY_PREFIX, unpack_header
 from anchor.fsm.errors import MalformedStateError
-from anchor.fsm.listing import Ordered
-from anchor.fsm.mvcc.read_ahead import Ahead
+from anchor.fsm.listing import IterableStore
+from anchor.fsm.mvcc.read_ahead import ReadAhead
 from anchor.fsm.mvcc.records import (
-    PastChange,
-    changes_key,
+    StoredChange,
     decode_changes,
-    deleted_at,
-    deletion_key,
-    deletions_of,
+    history_key,
     last_revision_of,
-    next_of,
+    next_change,
+    tombstone_key,
+    tombstone_prefix,
+    tombstone_revision,
 )
 
 if TYPE_CHECKING:
@@ -37,17 +37,17 @@ if TYPE_CHECKING:
 
     from anchor.fsm.mvcc.records import Change, KeyChanges
 
-KNOWN_BYTES = 8 << 20
+MAX_CACHE_BYTES = 8 << 20
 """The size limit of the cache of history entries. A single larger entry may exceed it."""
 
 # The memory overhead per entry and per change, which usually far exceeds the record itself.
 _ENTRY_BYTES, _CHANGE_BYTES = 400, 320
 
-READERS = 4
+MAX_READ_AHEADS = 4
 """The number of sequential readers at different revisions that get a read-ahead buffer."""
 
 
-class Readable(Ordered, Protocol):
+class ReadableStore(IterableStore, Protocol):
     """The part of ``StateStore`` that history reads need."""
 
     def get(self, key: bytes) -> bytes | None:
@@ -60,7 +60,7 @@ def mod_revision_of(record: bytes) -> int:
     return unpack_header(record)[4]
 
 
-class PastEntry:
+class HistoryEntry:
     """The changes of one log entry, from revision ``first`` to ``last``.
 
     No other entry has its last revision between ``since`` and ``last``.
@@ -78,53 +78,55 @@ class PastEntry:
         for change in self.changes:
             self._by_key.setdefault(change.stored_key, []).append(change)
 
-    def next_of(self, stored_key: bytes, revision: int) -> PastChange | None:
+    def next_change(self, stored_key: bytes, revision: int) -> StoredChange | None:
         """Return a key's first change after ``revision`` within this entry, or None."""
-        return next_of(self._by_key, stored_key, revision)
+        return next_change(self._by_key, stored_key, revision)
 
-    def has_any(self, wants: Callable[[bytes], bool]) -> bool:
+    def has_any(self, matches: Callable[[bytes], bool]) -> bool:
         """Return whether any changed key matches."""
-        return any(map(wants, self._by_key))
+        return any(map(matches, self._by_key))
 
 
-class Past:
+class HistoryReader:
     """Reads a store's history from the compaction revision on."""
 
-    def __init__(self, store: Readable) -> None:
+    def __init__(self, store: ReadableStore) -> None:
         self._store = store
-        self._entries: dict[int, PastEntry] = {}  # by last revision; ``_last_revisions`` sorts them
-        self._lasts: list[int] = []
+        self._entries: dict[
+            int, HistoryEntry
+        ] = {}  # by last revision; ``_last_revisions`` sorts them
+        self._last_revisions: list[int] = []
         self._size_bytes = 0
-        self._aheads: deque[Ahead] = deque(maxlen=READERS)
+        self._read_aheads: deque[ReadAhead] = deque(maxlen=MAX_READ_AHEADS)
 
-    def entry_after(self, revision: int) -> PastEntry | None:
+    def entry_after(self, revision: int) -> HistoryEntry | None:
         """Return the first entry whose last revision is after ``revision``, or None."""
-        place = bisect_left(self._lasts, revision + 1)
-        if place < len(self._lasts):
-            entry = self._entries[self._lasts[place]]
+        position = bisect_left(self._last_revisions, revision + 1)
+        if position < len(self._last_revisions):
+            entry = self._entries[self._last_revisions[position]]
             if entry.since <= revision + 1:
                 return entry
-        found = next(self._store.iterate(CHANGES_PREFIX, changes_key(revision + 1)), None)
+        found = next(self._store.iterate(HISTORY_PREFIX, history_key(revision + 1)), None)
         if found is None:
             return None
         last = last_revision_of(found[0])
         if last in self._entries:
             self._entries[last].since = revision + 1
         else:
-            self._keep(PastEntry(revision + 1, last, found[1]))
+            self._cache(HistoryEntry(revision + 1, last, found[1]))
         return self._entries[last]
 
-    def _keep(self, entry: PastEntry) -> None:
-        while self._entries and self._size_bytes + entry.size_bytes > KNOWN_BYTES:
+    def _cache(self, entry: HistoryEntry) -> None:
+        while self._entries and self._size_bytes + entry.size_bytes > MAX_CACHE_BYTES:
             oldest = self._entries.pop(next(iter(self._entries)))
-            del self._lasts[bisect_left(self._lasts, oldest.last)]
+            del self._last_revisions[bisect_left(self._last_revisions, oldest.last)]
             self._size_bytes -= oldest.size_bytes
         self._entries[entry.last] = entry
-        insort(self._lasts, entry.last)
+        insort(self._last_revisions, entry.last)
         self._size_bytes += entry.size_bytes
 
     def changes_after(
-        self, revision: int, wants: Callable[[bytes], bool]
+        self, revision: int, matches: Callable[[bytes], bool]
     ) -> Iterator[tuple[int, list[Change]]]:
         """Yield the changes to matching keys after ``revision``, never splitting a revision.
 
@@ -132,27 +134,32 @@ class Past:
         """
         entry = self.entry_after(revision)
         while entry is not None:
-            if not entry.has_any(wants):
+            if not entry.has_any(matches):
                 yield entry.last, []
             else:
                 for at, changes in groupby(entry.changes, attrgetter("revision")):
                     if at > revision:
-                        wanted = [each for each in changes if wants(each.stored_key)]
+                        matching = [each for each in changes if matches(each.stored_key)]
                         yield (
                             at,
                             [
-                                (at, each.stored_key, self._after(each, entry), each.previous)
-                                for each in wanted
+                                (
+                                    at,
+                                    each.stored_key,
+                                    self._record_written_by(each, entry),
+                                    each.previous,
+                                )
+                                for each in matching
                             ],
                         )
             entry = self.entry_after(entry.last)
 
-    def _after(self, change: PastChange, entry: PastEntry) -> bytes | None:
+    def _record_written_by(self, change: StoredChange, entry: HistoryEntry) -> bytes | None:
         """Return the record that a change wrote, or None for a deletion."""
         _, stored_key, is_deletion, _ = change
         if is_deletion:
             return None
-        later = entry.next_of(stored_key, change.revision)
+        later = entry.next_change(stored_key, change.revision)
         if later is not None:
             return later.previous
         if (record := self._store.get(stored_key)) is not None:
@@ -161,16 +168,16 @@ class Past:
                 record = self.change(stored_key, changed_at).previous
             if record is not None and mod_revision_of(record) == change.revision:
                 return record
-        later = self._ahead_of(change.revision).next_of(stored_key, change.revision)
+        later = self._read_ahead_at(change.revision).next_change(stored_key, change.revision)
         return self.get(stored_key, change.revision) if later is None else later.previous
 
-    def _ahead_of(self, revision: int) -> Ahead:
+    def _read_ahead_at(self, revision: int) -> ReadAhead:
         """Return the read-ahead buffer that covers ``revision``, creating one if necessary."""
-        for ahead in self._aheads:
-            if ahead.since <= revision <= ahead.last:
-                return ahead
-        self._aheads.append(Ahead(self._store.iterate, revision))
-        return self._aheads[-1]
+        for read_ahead in self._read_aheads:
+            if read_ahead.since <= revision <= read_ahead.last:
+                return read_ahead
+        self._read_aheads.append(ReadAhead(self._store.iterate, revision))
+        return self._read_aheads[-1]
 
     def get(self, stored_key: bytes, revision: int) -> bytes | None:
         """Return a key's record at ``revision``, or None if it did not exist."""
@@ -180,13 +187,13 @@ class Past:
             if record is None
             else mod_revision_of(record)
         )
-        ahead = revision
+        scanned_to = revision
         while changed_at is not None and changed_at > revision:
-            entry = self._entry_after(ahead)
-            later = entry.next_of(stored_key, revision)
+            entry = self._require_entry_after(scanned_to)
+            later = entry.next_change(stored_key, revision)
             if later is not None:
                 return later.previous
-            ahead = entry.last
+            scanned_to = entry.last
             record = self.change(stored_key, changed_at).previous
             # If that change created the key, an earlier deletion may precede it.
             changed_at = (
@@ -198,18 +205,18 @@ class Past:
 
     def deleted_before(self, stored_key: bytes, revision: int) -> int | None:
         """Return the key's last deletion before ``revision``, or None if none is retained."""
-        start = deletion_key(stored_key, revision - 1)
-        found = next(self._store.iterate(deletions_of(stored_key), start), None)
-        return None if found is None else deleted_at(found[0])
+        start = tombstone_key(stored_key, revision - 1)
+        found = next(self._store.iterate(tombstone_prefix(stored_key), start), None)
+        return None if found is None else tombstone_revision(found[0])
 
-    def change(self, stored_key: bytes, revision: int) -> PastChange:
+    def change(self, stored_key: bytes, revision: int) -> StoredChange:
         """Return the key's change at exactly ``revision``. Raises MalformedStateError."""
-        change = self._entry_after(revision - 1).next_of(stored_key, revision - 1)
+        change = self._require_entry_after(revision - 1).next_change(stored_key, revision - 1)
         if change is None or change.revision != revision:
             raise MalformedStateError(f"the change of revision {revision} is missing")
         return change
 
-    def _entry_after(self, revision: int) -> PastEntry:
+    def _require_entry_after(self, revision: int) -> HistoryEntry:
         """Like ``entry_after``, but raise MalformedStateError if there is no such entry."""
         entry = self.entry_after(revision)
         if entry is None:
@@ -217,27 +224,29 @@ class Past:
         return entry
 
 
-class PastKeys:
+class KeysAtRevision:
     """An iterable view of the store as of an old revision, for listings.
 
     Exhaust ``scan_changes`` first; it reads all changes since that revision.
     """
 
-    def __init__(self, store: Readable, past: Past, revision: int, prefix: bytes) -> None:
+    def __init__(
+        self, store: ReadableStore, history: HistoryReader, revision: int, prefix: bytes
+    ) -> None:
         """``prefix`` limits the view to the stored keys that start with it."""
         self._store = store
         self._revision = revision
         self._prefix = prefix
-        self._past = past
+        self._history = history
         # The revision of each key's first later change, or 0 if that change created it.
         self._changed_at: dict[bytes, int] = {}
         self._changed: list[bytes] = []
 
-    def look_back(self) -> Iterator[None]:
+    def scan_changes(self) -> Iterator[None]:
         """Find the keys that have changed since the revision, yielding after each entry."""
         changed_at = self._changed_at
         # Bypass the cache: each record is read once, and caching costs more than reading.
-        for _, record in self._store.iterate(CHANGES_PREFIX, changes_key(self._revision + 1)):
+        for _, record in self._store.iterate(HISTORY_PREFIX, history_key(self._revision + 1)):
             for revision, stored_key, _, previous in decode_changes(record):
                 if revision > self._revision and stored_key.startswith(self._prefix):
                     changed_at.setdefault(stored_key, 0 if previous is None else revision)
@@ -248,22 +257,22 @@ class PastKeys:
         """Yield the keys with ``prefix`` from ``start`` on, in order, with their old records."""
         start = max(prefix, start)
         changed = self._changed
-        place = bisect_left(changed, start)
+        position = bisect_left(changed, start)
         for key, record in self._store.iterate(prefix, start):
-            while place < len(changed) and changed[place] < key:
-                yield from self._as_it_was(changed[place])
-                place += 1
-            if place < len(changed) and changed[place] == key:
-                yield from self._as_it_was(key)
-                place += 1
+            while position < len(changed) and changed[position] < key:
+                yield from self._old_item(changed[position])
+                position += 1
+            if position < len(changed) and changed[position] == key:
+                yield from self._old_item(key)
+                position += 1
             else:
                 yield key, record
-        while place < len(changed) and changed[place].startswith(prefix):
-            yield from self._as_it_was(changed[place])
-            place += 1
+        while position < len(changed) and changed[position].startswith(prefix):
+            yield from self._old_item(changed[position])
+            position += 1
 
-    def _as_it_was(self, stored_key: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def _old_item(self, stored_key: bytes) -> Iterator[tuple[bytes, bytes]]:
         revision = self._changed_at[stored_key]
-        record = self._past.change(stored_key, revision).previous if revision else None
+        record = self._history.change(stored_key, revision).previous if revision else None
         if record is not None:
             yield stored_key, record

@@ -10,10 +10,10 @@ if TYPE_CHECKING:
 
     from anchor.fsm.mvcc.records import Change
 
-MOST_CHANGES, MOST_BYTES = 8192, 8 << 20
-UNTOLD_BYTES = 64 << 20
+MAX_CHANGES, MAX_BYTES = 8192, 8 << 20
+MAX_UNDELIVERED_BYTES = 64 << 20
 """The higher limit for changes that watchers have not received yet and would read from disk."""
-UNFOLLOWED_BYTES = 64 << 10
+MAX_UNWATCHED_BYTES = 64 << 10
 """The lower limit when there are no watchers.
 
 With more, records have left the CPU caches by the time they are freed, which cost 10% of a write's
@@ -30,15 +30,17 @@ class RecentChanges:
     The newest entry is always kept, because the request that caused it may need to read it.
     """
 
-    def __init__(self, since: int, most_changes: int = MOST_CHANGES) -> None:
+    def __init__(self, since: int, max_changes: int = MAX_CHANGES) -> None:
         self.since = since
-        self._most_changes = most_changes
+        self._max_changes = max_changes
         self._entries: deque[tuple[list[Change], int]] = deque()
         self._count = self._size_bytes = 0
         # The revision up to which all watchers have been notified; None if there are none.
-        self.told: int | None = None
+        self.delivered_revision: int | None = None
 
-    def add(self, entries: Iterable[tuple[list[Change], int]], *, only_here: bool = False) -> None:
+    def add(
+        self, entries: Iterable[tuple[list[Change], int]], *, memory_only: bool = False
+    ) -> None:
         """Add the changes of some entries, each with the approximate size of its records.
 
         ``memory_only`` means that the store keeps no history of them.
@@ -49,20 +51,26 @@ class RecentChanges:
             self._entries.append((changes, size_bytes))
             self._count += count
             self._size_bytes += size_bytes
-        told = self.told
-        most_bytes = UNFOLLOWED_BYTES if told is None and not only_here else MOST_BYTES
-        while self._count > self._most_changes or self._size_bytes > most_bytes:
+        delivered_revision = self.delivered_revision
+        max_bytes = (
+            MAX_UNWATCHED_BYTES if delivered_revision is None and not memory_only else MAX_BYTES
+        )
+        while self._count > self._max_changes or self._size_bytes > max_bytes:
             if len(self._entries) == 1:
                 return
             changes, size_bytes = self._entries[0]
-            if told is not None and changes[-1][0] > told and self._size_bytes <= UNTOLD_BYTES:
+            if (
+                delivered_revision is not None
+                and changes[-1][0] > delivered_revision
+                and self._size_bytes <= MAX_UNDELIVERED_BYTES
+            ):
                 return
             self._entries.popleft()
             self._count -= len(changes)
             self._size_bytes -= size_bytes
             self.since = changes[-1][0]
 
-    def forget(self, since: int) -> None:
+    def reset(self, since: int) -> None:
         """Discard all changes and restart at revision ``since``, after a revision bump."""
         self._entries.clear()
         self._count = self._size_bytes = 0
@@ -81,7 +89,7 @@ class RecentChanges:
         copy._entries.extendleft((changes, 0) for changes in self.after(copy.since))
         return copy
 
-    def undone(self, revision: int) -> dict[bytes, bytes | None]:
+    def previous_records(self, revision: int) -> dict[bytes, bytes | None]:
         """Return the records at ``revision`` of all stored keys that have changed since."""
         return {
             stored_key: previous

@@ -13,7 +13,7 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
-from anchor.fsm.encoding.records import CHANGES_PREFIX, DELETION_PREFIX, FORMAT
+from anchor.fsm.encoding.records import FORMAT, HISTORY_PREFIX, TOMBSTONE_PREFIX
 from anchor.fsm.errors import MalformedStateError
 
 if TYPE_CHECKING:
@@ -25,11 +25,11 @@ Change: TypeAlias = "tuple[int, bytes, bytes | None, bytes | None]"
 _HEADER = struct.Struct(">BQQQI")  # format, the fields of HistoryHeader, change count
 _HEADER_OF_ONE = struct.Struct(">BQQQIIII")  # the header and the three numbers of a single change
 _REVISION = struct.Struct(">Q")
-_DELETION_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
-_NUMBERS = 3  # 4-byte numbers per change: see ``encode_changes``
+_TOMBSTONE_HEAD = struct.Struct(">cI")  # the prefix, the size of the stored key
+_NUMBERS_PER_CHANGE = 3  # 4-byte numbers per change: see ``encode_changes``
 
 
-class PastChange(NamedTuple):
+class StoredChange(NamedTuple):
     """A change as stored in the history, without the new value."""
 
     revision: int
@@ -38,11 +38,11 @@ class PastChange(NamedTuple):
     previous: bytes | None
 
 
-KeyChanges: TypeAlias = "dict[bytes, list[PastChange]]"
+KeyChanges: TypeAlias = "dict[bytes, list[StoredChange]]"
 """The changes of each key, in revision order."""
 
 
-def next_of(changes: KeyChanges, stored_key: bytes, revision: int) -> PastChange | None:
+def next_change(changes: KeyChanges, stored_key: bytes, revision: int) -> StoredChange | None:
     """Return a key's first change after ``revision`` in ``changes``, or None."""
     for change in changes.get(stored_key, ()):
         if change.revision > revision:
@@ -50,7 +50,7 @@ def next_of(changes: KeyChanges, stored_key: bytes, revision: int) -> PastChange
     return None
 
 
-class About(NamedTuple):
+class HistoryHeader(NamedTuple):
     """The header of a history record.
 
     ``clock_ms`` is the state machine's time of the changes. ``bytes_before`` is the total size of
@@ -62,57 +62,57 @@ class About(NamedTuple):
     first_revision: int
 
 
-def changes_key(revision: int) -> bytes:
+def history_key(revision: int) -> bytes:
     """Return the key of the history record whose last change has ``revision``.
 
     A seek to the key of any revision therefore finds the record that contains it.
     """
-    return CHANGES_PREFIX + _REVISION.pack(revision)
+    return HISTORY_PREFIX + _REVISION.pack(revision)
 
 
 def last_revision_of(key: bytes) -> int:
     """Return the revision in the key of a history record."""
-    revision: int = _REVISION.unpack_from(key, len(CHANGES_PREFIX))[0]
+    revision: int = _REVISION.unpack_from(key, len(HISTORY_PREFIX))[0]
     return revision
 
 
-def deletion_key(stored_key: bytes, revision: int) -> bytes:
+def tombstone_key(stored_key: bytes, revision: int) -> bytes:
     """Return the key of a tombstone. A key's newest tombstone sorts first."""
-    head = _DELETION_HEAD.pack(DELETION_PREFIX, len(stored_key))
+    head = _TOMBSTONE_HEAD.pack(TOMBSTONE_PREFIX, len(stored_key))
     return head + stored_key + _REVISION.pack(2**64 - 1 - revision)
 
 
-def deletions_of(stored_key: bytes) -> bytes:
+def tombstone_prefix(stored_key: bytes) -> bytes:
     """Return the prefix of all tombstones of exactly this key."""
-    return _DELETION_HEAD.pack(DELETION_PREFIX, len(stored_key)) + stored_key
+    return _TOMBSTONE_HEAD.pack(TOMBSTONE_PREFIX, len(stored_key)) + stored_key
 
 
-def deleted_at(key: bytes) -> int:
+def tombstone_revision(key: bytes) -> int:
     """Return the revision in the key of a tombstone."""
     return 2**64 - 1 - int.from_bytes(key[-8:], "big")
 
 
-def encode_changes(clock_ms: int, bytes_before: int, happened: Sequence[Change]) -> bytes:
+def encode_changes(clock_ms: int, bytes_before: int, events: Sequence[Change]) -> bytes:
     """Encode one entry's changes as a history record.
 
     After the header come three arrays: the key lengths; the previous records' lengths plus 1, or 0
     if there was none; and twice each revision's offset from the first, plus 1 for a deletion. The
     keys and the previous records follow.
     """
-    if len(happened) == 1:  # fast path for a single client, where this cost is measurable
-        ((revision, key, after, old),) = happened
+    if len(events) == 1:  # fast path for a single client, where this cost is measurable
+        ((revision, key, after, old),) = events
         sizes = len(key), 0 if old is None else len(old) + 1, after is None
         head = _HEADER_OF_ONE.pack(FORMAT, clock_ms, bytes_before, revision, 1, *sizes)
         return b"".join((head, key, old or b""))
-    revisions, keys, afters, previous = zip(*happened, strict=True)
+    revisions, keys, afters, previous = zip(*events, strict=True)
     first = revisions[0]
     numbers = [*map(len, keys)]
     numbers += [0 if old is None else len(old) + 1 for old in previous]
     numbers += [(revision - first) * 2 for revision in revisions]
     if None in afters:
-        at = 2 * len(happened)
+        at = 2 * len(events)
         numbers[at:] = [n + (after is None) for n, after in zip(numbers[at:], afters, strict=True)]
-    head = _HEADER.pack(FORMAT, clock_ms, bytes_before, first, len(happened))
+    head = _HEADER.pack(FORMAT, clock_ms, bytes_before, first, len(events))
     encoded = struct.pack(f">{len(numbers)}I", *numbers)
     return b"".join((head, encoded, *keys, *filter(None, previous)))
 
@@ -122,23 +122,23 @@ def encode_no_changes(clock_ms: int, bytes_before: int, revision: int) -> bytes:
     return _HEADER.pack(FORMAT, clock_ms, bytes_before, revision, 0)
 
 
-def read_about(record: bytes) -> About:
+def decode_history_header(record: bytes) -> HistoryHeader:
     """Decode only the header of a history record."""
-    return About(*_read_header(record)[:3])
+    return HistoryHeader(*_read_header(record)[:3])
 
 
-def decode_changes(record: bytes, *, with_previous: bool = True) -> list[PastChange]:
+def decode_changes(record: bytes, *, with_previous: bool = True) -> list[StoredChange]:
     """Decode the changes of a history record. Raises MalformedStateError.
 
     Without ``with_previous`` the replaced records, which may be megabytes, are returned empty.
     """
     _, _, first, count = _read_header(record)
-    keys_at = _HEADER.size + 4 * _NUMBERS * count
+    keys_at = _HEADER.size + 4 * _NUMBERS_PER_CHANGE * count
     if len(record) < keys_at:
         raise MalformedStateError(f"a record of {count} changes is truncated")
-    numbers = struct.unpack_from(f">{_NUMBERS * count}I", record, _HEADER.size)
+    numbers = struct.unpack_from(f">{_NUMBERS_PER_CHANGE * count}I", record, _HEADER.size)
     previous_at = keys_at + sum(numbers[:count])
-    changes: list[PastChange] = []
+    changes: list[StoredChange] = []
     for key_bytes, previous_bytes, revision in zip(
         numbers[:count], numbers[count : 2 * count], numbers[2 * count :], strict=True
     ):
@@ -148,7 +148,7 @@ def decode_changes(record: bytes, *, with_previous: bool = True) -> list[PastCha
             previous, previous_at = record[previous_at:end] if with_previous else b"", end
         key = record[keys_at : keys_at + key_bytes]
         keys_at += key_bytes
-        changes.append(PastChange(first + revision // 2, key, revision % 2 == 1, previous))
+        changes.append(StoredChange(first + revision // 2, key, revision % 2 == 1, previous))
     if previous_at != len(record):
         raise MalformedStateError(f"a record of {count} changes has {len(record)} bytes")
     return changes

@@ -25,10 +25,10 @@ writes starts at 1.
 
 from __future__ import annotations
 
-LEAP = 1_000_000_000
+FALLBACK_BUMP = 1_000_000_000
 
 _2020 = 1_577_836_800  # in seconds since 1970
-_LAST = 2**52  # in the year 2162
+_MAX_CLOCK_REVISION = 2**52  # in the year 2162
 
 
 def revision_by_clock(unix_seconds: float) -> int:
@@ -36,6 +36,6 @@ def revision_by_clock(unix_seconds: float) -> int:
     return max(1, int((unix_seconds - _2020) * 1_000_000))
 
 
-def unseen_revision(known: int, by_clock: int) -> int:
+def unused_revision(known: int, by_clock: int) -> int:
     """Return an unused revision. ``known`` is the highest revision in the state."""
-    return by_clock if known < by_clock < _LAST else known + LEAP
+    return by_clock if known < by_clock < _MAX_CLOCK_REVISION else known + FALLBACK_BUMP

@@ -18,90 +18,90 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from anchor.node.backups.directory import BackupFile, Contents
+    from anchor.node.backups.directory import BackupFile, BackupListing
     from anchor.node.node import Node
     from anchor.transport import Transport
 
-PATIENCE_SECONDS = 600.0
+TAKEOVER_SECONDS = 600.0
 """A shorter absence is treated as a restart, and a shorter pause in a backup as slowness."""
 
-_NEEDED = {"membership", "leader", "caught_up"}
+_REQUIRED_CHECKS = {"membership", "leader", "caught_up"}
 
 
-class Signs:
+class ProgressTracker:
     """Detects progress from file changes. File times come from another clock and cannot be used."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._changed_at = clock()
-        self._whole: list[Path] = []
+        self._finished: list[Path] = []
         # Each node's first attempt since the finished backups changed. Retries do not count,
         # because a failing node may retry forever.
         self._attempts: dict[str, BackupFile] = {}
 
-    def still_seconds(self, contents: Contents) -> float:
+    def idle_seconds(self, listing: BackupListing) -> float:
         """Record a listing; return the seconds since a backup appeared, vanished or grew."""
-        whole = [file.path for file in contents.files]
-        if whole != self._whole:
-            self._whole, self._attempts, self._changed_at = whole, {}, self._clock()
-        for file in contents.begun:
+        finished = [file.path for file in listing.files]
+        if finished != self._finished:
+            self._finished, self._attempts, self._changed_at = finished, {}, self._clock()
+        for file in listing.in_progress:
             seen = self._attempts.get(file.node_id)
             if seen is None or (seen.path == file.path and seen != file):
                 self._attempts[file.node_id], self._changed_at = file, self._clock()
         return self._clock() - self._changed_at
 
 
-class Turns:
+class BackupAssignment:
     """Tracks this node's rank among the voters that are alive."""
 
     def __init__(
         self,
         node: Node,
         transport: Transport,
-        every_seconds: float,
+        interval_seconds: float,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._node = node
         self._transport = transport
-        self._every_seconds = every_seconds
-        self._patience_seconds = min(PATIENCE_SECONDS, every_seconds)
+        self._interval_seconds = interval_seconds
+        self._takeover_seconds = min(TAKEOVER_SECONDS, interval_seconds)
         self._clock = clock
-        self._missed_since: dict[str, float] = {}  # for members that have sent nothing yet
-        self._signs = Signs(clock)
+        self._unseen_since: dict[str, float] = {}  # for members that have sent nothing yet
+        self._progress = ProgressTracker(clock)
         self._is_shared = False  # stays True after the other nodes' files are deleted
 
-    def is_due(self, contents: Contents, now: float) -> bool:
+    def is_due(self, listing: BackupListing, now: float) -> bool:
         """Return whether this node should take a backup at Unix time ``now``. Call periodically."""
-        self._is_shared |= contents.is_shared(self._node.raft.id)
-        still_seconds, turn = self._signs.still_seconds(contents), self._turn()
-        if turn is None or still_seconds < (turn - 1) * self._patience_seconds:
+        self._is_shared |= listing.is_shared(self._node.raft.id)
+        idle_seconds, rank = self._progress.idle_seconds(listing), self._rank()
+        if rank is None or idle_seconds < (rank - 1) * self._takeover_seconds:
             return False
-        newest = contents.newest(now)
-        return newest is None or now - newest.made_at >= turn * self._every_seconds
+        newest = listing.newest(now)
+        return newest is None or now - newest.started_at >= rank * self._interval_seconds
 
-    def _turn(self) -> int | None:
+    def _rank(self) -> int | None:
         """Return after how many intervals without a backup this node takes one; None for never."""
         if not self._is_up_to_date():
             return None
-        before = self._before()
-        return 1 + before if not before or self._is_shared else None
+        predecessors = self._count_predecessors()
+        return 1 + predecessors if not predecessors or self._is_shared else None
 
     def _is_up_to_date(self) -> bool:
         """Return False while this node is partitioned or still catching up after a start."""
-        return all(check.passed for check in self._node.health() if check.name in _NEEDED)
+        return all(check.passed for check in self._node.health() if check.name in _REQUIRED_CHECKS)
 
-    def _before(self) -> int:
+    def _count_predecessors(self) -> int:
         """Count the live voters that precede this node in name order."""
         raft = self._node.raft
         return sum(
-            map(self._is_there, (each for each in raft.configuration.voters if each < raft.id))
+            map(self._is_alive, (voter for voter in raft.configuration.voters if voter < raft.id))
         )
 
-    def _is_there(self, member_id: str) -> bool:
-        quiet_seconds = self._transport.quiet_seconds(member_id)
+    def _is_alive(self, member_id: str) -> bool:
+        quiet_seconds = self._transport.silent_seconds(member_id)
         if quiet_seconds is None:
             now = self._clock()
-            quiet_seconds = now - self._missed_since.setdefault(member_id, now)
+            quiet_seconds = now - self._unseen_since.setdefault(member_id, now)
         else:
-            self._missed_since.pop(member_id, None)
-        return quiet_seconds < self._patience_seconds
+            self._unseen_since.pop(member_id, None)
+        return quiet_seconds < self._takeover_seconds

@@ -27,11 +27,11 @@ from anchor.frozen import frozen
 if TYPE_CHECKING:
     from pathlib import Path
 
-CLUSTER_LETTERS = 8
+CLUSTER_PREFIX_LENGTH = 8
 ABANDONED_SECONDS = 86_400.0  # another node's partial file is deleted after this long unchanged
-REMOVED_AT_ONCE = 100
+MAX_DELETIONS = 100
 
-_TIME = "%Y%m%dT%H%M%SZ"
+_TIME_FORMAT = "%Y%m%dT%H%M%SZ"
 _NAME = re.compile(
     r"anchor-(?P<cluster>\w+)-(?P<time>\d{8}T\d{6}Z)-(?P<node>[A-Za-z0-9._-]+)\.backup"
 )
@@ -43,87 +43,89 @@ class BackupFile:
     """A backup file. ``started_at`` and ``modified_at`` are Unix times."""
 
     path: Path
-    made_at: float
-    written_at: float  # by the file server's clock
+    started_at: float
+    modified_at: float  # by the file server's clock
     node_id: str
     size_bytes: int
-    awaits_command: bool
+    command_pending: bool
 
 
 @frozen
-class Contents:
+class BackupListing:
     """This cluster's files in the directory. ``files`` are the finished backups, oldest first."""
 
     files: tuple[BackupFile, ...] = ()
-    begun: tuple[BackupFile, ...] = ()  # partial files that other nodes may still be writing
-    unfinished: tuple[str, ...] = ()  # names of files left behind by a crash
+    in_progress: tuple[BackupFile, ...] = ()  # partial files that other nodes may still be writing
+    leftovers: tuple[str, ...] = ()  # names of files left behind by a crash
     misdated: frozenset[Path] = frozenset()  # of ``files``: seen with a date in the future
 
-    def with_misdated(self, earlier: Contents, latest: float) -> Contents:
+    def with_misdated(self, earlier: BackupListing, latest: float) -> BackupListing:
         """Mark the backups that are dated after ``latest``, or that ``earlier`` has marked."""
-        paths = (f.path for f in self.files if f.made_at > latest or f.path in earlier.misdated)
+        paths = (f.path for f in self.files if f.started_at > latest or f.path in earlier.misdated)
         return replace(self, misdated=frozenset(paths))
 
     def newest(self, now: float) -> BackupFile | None:
         """Return the newest backup, ignoring those that are dated in the future."""
         files = (file for file in reversed(self.files) if file.path not in self.misdated)
-        return next((file for file in files if file.made_at <= now), None)
+        return next((file for file in files if file.started_at <= now), None)
 
     def is_shared(self, node_id: str) -> bool:
         """Return whether the directory holds backups of other nodes."""
         return any(file.node_id != node_id for file in self.files)
 
-    def superfluous(self, kept: int) -> tuple[str, ...]:
+    def expired_names(self, keep: int) -> tuple[str, ...]:
         """Return the names to delete after the next backup so that ``keep`` backups remain.
 
         At most ``MAX_DELETIONS`` backups are returned.
         """
         by_age = sorted(self.files, key=lambda file: file.path not in self.misdated)
-        files = by_age[: max(0, len(self.files) + 1 - kept)][:REMOVED_AT_ONCE]
-        marks = [mark_of(file.path.name) for file in files if file.awaits_command]
-        return (*marks, *(file.path.name for file in files))
+        files = by_age[: max(0, len(self.files) + 1 - keep)][:MAX_DELETIONS]
+        markers = [marker_name(file.path.name) for file in files if file.command_pending]
+        return (*markers, *(file.path.name for file in files))
 
 
-def name_of(cluster_id: str, node_id: str, made_at: datetime) -> str:
+def backup_name(cluster_id: str, node_id: str, started_at: datetime) -> str:
     """Return the file name of a backup."""
-    return f"anchor-{cluster_id[:CLUSTER_LETTERS]}-{made_at.strftime(_TIME)}-{node_id}.backup"
+    return f"anchor-{cluster_id[:CLUSTER_PREFIX_LENGTH]}-{started_at.strftime(_TIME_FORMAT)}-{node_id}.backup"
 
 
-def mark_of(name: str) -> str:
+def marker_name(name: str) -> str:
     """Return the name of the marker file for a backup whose command has not succeeded yet."""
     return f".{name}.then"
 
 
-def look_into(folder: Path, cluster_id: str, node_id: str, now: float) -> Contents:
+def list_backups(directory: Path, cluster_id: str, node_id: str, now: float) -> BackupListing:
     """List this cluster's files. Raises OSError if the directory is unreadable or read-only."""
-    names = {path.name for path in folder.iterdir()}
-    if os.statvfs(folder).f_flag & os.ST_RDONLY:
-        raise OSError(errno.EROFS, "the file system is read-only", str(folder))
-    if not os.access(folder, os.W_OK | os.X_OK):
-        raise PermissionError(errno.EACCES, "this user has no write permission", str(folder))
-    files, begun, unfinished = [], [], []
+    names = {path.name for path in directory.iterdir()}
+    if os.statvfs(directory).f_flag & os.ST_RDONLY:
+        raise OSError(errno.EROFS, "the file system is read-only", str(directory))
+    if not os.access(directory, os.W_OK | os.X_OK):
+        raise PermissionError(errno.EACCES, "this user has no write permission", str(directory))
+    files, in_progress, leftovers = [], [], []
     for name in sorted(names):
-        found = _NAME.fullmatch(name) or _UNFINISHED.fullmatch(name)
-        if found is None or found["cluster"] != cluster_id[:CLUSTER_LETTERS]:
+        parsed = _NAME.fullmatch(name) or _UNFINISHED.fullmatch(name)
+        if parsed is None or parsed["cluster"] != cluster_id[:CLUSTER_PREFIX_LENGTH]:
             continue
         try:
-            made_at = datetime.strptime(found["time"], _TIME).replace(tzinfo=UTC).timestamp()
-            status = (folder / name).stat()
+            started_at = (
+                datetime.strptime(parsed["time"], _TIME_FORMAT).replace(tzinfo=UTC).timestamp()
+            )
+            status = (directory / name).stat()
         except (FileNotFoundError, ValueError):  # deleted by another node, or an invalid date
             continue
         file = BackupFile(
-            folder / name,
-            made_at,
-            written_at=status.st_mtime,
-            node_id=found["node"],
+            directory / name,
+            started_at,
+            modified_at=status.st_mtime,
+            node_id=parsed["node"],
             size_bytes=status.st_size,
-            awaits_command=mark_of(name) in names,
+            command_pending=marker_name(name) in names,
         )
-        if found.re is _NAME:
+        if parsed.re is _NAME:
             files.append(file)
-        elif found["backup"] not in names:
-            if file.node_id == node_id or file.written_at < now - ABANDONED_SECONDS:
-                unfinished.append(name)
+        elif parsed["backup"] not in names:
+            if file.node_id == node_id or file.modified_at < now - ABANDONED_SECONDS:
+                leftovers.append(name)
             elif name.endswith(".part"):
-                begun.append(file)
-    return Contents(tuple(files), tuple(begun), tuple(unfinished[:REMOVED_AT_ONCE]))
+                in_progress.append(file)
+    return BackupListing(tuple(files), tuple(in_progress), tuple(leftovers[:MAX_DELETIONS]))

@@ -11,47 +11,47 @@ if TYPE_CHECKING:
 
     from anchor.node.events import Events
 
-_WORDS = {
+_MESSAGES = {
     "folder": "cannot use the backup directory {directory}: {reason}",
     "backup": "backup failed: {reason}",
     "command": "the backup succeeded, but the post-backup command failed: {reason}",
 }
-STEPS = tuple(_WORDS)
+STEPS = tuple(_MESSAGES)
 """The steps that can fail: listing the directory, the backup, and the post-backup command."""
 
 
-class Troubles:
+class BackupFailures:
     """The current backup failures of one node."""
 
     def __init__(
-        self, events: Events, folder: object, clock: Callable[[], float] = time.time
+        self, events: Events, directory: object, clock: Callable[[], float] = time.time
     ) -> None:
         self._events = events
-        self._folder = folder
+        self._directory = directory
         self._clock = clock
-        self.present: dict[str, str] = {}  # the logged message, by step
-        self._why: dict[str, str] = {}
+        self.current: dict[str, str] = {}  # the logged message, by step
+        self._reasons: dict[str, str] = {}
         self.failed_at = dict.fromkeys(STEPS, 0.0)  # Unix time of each step's last failure
 
-    def failed(self, step: str, why: str, said: str = "") -> None:
+    def record_failure(self, step: str, reason: str, output: str = "") -> None:
         """Record a failure. It is logged again only if ``reason`` changes; ``output`` may vary."""
         self.failed_at[step] = self._clock()
-        if step not in self.present or self._why[step] != why:
-            self._why[step] = why
-            details = f"{why}: {said}" if said else why
-            words = _WORDS[step].format(directory=self._folder, reason=details)
-            self.present[step] = words
-            self._events.say("snapshot", words, logging.WARNING, backup_step=step)
+        if step not in self.current or self._reasons[step] != reason:
+            self._reasons[step] = reason
+            details = f"{reason}: {output}" if output else reason
+            message = _MESSAGES[step].format(directory=self._directory, reason=details)
+            self.current[step] = message
+            self._events.emit("snapshot", message, logging.WARNING, backup_step=step)
 
-    def worked(self, step: str) -> bool:
+    def record_success(self, step: str) -> bool:
         """Clear the step's failure; return whether there was one."""
-        return self.present.pop(step, None) is not None
+        return self.current.pop(step, None) is not None
 
-    def are_over(self) -> None:
+    def clear(self) -> None:
         """Clear backup and command failures, because this node has nothing left to retry."""
         for step in ("backup", "command"):
-            self.present.pop(step, None)
+            self.current.pop(step, None)
 
     def __str__(self) -> str:
         """Return all current failures on one line, or an empty string."""
-        return "; ".join(self.present.values())
+        return "; ".join(self.current.values())

@@ -9,67 +9,69 @@ from typing import TYPE_CHECKING, Any
 
 import gevent
 
-from anchor.node.backups.subprocess_io import Program
+from anchor.node.backups.subprocess_io import ChildProcess
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.node.backups.worker import Task
 
-SILENCE_SECONDS = 300.0
+PROGRESS_TIMEOUT_SECONDS = 300.0
 """A worker that reports no progress for this long is blocked on a hung directory."""
 
-_END_SECONDS = 10.0  # how long to wait for the previous worker to exit
+_EXIT_TIMEOUT_SECONDS = 10.0  # how long to wait for the previous worker to exit
 
 
-class MakingError(Exception):
+class BackupError(Exception):
     """A backup task failed in ``step``."""
 
-    def __init__(self, step: str, why: str, said: str = "") -> None:
-        super().__init__(why)
+    def __init__(self, step: str, reason: str, output: str = "") -> None:
+        super().__init__(reason)
         self.step = step
-        self.said = said  # the last output of the failed process
+        self.output = output  # the last output of the failed process
 
 
-class Maker:
+class BackupLauncher:
     """Runs one backup task at a time."""
 
     def __init__(self) -> None:
-        self._last: Program | None = None
+        self._previous: ChildProcess | None = None
 
-    def do(self, task: Task, hear: Callable[[dict[str, Any]], None]) -> None:
+    def run(self, task: Task, on_report: Callable[[dict[str, Any]], None]) -> None:
         """Run the task and pass each progress report to ``on_report``. Raises BackupError."""
         step = "backup" if task.state else "command"
-        if self._last is not None and not self._last.has_ended(_END_SECONDS):
-            raise MakingError(step, "the previous backup is still blocked on the directory")
+        if self._previous is not None and not self._previous.wait_for_exit(_EXIT_TIMEOUT_SECONDS):
+            raise BackupError(step, "the previous backup is still blocked on the directory")
         try:
-            program = Program(Path(__file__).with_name("worker.py"), task.encode())
+            child = ChildProcess(Path(__file__).with_name("worker.py"), task.encode())
         except OSError as error:
-            raise MakingError(step, f"cannot start a process: {error.strerror or error}") from None
-        self._last = program
+            raise BackupError(step, f"cannot start a process: {error.strerror or error}") from None
+        self._previous = child
         try:
-            _follow(program, step, hear)
+            _read_reports(child, step, on_report)
         except gevent.Timeout:
-            program.end(signal.SIGKILL)
-            raise MakingError(step, "no progress: the directory does not respond") from None
+            child.terminate(signal.SIGKILL)
+            raise BackupError(step, "no progress: the directory does not respond") from None
         except BaseException:
-            program.end()
+            child.terminate()
             raise
-        program.end()
+        child.terminate()
 
 
-def _follow(program: Program, step: str, hear: Callable[[dict[str, Any]], None]) -> None:
-    said = ""
-    for line in program.lines(SILENCE_SECONDS):
+def _read_reports(
+    child: ChildProcess, step: str, on_report: Callable[[dict[str, Any]], None]
+) -> None:
+    output = ""
+    for line in child.lines(PROGRESS_TIMEOUT_SECONDS):
         try:
-            facts = json.loads(line)
+            report = json.loads(line)
         except ValueError:  # unexpected output, such as a traceback
-            said = line.decode(errors="replace").strip() or said
+            output = line.decode(errors="replace").strip() or output
             continue
-        if "failed" in facts:
-            raise MakingError(facts["failed"], facts["reason"], facts["output"])
-        if "done" in facts:
+        if "failed" in report:
+            raise BackupError(report["failed"], report["reason"], report["output"])
+        if "done" in report:
             return
-        step = "command" if "made" in facts else step
-        hear(facts)
-    raise MakingError(step, "the backup process exited unexpectedly", said)
+        step = "command" if "made" in report else step
+        on_report(report)
+    raise BackupError(step, "the backup process exited unexpectedly", output)

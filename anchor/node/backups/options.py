@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 class BackupOptions:
     """Scheduled backups are off if ``directory`` is None."""
 
-    folder: Path | None = None
-    every_seconds: float = 21_600.0
+    directory: Path | None = None
+    interval_seconds: float = 21_600.0
     keep: int = 28
     command: tuple[str, ...] = ()
 
     @classmethod
-    def of(cls, settings: Settings) -> BackupOptions:
+    def from_settings(cls, settings: Settings) -> BackupOptions:
         """Build the options from the node's settings."""
-        every_seconds = settings.backup_every_ms / 1000
-        return cls(settings.backup_to, every_seconds, settings.backup_keep, settings.backup_then)
+        interval_seconds = settings.backup_every_ms / 1000
+        return cls(settings.backup_to, interval_seconds, settings.backup_keep, settings.backup_then)

@@ -24,13 +24,13 @@ PRIORITY = 19
 """The lowest scheduling priority."""
 
 _POLL_SECONDS = 0.2
-_PIECE_BYTES = 1 << 16
+_READ_BYTES = 1 << 16
 
 # The child closes our descriptors and inherits ``sys.path``, so it works with any kind of
 # installation. It runs the script by path, because an import would load the enclosing package. Its
 # own session keeps a terminal's Ctrl-C away. Linux divides CPU time between sessions first
 # (autogroups, sched(7)), so the session needs a low priority too.
-_BEGINNING = """
+_PRELUDE = """
 import os, runpy, sys
 priority, path, *sys.path = sys.argv[1:]
 os.closerange(3, 1 << 16)
@@ -45,7 +45,7 @@ runpy.run_path(path, run_name="__main__")
 """
 
 
-class Program:
+class ChildProcess:
     """One run of a script, with ``line`` as its only input.
 
     The child's stdin stays open until ``terminate`` is called or this process exits. The
@@ -54,64 +54,64 @@ class Program:
     """
 
     def __init__(self, path: Path, line: bytes) -> None:
-        arguments = ["-I", "-S", "-c", _BEGINNING, str(PRIORITY), str(path), *sys.path]
-        its_input, self._input = os.pipe()
-        self._output, its_output = os.pipe()
+        arguments = ["-I", "-S", "-c", _PRELUDE, str(PRIORITY), str(path), *sys.path]
+        child_stdin, self._input = os.pipe()
+        self._output, child_stdout = os.pipe()
         try:
             self._pid: int = get_original("os", "posix_spawn")(
                 sys.executable,
                 [sys.executable, *arguments],
                 os.environ,
                 file_actions=[
-                    (os.POSIX_SPAWN_DUP2, its_input, 0),
-                    (os.POSIX_SPAWN_DUP2, its_output, 1),
-                    (os.POSIX_SPAWN_DUP2, its_output, 2),
+                    (os.POSIX_SPAWN_DUP2, child_stdin, 0),
+                    (os.POSIX_SPAWN_DUP2, child_stdout, 1),
+                    (os.POSIX_SPAWN_DUP2, child_stdout, 2),
                 ],
             )
         except OSError:
             self._close()
             raise
         finally:
-            os.close(its_input)
-            os.close(its_output)
-        self._burial = gevent.spawn(self._bury)
+            os.close(child_stdin)
+            os.close(child_stdout)
+        self._reaper = gevent.spawn(self._reap)
         make_nonblocking(self._input)  # the child may be slow to start reading
         make_nonblocking(self._output)
         with suppress(BrokenPipeError):  # the child's output explains why it exited
             while line:
                 line = line[nb_write(self._input, line) :]
 
-    def lines(self, silence_seconds: float) -> Iterator[bytes]:
+    def lines(self, idle_timeout_seconds: float) -> Iterator[bytes]:
         """Yield the child's output lines. Raises gevent.Timeout after that long without output."""
         rest = b""
         while True:
-            with gevent.Timeout(silence_seconds):
-                piece = nb_read(self._output, _PIECE_BYTES)
-            if not piece:
+            with gevent.Timeout(idle_timeout_seconds):
+                chunk = nb_read(self._output, _READ_BYTES)
+            if not chunk:
                 return
-            *lines, rest = (rest + piece).split(b"\n")
+            *lines, rest = (rest + chunk).split(b"\n")
             yield from lines
 
-    def end(self, how: signal.Signals = signal.SIGTERM) -> None:
+    def terminate(self, signal_number: signal.Signals = signal.SIGTERM) -> None:
         """Close the pipes and signal the child, without waiting for it to exit."""
         self._close()
-        if not self._burial.ready():
+        if not self._reaper.ready():
             with suppress(ProcessLookupError):
-                os.kill(self._pid, how)
+                os.kill(self._pid, signal_number)
 
-    def has_ended(self, seconds: float) -> bool:
+    def wait_for_exit(self, seconds: float) -> bool:
         """Wait up to ``seconds`` for the exit.
 
         A child that is blocked in the kernel may not exit.
         """
-        self._burial.join(seconds)
-        return self._burial.ready()
+        self._reaper.join(seconds)
+        return self._reaper.ready()
 
     def _close(self) -> None:
-        for end in (self._input, self._output):
-            os.close(end)
+        for descriptor in (self._input, self._output):
+            os.close(descriptor)
 
-    def _bury(self) -> None:
+    def _reap(self) -> None:
         """Reap the child so that it does not remain a zombie."""
         wait = get_original("os", "waitpid")
         with suppress(ChildProcessError):

@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any
 
 from gevent import get_hub
 
-from anchor.node.sync import Alarm
+from anchor.node.sync import Timer
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.replica.batch_policy import Pace
+    from anchor.replica.batch_policy import BatchPolicy
 
-PATIENCE_SECONDS = 0.003  # the longest wait for an event loop that is never idle
+MAX_WAIT_SECONDS = 0.003  # the longest wait for an event loop that is never idle
 
 
-class OnceIdle:
+class IdleFlushPolicy:
     """A batch policy that waits for another policy, and then for the event loop to be idle.
 
     ``recheck`` must arrange for ``may_begin`` to be called soon. A single request never waits.
@@ -28,17 +28,17 @@ class OnceIdle:
 
     def __init__(
         self,
-        pace: Pace,
-        ask_again: Callable[[], None],
-        patience_seconds: float | None = None,
+        policy: BatchPolicy,
+        recheck: Callable[[], None],
+        max_wait_seconds: float | None = None,
     ) -> None:
-        self._pace = pace
-        self._ask_again = ask_again
+        self._policy = policy
+        self._recheck = recheck
         self._watcher: Any = get_hub().loop.idle()
         # The loop runs no idle watchers while every iteration has events.
-        self._alarm = Alarm(patience_seconds or PATIENCE_SECONDS, self._end_wait)
+        self._timer = Timer(max_wait_seconds or MAX_WAIT_SECONDS, self._end_wait)
         self._has_waited = False
-        self.round_ended = pace.round_ended
+        self.round_ended = policy.round_ended
 
     def may_begin(self, waiting: int) -> bool:
         """Whether to start a round with this many waiting requests."""
@@ -47,16 +47,16 @@ class OnceIdle:
         if self._has_waited:
             self._has_waited = False
             return True
-        if not self._pace.may_begin(waiting):
+        if not self._policy.may_begin(waiting):
             return False
         if waiting == 1:
             return True
         self._watcher.start(self._end_wait)
-        self._alarm.set()
+        self._timer.set()
         return False
 
     def _end_wait(self) -> None:
         if self._watcher.active:  # the timer may be left over from the previous round
             self._watcher.stop()
             self._has_waited = True
-            self._ask_again()
+            self._recheck()

@@ -23,13 +23,13 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-ENOUGH = 96  # with this many writes, the fixed cost of a round is negligible
+MAX_EXPECTED_REQUESTS = 96  # with this many writes, the fixed cost of a round is negligible
 QUIET_SECONDS = 0.001  # without a new request
-PATIENCE_SECONDS = 0.003  # in total
-MOST_ROUNDS_AT_ONCE = 256
+MAX_WAIT_SECONDS = 0.003  # in total
+MAX_IMMEDIATE_ROUNDS = 256
 
 
-class Gathering:
+class GroupCommitPolicy:
     """The batch policy of one node's writes, or of its reads.
 
     When it delays a round it calls ``recheck``, which must arrange for ``may_begin`` to be called
@@ -37,50 +37,50 @@ class Gathering:
     """
 
     def __init__(
-        self, ask_again: Callable[[], None], clock: Callable[[], float] = time.monotonic
+        self, recheck: Callable[[], None], clock: Callable[[], float] = time.monotonic
     ) -> None:
-        self._ask_again = ask_again
+        self._recheck = recheck
         self._clock = clock
         self._expected = 0  # the number of requests worth waiting for
-        self._began = 0.0
-        self._patient_until = 0.0
+        self._started_at = 0.0
+        self._wait_until = 0.0
         self._quiet_at = 0.0  # when the wait ends, unless the count has grown
-        self._counted = -1  # the count at the last check; -1 before the first
-        self._rounds_at_once = 0
-        self._next_at_once = 1
+        self._last_count = -1  # the count at the last check; -1 before the first
+        self._immediate_rounds = 0
+        self._backoff_rounds = 1
 
-    def round_ended(self, answered: int, waiting: int) -> None:
+    def round_ended(self, completed: int, waiting: int) -> None:
         """Record how many requests have just completed, and how many are already waiting."""
-        clients = answered + waiting
-        self._expected = min(clients - clients // 10, ENOUGH)
+        clients = completed + waiting
+        self._expected = min(clients - clients // 10, MAX_EXPECTED_REQUESTS)
         now = self._clock()
-        self._patient_until = now + min(PATIENCE_SECONDS, (now - self._began) / 2)
-        self._counted = -1
+        self._wait_until = now + min(MAX_WAIT_SECONDS, (now - self._started_at) / 2)
+        self._last_count = -1
 
     def may_begin(self, waiting: int) -> bool:
         """Whether to start a round with this many waiting requests."""
         if waiting < self._expected:
             if self._is_worth_waiting(waiting):
                 return False
-        elif self._counted >= 0:
-            self._next_at_once = max(1, self._next_at_once // 2)
+        elif self._last_count >= 0:
+            self._backoff_rounds = max(1, self._backoff_rounds // 2)
         self._expected = 0
-        self._began = self._clock()
+        self._started_at = self._clock()
         return True
 
     def _is_worth_waiting(self, waiting: int) -> bool:
-        if self._rounds_at_once:
-            self._rounds_at_once -= 1
+        if self._immediate_rounds:
+            self._immediate_rounds -= 1
             return False
         now = self._clock()
-        if self._counted < 0 and now >= self._patient_until:
+        if self._last_count < 0 and now >= self._wait_until:
             return False  # the last round ended long ago
-        if now >= self._patient_until or (now >= self._quiet_at and waiting == self._counted):
-            self._rounds_at_once = self._next_at_once
-            self._next_at_once = min(2 * self._next_at_once, MOST_ROUNDS_AT_ONCE)
+        if now >= self._wait_until or (now >= self._quiet_at and waiting == self._last_count):
+            self._immediate_rounds = self._backoff_rounds
+            self._backoff_rounds = min(2 * self._backoff_rounds, MAX_IMMEDIATE_ROUNDS)
             return False
-        if self._counted < 0 or now >= self._quiet_at:
-            self._counted = waiting
+        if self._last_count < 0 or now >= self._quiet_at:
+            self._last_count = waiting
             self._quiet_at = now + QUIET_SECONDS
-        self._ask_again()
+        self._recheck()
         return True

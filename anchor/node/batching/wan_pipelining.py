@@ -28,16 +28,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from anchor.raft import Configuration, Raft
-    from anchor.replica.batch_policy import Pace
+    from anchor.replica.batch_policy import BatchPolicy
     from anchor.replica.replica import Replica
     from anchor.transport import Transport
 
 FAR_SECONDS = 0.02
-SPACING_SECONDS = 0.004  # the minimum interval between rounds
-ROUNDS_ON_THE_WAY = 100  # the target for very long round trips
-MAX_ROUNDS = 2 * ROUNDS_ON_THE_WAY  # forwarding tracks at least this many proposals
+MIN_INTERVAL_SECONDS = 0.004  # the minimum interval between rounds
+TARGET_ROUNDS_IN_FLIGHT = 100  # the target for very long round trips
+MAX_ROUNDS = 2 * TARGET_ROUNDS_IN_FLIGHT  # forwarding tracks at least this many proposals
 UNKNOWN_US = 1 << 40
-LATENESS_SHARE = 0.2  # of the round trip; with more timer lag, the pings are not trusted
+MAX_LAG_SHARE = 0.2  # of the round trip; with more timer lag, the pings are not trusted
 SMOOTHING = 1 / 16
 
 
@@ -48,68 +48,77 @@ def share_a_machine(configuration: Configuration) -> bool:
     return len(hosts) == 1 or all(map(is_loopback, hosts))
 
 
-class Spaced:
+class IntervalPolicy:
     """Starts a round every ``interval_seconds``; if that is 0, defers to the wrapped policy.
 
-    It calls ``recheck`` as ``Gathering`` does.
+    It calls ``recheck`` as ``GroupCommitPolicy`` does.
     """
 
     def __init__(
-        self, pace: Pace, ask_again: Callable[[], None], clock: Callable[[], float] = time.monotonic
+        self,
+        policy: BatchPolicy,
+        recheck: Callable[[], None],
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.spacing_seconds = 0.0
-        self._pace = pace
-        self._ask_again = ask_again
+        self.interval_seconds = 0.0
+        self._policy = policy
+        self._recheck = recheck
         self._clock = clock
         self._next_at = 0.0
-        self.round_ended = pace.round_ended
+        self.round_ended = policy.round_ended
 
     def may_begin(self, waiting: int) -> bool:
         """Whether to start a round with this many waiting requests."""
-        if not self.spacing_seconds:
-            return self._pace.may_begin(waiting)
+        if not self.interval_seconds:
+            return self._policy.may_begin(waiting)
         now = self._clock()
         if now < self._next_at:
-            self._ask_again()
+            self._recheck()
             return False
-        self._next_at = now + self.spacing_seconds
+        self._next_at = now + self.interval_seconds
         return True
 
 
-class Distance:
+class WanPipelining:
     """Sets the policies' interval from the round-trip time. Call ``update`` periodically."""
 
-    def __init__(self, replica: Replica, transport: Transport, paces: Iterable[Spaced]) -> None:
+    def __init__(
+        self, replica: Replica, transport: Transport, policies: Iterable[IntervalPolicy]
+    ) -> None:
         self._replica = replica
         self._transport = transport
-        self._paces = tuple(paces)
-        self._late_seconds = 0.0  # a moving average
+        self._policies = tuple(policies)
+        self._lag_seconds = 0.0  # a moving average
 
-    def was_late(self, seconds: float) -> None:
+    def record_timer_lag(self, seconds: float) -> None:
         """Record how late one of this node's timers fired."""
-        self._late_seconds += SMOOTHING * (seconds - self._late_seconds)
+        self._lag_seconds += SMOOTHING * (seconds - self._lag_seconds)
 
-    def look(self) -> None:
+    def update(self) -> None:
         """Turn pipelining on or off according to the current round-trip time."""
-        way_us = self._way_us(self._replica.raft)
-        way_seconds = way_us / 1e6 if way_us < UNKNOWN_US else 0.0
-        is_far = way_seconds >= max(FAR_SECONDS, self._late_seconds / LATENESS_SHARE)
-        spacing = max(SPACING_SECONDS, way_seconds / ROUNDS_ON_THE_WAY) if is_far else 0.0
-        for pace in self._paces:
-            pace.spacing_seconds = spacing
-        self._replica.let_overlap(MAX_ROUNDS if is_far else ROUNDS_IN_FLIGHT)
+        round_trip_us = self._round_trip_us(self._replica.raft)
+        round_trip_seconds = round_trip_us / 1e6 if round_trip_us < UNKNOWN_US else 0.0
+        is_far = round_trip_seconds >= max(FAR_SECONDS, self._lag_seconds / MAX_LAG_SHARE)
+        interval = (
+            max(MIN_INTERVAL_SECONDS, round_trip_seconds / TARGET_ROUNDS_IN_FLIGHT)
+            if is_far
+            else 0.0
+        )
+        for policy in self._policies:
+            policy.interval_seconds = interval
+        self._replica.set_max_rounds(MAX_ROUNDS if is_far else ROUNDS_IN_FLIGHT)
 
-    def _way_us(self, raft: Raft) -> int:
+    def _round_trip_us(self, raft: Raft) -> int:
         """Return the round trip to the leader plus that to a majority, as far as they are known.
 
         The majority is the one nearest to this node. The leader's may differ, but is hardly nearer.
         """
         if not raft.configuration.voters:
             return 0
-        to_majority_us = -raft.configuration.quorum_value(lambda member: -self._us_to(member))
-        return to_majority_us + (0 if raft.leader_id is None else self._us_to(raft.leader_id))
+        to_majority_us = -raft.configuration.quorum_value(lambda member: -self._ping_us(member))
+        return to_majority_us + (0 if raft.leader_id is None else self._ping_us(raft.leader_id))
 
-    def _us_to(self, member_id: str) -> int:
+    def _ping_us(self, member_id: str) -> int:
         if member_id == self._replica.raft.id:
             return 0
-        return round(self._transport.distance_seconds(member_id) * 1e6) or UNKNOWN_US
+        return round(self._transport.min_rtt_seconds(member_id) * 1e6) or UNKNOWN_US

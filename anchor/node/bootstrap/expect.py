@@ -66,134 +66,140 @@ from anchor.transport import TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence
 
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
     from anchor.transport import Identification
 
 _log = logging.getLogger("anchor.membership")
 
-CALL_SECONDS = 1.0
-LASTING_SECONDS = 5.0  # nodes that are started together are up within this time
-PERSISTED_SECONDS = 0.01  # poll interval while entry 1 is being synced
+RPC_TIMEOUT_SECONDS = 1.0
+LOG_DELAY_SECONDS = 5.0  # nodes that are started together are up within this time
+PERSIST_POLL_SECONDS = 0.01  # poll interval while entry 1 is being synced
 JOINED_POLL_SECONDS = 0.02
 
 
 @frozen
-class Outlook:
+class DiscoveryResult:
     """The result of sending ``Identify`` to all peer addresses once."""
 
     view: tuple[str, ...] = ()
     others: tuple[str, ...] = ()  # the addresses that are not this node's
     in_cluster: tuple[str, ...] = ()  # those of ``others`` that are in a cluster
-    founds: bool = False
-    missing: str = ""  # why there is no view
+    is_initiator: bool = False
+    obstacle: str = ""  # why there is no view
 
 
-def look(itself: Member, expect: int, answers: Mapping[str, Identification | None]) -> Outlook:
+def evaluate_round(
+    local: Member, expect: int, responses: Mapping[str, Identification | None]
+) -> DiscoveryResult:
     """Evaluate one round of responses, by address. None stands for no response."""
-    own = (itself.id, itself.incarnation)
+    own = (local.id, local.incarnation)
     others = {
-        address: answer
-        for address, answer in answers.items()
-        if answer is None or (answer.member_id, answer.incarnation) != own
+        address: response
+        for address, response in responses.items()
+        if response is None or (response.member_id, response.incarnation) != own
     }
     addresses = tuple(sorted(others))
     clustered = tuple(a for a in addresses if (it := others[a]) is not None and it.cluster_id)
     silent = [address for address in addresses if others[address] is None]
-    there = [answer for answer in others.values() if answer is not None]
-    names = {answer.member_id: answer.incarnation for answer in there}
-    doubles = [each for each in there if names[each.member_id] != each.incarnation]
-    missing = ""
+    responders = [response for response in others.values() if response is not None]
+    names = {response.member_id: response.incarnation for response in responders}
+    duplicates = [each for each in responders if names[each.member_id] != each.incarnation]
+    obstacle = ""
     if clustered:
-        missing = f"{', '.join(clustered)} is in a cluster"
+        obstacle = f"{', '.join(clustered)} is in a cluster"
     elif silent:
-        missing = f"no response from {', '.join(silent)}"
-    elif itself.id in names or doubles:
-        name = itself.id if itself.id in names else doubles[0].member_id
-        missing = f"two nodes are named {name}; give each a unique --id"
+        obstacle = f"no response from {', '.join(silent)}"
+    elif local.id in names or duplicates:
+        name = local.id if local.id in names else duplicates[0].member_id
+        obstacle = f"two nodes are named {name}; give each a unique --id"
     elif len(names) + 1 < expect:
-        missing = f"only {len(names) + 1} of {expect} nodes are up"
-    if missing:
-        return Outlook((), addresses, clustered, missing=missing)
-    view = tuple(sorted({*names, itself.id}))
-    founds = view[0] == itself.id and all(each.founders == view for each in there)
-    return Outlook(view, addresses, (), founds=founds)
+        obstacle = f"only {len(names) + 1} of {expect} nodes are up"
+    if obstacle:
+        return DiscoveryResult((), addresses, clustered, obstacle=obstacle)
+    view = tuple(sorted({*names, local.id}))
+    is_initiator = view[0] == local.id and all(
+        each.bootstrap_members == view for each in responders
+    )
+    return DiscoveryResult(view, addresses, (), is_initiator=is_initiator)
 
 
-class Founding:
+class ExpectBootstrap:
     """Discovers the peers, and bootstraps the cluster if this node is the initiator."""
 
     def __init__(
         self,
-        parts: Parts,
+        parts: NodeDependencies,
         resolve: Callable[[str], Sequence[Sequence[str]]] | None = None,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._parts = parts
-        self._expect = parts.joining.bootstrap_expect
-        self._resolve = resolve or addresses_of
+        self._expect = parts.join_options.bootstrap_expect
+        self._resolve = resolve or resolve_peer
         self._clock = clock
-        self._said: set[str] = set()
-        self._missing, self._missing_since = "", 0.0
+        self._logged: set[str] = set()
+        self._obstacle, self._obstacle_since = "", 0.0
         self.view: tuple[str, ...] = ()
         self.others: tuple[str, ...] = tuple(parts.peers)
 
     @property
     def reason(self) -> str:
         """Why there is no cluster yet, as of the last discovery round."""
-        return f"waiting for {self._expect} nodes to bootstrap a cluster: {self._missing}"
+        return f"waiting for {self._expect} nodes to bootstrap a cluster: {self._obstacle}"
 
-    def look_around(self) -> bool:
+    def discover(self) -> bool:
         """Run one discovery round; return True if a cluster exists now."""
         resolved = {peer: self._resolve(peer) for peer in self._parts.peers}
-        answers = self._ask(list(resolved.values()))
-        outlook = look(self._parts.itself, self._expect, answers)
-        self.view, self.others = outlook.view, outlook.others
-        others = [found for address in outlook.others if (found := answers[address]) is not None]
-        if outlook.in_cluster:
+        responses = self._identify_all(list(resolved.values()))
+        result = evaluate_round(self._parts.local_member, self._expect, responses)
+        self.view, self.others = result.view, result.others
+        others = [
+            identity for address in result.others if (identity := responses[address]) is not None
+        ]
+        if result.in_cluster:
             self._copy_initial_configuration(others)
             return True
-        missing = nameless(resolved) or outlook.missing
-        if outlook.founds:
-            missing = self._check_advertised_addresses(others)
-            if not missing:
-                self._found_with(others)
+        obstacle = describe_unresolved(resolved) or result.obstacle
+        if result.is_initiator:
+            obstacle = self._check_advertised_addresses(others)
+            if not obstacle:
+                self._bootstrap_with(others)
                 return True
-        self._wait_for(missing)
+        self._log_obstacle(obstacle)
         return False
 
     def _check_advertised_addresses(self, others: Sequence[Identification]) -> str:
         """Return an error if a node cannot be reached at the address that it advertises."""
-        answers = self._ask([[[other.address for other in others]]])
+        responses = self._identify_all([[[other.address for other in others]]])
         for other in others:
-            found = answers[other.address]
-            if found is None or found.incarnation != other.incarnation:
+            identity = responses[other.address]
+            if identity is None or identity.incarnation != other.incarnation:
                 return (
                     f"{other.member_id} is unreachable at its advertised address {other.address}; "
                     "check its --host and --advertise"
                 )
         return ""
 
-    def _found_with(self, others: Sequence[Identification]) -> None:
+    def _bootstrap_with(self, others: Sequence[Identification]) -> None:
         """Create the cluster with all these nodes as voters, and start its first election."""
         parts = self._parts
-        members = {parts.itself.id: parts.itself} | {
+        members = {parts.local_member.id: parts.local_member} | {
             each.member_id: Member(
                 each.member_id, each.address, each.http_address, each.incarnation
             )
             for each in others
         }
-        protocol = min([parts.stays_at_protocol, *(each.newest_protocol for each in others)])
+        protocol = min([parts.max_protocol, *(each.newest_protocol for each in others)])
         initial = Configuration(members, frozenset(members), protocol_version=protocol)
         cluster_id = write_initial_configuration(parts, initial)
         voters = ", ".join(sorted(members))
-        parts.events.say("membership", f"bootstrapped cluster {cluster_id} with voters {voters}")
+        parts.events.emit("membership", f"bootstrapped cluster {cluster_id} with voters {voters}")
         # Nodes reject vote requests until they have the cluster id. If one takes longer than this,
         # the election timers take over.
         deadline = self._clock() + parts.election_timeout_seconds
         addresses = [other.address for other in others]
         while parts.raft.term == 1 and self._clock() < deadline:
-            answers = self._ask([[addresses]]).values()
-            if all(found is not None and found.cluster_id for found in answers):
+            responses = self._identify_all([[addresses]]).values()
+            if all(identity is not None and identity.cluster_id for identity in responses):
                 break
             gevent.sleep(JOINED_POLL_SECONDS)
         if parts.raft.term == 1:
@@ -204,54 +210,58 @@ class Founding:
         parts = self._parts
         for other in others:
             initial = initial_configuration_of(other)
-            if initial is not None and initial.has_disk(parts.itself.id, parts.itself.incarnation):
+            if initial is not None and initial.has_incarnation(
+                parts.local_member.id, parts.local_member.incarnation
+            ):
                 cluster_id = write_initial_configuration(parts, initial)
-                parts.events.say("membership", f"joined cluster {cluster_id} as an initial voter")
+                parts.events.emit("membership", f"joined cluster {cluster_id} as an initial voter")
                 return
 
-    def _wait_for(self, missing: str) -> None:
+    def _log_obstacle(self, obstacle: str) -> None:
         """Log each obstacle once: the first one immediately, later ones only if they persist."""
         now = self._clock()
-        if missing != self._missing:
-            self._missing, self._missing_since = missing, now
-        lasts = not self._said or now - self._missing_since >= LASTING_SECONDS
-        if missing and lasts and missing not in self._said:
-            self._said.add(missing)
+        if obstacle != self._obstacle:
+            self._obstacle, self._obstacle_since = obstacle, now
+        persists = not self._logged or now - self._obstacle_since >= LOG_DELAY_SECONDS
+        if obstacle and persists and obstacle not in self._logged:
+            self._logged.add(obstacle)
             _log.info("%s", self.reason)
 
-    def _ask(self, resolved: Sequence[Sequence[Sequence[str]]]) -> dict[str, Identification | None]:
+    def _identify_all(
+        self, resolved: Sequence[Sequence[Sequence[str]]]
+    ) -> dict[str, Identification | None]:
         """Send ``Identify`` to all addresses; keep one address family's responses per peer name."""
         addresses = {each for families in resolved for family in families for each in family}
-        asking = {each: gevent.spawn(self._identify, each) for each in sorted(addresses)}
-        gevent.joinall(list(asking.values()))
-        answers = {address: greenlet.get() for address, greenlet in asking.items()}
-        return used(resolved, answers)
+        calls = {each: gevent.spawn(self._identify, each) for each in sorted(addresses)}
+        gevent.joinall(list(calls.values()))
+        responses = {address: greenlet.get() for address, greenlet in calls.items()}
+        return select_address_family(resolved, responses)
 
     def _identify(self, address: str) -> Identification | None:
         try:
-            return self._parts.transport.identify(address, CALL_SECONDS)
+            return self._parts.transport.identify(address, RPC_TIMEOUT_SECONDS)
         except TransportError:
             return None
 
 
-def found(parts: Parts, how: str) -> None:
+def bootstrap_single_node(parts: NodeDependencies, detail: str) -> None:
     """Bootstrap a cluster with this node as its only member. ``detail`` is added to the event."""
-    itself = parts.itself
-    only = Configuration(
-        members={itself.id: itself},
-        voters=frozenset({itself.id}),
-        protocol_version=parts.stays_at_protocol,
+    local = parts.local_member
+    configuration = Configuration(
+        members={local.id: local},
+        voters=frozenset({local.id}),
+        protocol_version=parts.max_protocol,
     )
-    cluster_id = write_initial_configuration(parts, only)
+    cluster_id = write_initial_configuration(parts, configuration)
     parts.raft.campaign()
-    parts.events.say("membership", f"bootstrapped cluster {cluster_id}; {how}")
+    parts.events.emit("membership", f"bootstrapped cluster {cluster_id}; {detail}")
 
 
-def write_initial_configuration(parts: Parts, initial: Configuration) -> str:
+def write_initial_configuration(parts: NodeDependencies, initial: Configuration) -> str:
     """Make log entry 1 durable and then the cluster id, which is returned."""
-    last_index = parts.raft.found(initial).last_index
+    last_index = parts.raft.bootstrap(initial).last_index
     while parts.raft.log.persisted_index < last_index:
-        gevent.sleep(PERSISTED_SECONDS)
+        gevent.sleep(PERSIST_POLL_SECONDS)
     cluster_id = cluster_id_of(initial)
     gevent.get_hub().threadpool.apply(parts.directory.set_cluster_id, (cluster_id,))
     parts.transport.set_cluster_id(cluster_id)
@@ -275,39 +285,45 @@ def initial_configuration_of(node: Identification) -> Configuration | None:
     return configuration if cluster_id_of(configuration) == node.cluster_id else None
 
 
-def used(
+def select_address_family(
     resolved: Sequence[Sequence[Sequence[str]]],
-    answers: Mapping[str, Identification | None],
+    responses: Mapping[str, Identification | None],
 ) -> dict[str, Identification | None]:
     """Keep the responses of one address family for each peer name.
 
     ``localhost`` has IPv4 and IPv6 addresses, and nodes usually listen on only one of them. The
     first family whose addresses all responded is chosen, or else the first family.
     """
-    counted: dict[str, Identification | None] = {}
+    selected: dict[str, Identification | None] = {}
     for families in resolved:
-        whole = [family for family in families if all(answers[each] for each in family)]
-        for family in (whole or families)[:1]:
-            counted |= {each: answers[each] for each in family}
-    return counted
+        complete = [family for family in families if all(responses[each] for each in family)]
+        for family in (complete or families)[:1]:
+            selected |= {each: responses[each] for each in family}
+    return selected
 
 
-def nameless(resolved: Mapping[str, Sequence[Sequence[str]]]) -> str:
+def describe_unresolved(resolved: Mapping[str, Sequence[Sequence[str]]]) -> str:
     """Describe the peer names that do not resolve yet; return "" if all do."""
-    hosts = [split_address(peer)[0] for peer, found in resolved.items() if found == [[peer]]]
+    hosts = [split_address(peer)[0] for peer, families in resolved.items() if families == [[peer]]]
     names = [host for host in hosts if ":" not in host and not host.replace(".", "").isdigit()]
     return f"cannot resolve {' and '.join(names)} yet" if names else ""
 
 
-def addresses_of(peer: str) -> list[list[str]]:
+def resolve_peer(peer: str) -> list[list[str]]:
     """Resolve ``host:port`` to one list of addresses per family (IPv4, IPv6)."""
     host, port = split_address(peer)
     try:
-        found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        records = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except OSError:
         return [[peer]]  # the call to it will fail, and that failure is reported
     families = [
-        sorted({join_address(str(where[0]), port) for kind, *_, where in found if kind == family})
+        sorted(
+            {
+                join_address(str(sockaddr[0]), port)
+                for kind, *_, sockaddr in records
+                if kind == family
+            }
+        )
         for family in (socket.AF_INET, socket.AF_INET6)
     ]
     return [family for family in families if family]

@@ -23,16 +23,16 @@ from anchor.node.membership.views import role_of
 
 if TYPE_CHECKING:
     from anchor.node.bootstrap.join import Joiner
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
 
 
-class Bootstrap:
+class BootstrapState:
     """The state of this node's bootstrap, derived from its configuration and its directory."""
 
-    def __init__(self, parts: Parts, joiner: Joiner) -> None:
+    def __init__(self, parts: NodeDependencies, joiner: Joiner) -> None:
         self._raft = parts.raft
         self._directory = parts.directory
-        self._expect = parts.joining.bootstrap_expect
+        self._expect = parts.join_options.bootstrap_expect
         self._joiner = joiner
 
     @property
@@ -40,7 +40,7 @@ class Bootstrap:
         """What this node waits for before it can serve for the first time; empty afterwards."""
         raft = self._raft
         if role_of(raft, raft.id) == "joining":
-            return not_in_cluster(self._joiner)
+            return describe_join_state(self._joiner)
         if raft.rejects_proposals:
             if raft.configuration.is_joint:
                 return "this node waits for the new voters to confirm their promotion"
@@ -80,7 +80,7 @@ class Bootstrap:
         return 1 + len(learners) >= self._expect and promote_together(self._raft, learners)
 
 
-def not_in_cluster(joiner: Joiner) -> str:
+def describe_join_state(joiner: Joiner) -> str:
     """Describe what a node waits for while it is not a member."""
-    why = f": {joiner.reason}" if joiner.reason else ""
-    return f"this node is not in a cluster yet{why}"
+    detail = f": {joiner.reason}" if joiner.reason else ""
+    return f"this node is not in a cluster yet{detail}"

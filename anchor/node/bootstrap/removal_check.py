@@ -19,7 +19,7 @@ So C was the latest committed configuration when the node sent its requests, and
 C. Lagging peers prove nothing, because no quorum reports an outdated configuration.
 
 The node may be added again a moment later with its existing data. A leader then contacts it, and
-the conclusion, which is held only in memory, is dropped (``Raft.told_removed``). An outdated
+the conclusion, which is held only in memory, is dropped (``Raft.mark_removed``). An outdated
 conclusion harms no other node: a member that does not campaign still votes and follows.
 """
 
@@ -44,19 +44,19 @@ if TYPE_CHECKING:
     from anchor.transport import Identification, Transport
 
 
-LOOK_SECONDS = 0.2
-CALL_SECONDS = 1.0
-PATIENCE_TIMEOUTS = 3.0  # election timeouts without a leader before the first check
-PAUSE_SECONDS_MAX = 10.0
-HOPS_MAX = 4  # rounds of following the members named in responses
-REMOVED = (
+POLL_SECONDS = 0.2
+RPC_TIMEOUT_SECONDS = 1.0
+LEADERLESS_TIMEOUTS = 3.0  # election timeouts without a leader before the first check
+MAX_PAUSE_SECONDS = 10.0
+MAX_HOPS = 4  # rounds of following the members named in responses
+REMOVED_MESSAGE = (
     "this node was removed from its cluster and now responds with 410. Stop it; to add it back, "
     "start it with an empty --dir, or join it again"
 )
 
 
 @frozen
-class Report:
+class ConfigurationReport:
     """The current configuration as reported by one node."""
 
     member_id: str
@@ -66,14 +66,14 @@ class Report:
     committed: bool
 
 
-class Departure:
+class RemovalCheck:
     """Checks whether this node was removed while it was down, and logs a removal once."""
 
     def __init__(  # noqa: PLR0913, PLR0917 - one argument per dependency
         self,
         raft: Raft,
         transport: Transport,
-        itself: Member,
+        local: Member,
         cluster_id: Callable[[], str],
         election_timeout_seconds: float,
         events: Events,
@@ -81,98 +81,98 @@ class Departure:
     ) -> None:
         self._raft = raft
         self._transport = transport
-        self._itself = itself
+        self._local = local
         self._cluster_id = cluster_id
         self._events = events
         self._peers = peers  # the members' addresses may have changed while it was down
-        self._patience_seconds = PATIENCE_TIMEOUTS * election_timeout_seconds
+        self._delay_seconds = LEADERLESS_TIMEOUTS * election_timeout_seconds
 
     def run(self) -> None:
         """Run the check for the lifetime of the node."""
-        said = suspected = False
-        pause_seconds = self._patience_seconds
-        ask_at = time.monotonic() + pause_seconds
+        logged = suspected = False
+        pause_seconds = self._delay_seconds
+        check_at = time.monotonic() + pause_seconds
         while True:
-            gevent.sleep(aligned_timers.until(LOOK_SECONDS))
+            gevent.sleep(aligned_timers.until(POLL_SECONDS))
             if self._raft.is_removed:
-                if not said:
-                    self._events.say("membership", REMOVED, logging.WARNING)
-                said = True
-            elif self._raft.leader_id is not None or not self._others():
-                said = False
-                pause_seconds = self._patience_seconds
-                ask_at = time.monotonic() + pause_seconds
-            elif self._itself.id not in self._raft.configuration.members and not suspected:
+                if not logged:
+                    self._events.emit("membership", REMOVED_MESSAGE, logging.WARNING)
+                logged = True
+            elif self._raft.leader_id is not None or not self._peer_addresses():
+                logged = False
+                pause_seconds = self._delay_seconds
+                check_at = time.monotonic() + pause_seconds
+            elif self._local.id not in self._raft.configuration.members and not suspected:
                 suspected = True  # its log holds the removal, which may be uncommitted
-                ask_at = time.monotonic()
-            elif time.monotonic() >= ask_at:
-                self._find_out()
-                pause_seconds = min(2 * pause_seconds, max(PAUSE_SECONDS_MAX, pause_seconds))
-                ask_at = time.monotonic() + pause_seconds
+                check_at = time.monotonic()
+            elif time.monotonic() >= check_at:
+                self._check()
+                pause_seconds = min(2 * pause_seconds, max(MAX_PAUSE_SECONDS, pause_seconds))
+                check_at = time.monotonic() + pause_seconds
 
-    def _others(self) -> set[str]:
+    def _peer_addresses(self) -> set[str]:
         """Return the addresses of the other members and the peers; empty if no member is known."""
         known: set[str] = set()
         for configuration in (self._raft.committed_configuration, self._raft.configuration):
             known |= {member.address for member in configuration.members.values()}
-        known.discard(self._itself.address)
+        known.discard(self._local.address)
         return known | set(self._peers) if known else known
 
-    def _find_out(self) -> None:
+    def _check(self) -> None:
         raft = self._raft
         before = (raft.term, raft.configuration_index)
-        reports = self._ask()
+        reports = self._collect_reports()
         # The requests take seconds, during which this node may have been added again.
         unchanged = raft.leader_id is None and before == (raft.term, raft.configuration_index)
-        if unchanged and proves_departure(self._itself, reports):
-            self._raft.told_removed()
-            says = ", ".join(sorted(report.member_id for report in reports))
-            what = f"this node was removed while it was down, according to {says}"
-            self._events.say("membership", what, logging.WARNING)
+        if unchanged and proves_removal(self._local, reports):
+            self._raft.mark_removed()
+            witnesses = ", ".join(sorted(report.member_id for report in reports))
+            message = f"this node was removed while it was down, according to {witnesses}"
+            self._events.emit("membership", message, logging.WARNING)
 
-    def _ask(self) -> list[Report]:
+    def _collect_reports(self) -> list[ConfigurationReport]:
         """Query all known members, and the members named in their responses."""
-        asked: set[str] = {self._itself.address}
-        reports: list[Report] = []
-        known = self._others()
-        for _ in range(HOPS_MAX):
-            asking = [gevent.spawn(self._ask_one, address) for address in sorted(known - asked)]
-            asked |= known
-            gevent.joinall(asking)
-            fresh = [greenlet.value for greenlet in asking if greenlet.value is not None]
-            reports += fresh
-            for report in fresh:
+        queried: set[str] = {self._local.address}
+        reports: list[ConfigurationReport] = []
+        known = self._peer_addresses()
+        for _ in range(MAX_HOPS):
+            calls = [gevent.spawn(self._query, address) for address in sorted(known - queried)]
+            queried |= known
+            gevent.joinall(calls)
+            new_reports = [greenlet.value for greenlet in calls if greenlet.value is not None]
+            reports += new_reports
+            for report in new_reports:
                 known |= {member.address for member in report.configuration.members.values()}
-            if known <= asked:
+            if known <= queried:
                 break
         return reports
 
-    def _ask_one(self, address: str) -> Report | None:
+    def _query(self, address: str) -> ConfigurationReport | None:
         try:
-            found = self._transport.identify(address, CALL_SECONDS)
+            identity = self._transport.identify(address, RPC_TIMEOUT_SECONDS)
         except TransportError:
             return None
-        return report_of(found, self._cluster_id())
+        return parse_report(identity, self._cluster_id())
 
 
-def report_of(found: Identification, cluster_id: str) -> Report | None:
+def parse_report(identity: Identification, cluster_id: str) -> ConfigurationReport | None:
     """Convert a response; return None if it has no configuration of this cluster."""
-    if found.cluster_id != cluster_id or not found.configuration:
+    if identity.cluster_id != cluster_id or not identity.configuration:
         return None
     try:
-        configuration = Configuration.decode(found.configuration)
+        configuration = Configuration.decode(identity.configuration)
     except ValueError:
         return None
-    return Report(
-        found.member_id,
-        found.incarnation,
+    return ConfigurationReport(
+        identity.member_id,
+        identity.incarnation,
         configuration,
-        found.configuration_index,
-        found.configuration_committed,
+        identity.configuration_index,
+        identity.configuration_committed,
     )
 
 
-def proves_departure(itself: Member, reports: Sequence[Report]) -> bool:
+def proves_removal(local: Member, reports: Sequence[ConfigurationReport]) -> bool:
     """Return whether the reports prove that the node was removed (see the module docstring)."""
     for witness in reports:
         configuration = witness.configuration
@@ -180,11 +180,11 @@ def proves_departure(itself: Member, reports: Sequence[Report]) -> bool:
             report.member_id
             for report in reports
             if (report.index, report.configuration) == (witness.index, configuration)
-            and configuration.has_disk(report.member_id, report.incarnation)
+            and configuration.has_incarnation(report.member_id, report.incarnation)
         }
         if (
             witness.committed
-            and not configuration.has_disk(itself.id, itself.incarnation)
+            and not configuration.has_incarnation(local.id, local.incarnation)
             and configuration.is_quorum(agreeing)
         ):
             return True

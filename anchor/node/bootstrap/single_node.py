@@ -32,72 +32,76 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.fsm import KeyRange, list_keys
-from anchor.node.bootstrap.expect import found
-from anchor.node.bootstrap.join import enter
+from anchor.fsm import ListQuery, list_keys
+from anchor.node.bootstrap.expect import bootstrap_single_node
+from anchor.node.bootstrap.join import adopt_cluster_id
 from anchor.raft import Configuration
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
     from anchor.transport import Claim, Identification
 
 _log = logging.getLogger("anchor.membership")
 
 LISTEN_SECONDS = 2.2  # a little more than TransportOptions.backoff_max_ms
-FRESH_SECONDS = 10.0
-FRESH_TIMEOUTS = 6.0  # in election timeouts: between two campaigns there are two at most
-LOOK_SECONDS = 0.05
+CLAIM_TTL_SECONDS = 10.0
+CLAIM_TTL_TIMEOUTS = 6.0  # in election timeouts: between two campaigns there are two at most
+POLL_SECONDS = 0.05
 
 
 class Step(Enum):
     """The next action of a node that has no data and no peers."""
 
     LISTEN = "listen"
-    FOUND = "found"
-    ENTER = "enter"
+    BOOTSTRAP = "found"
+    JOIN = "enter"
 
 
 def next_step(claim: Claim | None, incarnation: int, *, has_listened: bool) -> Step:
     """Choose the next step from the latest contact. ``incarnation`` is this disk's."""
     if claim is None:
-        return Step.FOUND if has_listened else Step.LISTEN
+        return Step.BOOTSTRAP if has_listened else Step.LISTEN
     # A claim for another incarnation is meant for a lost disk. A claim for this one means that the
     # cluster has added this node.
-    return Step.ENTER if claim.incarnation == incarnation else Step.LISTEN
+    return Step.JOIN if claim.incarnation == incarnation else Step.LISTEN
 
 
-class Doubt(NamedTuple):
+class ClusterConflict(NamedTuple):
     """Another cluster that this node may belong to, and the warning about it."""
 
     cluster_id: str
-    why: str
-    serves: bool = False
+    message: str
+    may_serve: bool = False
     is_silent: bool = False  # that cluster has stopped contacting this node
 
 
-class Alone:
+class SingleNodeGuard:
     """Bootstraps a node without peers, and detects conflicts with another cluster."""
 
-    def __init__(self, parts: Parts, clock: Callable[[], float] = time.monotonic) -> None:
+    def __init__(
+        self, parts: NodeDependencies, clock: Callable[[], float] = time.monotonic
+    ) -> None:
         self._parts = parts
         self._raft = parts.raft
         self._transport = parts.transport
         self._directory = parts.directory
         self._clock = clock
-        self._fresh_seconds = max(FRESH_SECONDS, FRESH_TIMEOUTS * parts.election_timeout_seconds)
-        self._apart: Doubt | None = None  # set while a peer is in another cluster
-        self._said = ("", False)  # the cluster id and ``is_silent`` of the last warning
+        self._claim_ttl_seconds = max(
+            CLAIM_TTL_SECONDS, CLAIM_TTL_TIMEOUTS * parts.election_timeout_seconds
+        )
+        self._peer_conflict: ClusterConflict | None = None  # set while a peer is in another cluster
+        self._logged = ("", False)  # the cluster id and ``is_silent`` of the last warning
         self.reason = ""  # why this node must not serve clients, as of the last poll
 
     # ----------------------------------------------------------------- before there is a cluster
 
     @property
-    def may_found(self) -> bool:
+    def may_bootstrap(self) -> bool:
         """Whether this node has neither data nor peers."""
-        has_past = self._directory.identity.cluster_id or self._raft.last_log_index
-        return not (self._parts.peers or has_past)
+        has_data = self._directory.identity.cluster_id or self._raft.last_log_index
+        return not (self._parts.peers or has_data)
 
     def run(self) -> None:
         """Bootstrap, unless an existing cluster makes contact; then wait to be added to that one."""
@@ -105,79 +109,87 @@ class Alone:
             "no peers configured; bootstrapping a new cluster unless an existing one contacts "
             "this node"
         )
-        parts, until = self._parts, self._clock() + LISTEN_SECONDS
+        parts, listen_until = self._parts, self._clock() + LISTEN_SECONDS
         while True:
-            claim, has_listened = self._transport.claim, self._clock() >= until
-            step = next_step(claim, parts.itself.incarnation, has_listened=has_listened)
-            if step is Step.FOUND:
-                found(parts, f"{parts.itself.id} is its only member")
+            claim, has_listened = self._transport.claim, self._clock() >= listen_until
+            step = next_step(claim, parts.local_member.incarnation, has_listened=has_listened)
+            if step is Step.BOOTSTRAP:
+                bootstrap_single_node(parts, f"{parts.local_member.id} is its only member")
                 return
-            if step is Step.ENTER and claim is not None:
-                enter(parts, claim.cluster_id, claim.sender)
+            if step is Step.JOIN and claim is not None:
+                adopt_cluster_id(parts, claim.cluster_id, claim.sender)
                 return
-            gevent.sleep(LOOK_SECONDS)
+            gevent.sleep(POLL_SECONDS)
 
     # ----------------------------------------------------------------- conflict detection
 
-    def heard(self, answers: Iterable[Identification]) -> None:
+    def check_peers(self, responses: Iterable[Identification]) -> None:
         """Check the peers' ``Identify`` responses for a different cluster id."""
-        identity, told = self._directory.identity, list(answers)
+        identity, identities = self._directory.identity, list(responses)
         if not identity.cluster_id:
             return  # this node is about to join them
-        ours = {"", identity.cluster_id, identity.succeeds}
-        stranger = next((each for each in told if each.cluster_id not in ours), None)
-        if stranger is not None:
-            serves = self._has_others or (_is_alone(stranger) and self._holds_keys())
-            why = self._why_apart(stranger, serves=serves)
-            self._apart = Doubt(stranger.cluster_id, why, serves)
-        elif told:
-            self._apart = None
-        self.look()
+        own_cluster_ids = {"", identity.cluster_id, identity.succeeds}
+        foreign_peer = next(
+            (each for each in identities if each.cluster_id not in own_cluster_ids), None
+        )
+        if foreign_peer is not None:
+            may_serve = self._has_other_members or (
+                _is_single_node(foreign_peer) and self._holds_keys()
+            )
+            message = self._describe_foreign_peer(foreign_peer, may_serve=may_serve)
+            self._peer_conflict = ClusterConflict(foreign_peer.cluster_id, message, may_serve)
+        elif identities:
+            self._peer_conflict = None
+        self.poll()
 
     @property
-    def _has_others(self) -> bool:
+    def _has_other_members(self) -> bool:
         return bool(self._raft.configuration.members.keys() - {self._raft.id})
 
     def _holds_keys(self) -> bool:
-        self._parts.machine.write_out()
-        return next(list_keys(self._directory.state, KeyRange()), None) is not None
+        self._parts.machine.flush()
+        return next(list_keys(self._directory.state, ListQuery()), None) is not None
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Update ``reason``, and log once when a conflict begins or ends."""
-        doubt = self._judge()
-        self.reason = "" if doubt is None or doubt.serves else doubt.why
-        about = ("", False) if doubt is None else (doubt.cluster_id, doubt.is_silent)
-        if doubt is not None and about != self._said:
-            self._parts.events.say("membership", doubt.why, logging.WARNING)
-        elif self._said[0] not in {about[0], self._directory.identity.cluster_id}:
-            over = f"serving clients: the conflict with cluster {self._said[0]} has ended"
-            self._parts.events.say("membership", over)
-        self._said = about
+        conflict = self._find_conflict()
+        self.reason = "" if conflict is None or conflict.may_serve else conflict.message
+        current = ("", False) if conflict is None else (conflict.cluster_id, conflict.is_silent)
+        if conflict is not None and current != self._logged:
+            self._parts.events.emit("membership", conflict.message, logging.WARNING)
+        elif self._logged[0] not in {current[0], self._directory.identity.cluster_id}:
+            resolved = f"serving clients: the conflict with cluster {self._logged[0]} has ended"
+            self._parts.events.emit("membership", resolved)
+        self._logged = current
 
-    def _judge(self) -> Doubt | None:
-        if self._has_others:
-            return self._apart if self._apart is not None and self._apart.serves else None
+    def _find_conflict(self) -> ClusterConflict | None:
+        if self._has_other_members:
+            return (
+                self._peer_conflict
+                if self._peer_conflict is not None and self._peer_conflict.may_serve
+                else None
+            )
         identity, claim = self._directory.identity, self._transport.claim
         if not identity.cluster_id:
             if claim is None or self._parts.peers or claim.incarnation == identity.incarnation:
                 return None  # the cluster may be about to add this node
             is_silent = not self._is_fresh(claim)
-            why = self._why_no_cluster(claim, is_silent=is_silent)
-            return Doubt(claim.cluster_id, why, is_silent=is_silent)
+            message = self._describe_empty_disk(claim, is_silent=is_silent)
+            return ClusterConflict(claim.cluster_id, message, is_silent=is_silent)
         if (
             claim is not None
             and claim.cluster_id not in {identity.cluster_id, identity.succeeds}
             and self._is_fresh(claim)
         ):
-            return Doubt(claim.cluster_id, self._why_missed(claim))
-        return self._apart
+            return ClusterConflict(claim.cluster_id, self._describe_claim(claim))
+        return self._peer_conflict
 
     def _is_fresh(self, claim: Claim) -> bool:
-        return self._clock() - claim.at < self._fresh_seconds
+        return self._clock() - claim.received_at < self._claim_ttl_seconds
 
     # ----------------------------------------------------------------- messages
 
-    def _why_no_cluster(self, claim: Claim, *, is_silent: bool) -> str:
+    def _describe_empty_disk(self, claim: Claim, *, is_silent: bool) -> str:
         node_id, path = self._raft.id, self._directory.path
         if is_silent:
             return (
@@ -193,38 +205,38 @@ class Alone:
             "separate cluster, use another --port"
         )
 
-    def _why_missed(self, claim: Claim) -> str:
+    def _describe_claim(self, claim: Claim) -> str:
         return (
             f"{claim.sender} of cluster {claim.cluster_id} expects {self._raft.id} here, and "
-            f"{self._whose()}: serving only stale reads. To keep this cluster, start this node "
+            f"{self._describe_directory()}: serving only stale reads. To keep this cluster, start this node "
             f"with another --port, or run `member remove {self._raft.id}` in the other cluster; to "
             "rejoin the other cluster, move that directory away and start this node once with "
             f"--replace --peers and the address of {claim.sender}"
         )
 
-    def _why_apart(self, stranger: Identification, *, serves: bool) -> str:
-        begin = (
-            f"{stranger.member_id} at {stranger.address}, listed in --peers, is in cluster "
-            f"{stranger.cluster_id}, and "
+    def _describe_foreign_peer(self, foreign_peer: Identification, *, may_serve: bool) -> str:
+        prefix = (
+            f"{foreign_peer.member_id} at {foreign_peer.address}, listed in --peers, is in cluster "
+            f"{foreign_peer.cluster_id}, and "
         )
-        if self._has_others:
+        if self._has_other_members:
             path, cluster_id = self._directory.path, self._directory.identity.cluster_id
-            return f"{begin}{path} belongs to cluster {cluster_id}: one is in the wrong cluster"
-        only = "" if serves else ": serving only stale reads"
+            return f"{prefix}{path} belongs to cluster {cluster_id}: one is in the wrong cluster"
+        restriction = "" if may_serve else ": serving only stale reads"
         return (
-            f"{begin}{self._whose()}{only}. To join the others, move that directory away and start "
+            f"{prefix}{self._describe_directory()}{restriction}. To join the others, move that directory away and start "
             "this node again; to keep this cluster, start it without those --peers"
         )
 
-    def _whose(self) -> str:
+    def _describe_directory(self) -> str:
         cluster_id = self._directory.identity.cluster_id
         path = self._directory.path
         return f"{path} belongs to cluster {cluster_id}, which has no other member"
 
 
-def _is_alone(found: Identification) -> bool:
+def _is_single_node(peer: Identification) -> bool:
     """Return whether the responding node's cluster has only one member."""
     try:
-        return len(Configuration.decode(found.configuration).members) <= 1
+        return len(Configuration.decode(peer.configuration).members) <= 1
     except ValueError:
         return False

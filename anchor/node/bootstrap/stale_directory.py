@@ -37,7 +37,7 @@ from anchor.transport import Identification, TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
     from anchor.node.events import Events
     from anchor.raft import Configuration, Raft
     from anchor.settings import Settings
@@ -46,83 +46,87 @@ if TYPE_CHECKING:
     Identify = Callable[[str, float], Identification]  # arguments: address, timeout in seconds
 
 FIRST_PAUSE_SECONDS = 0.5
-PAUSE_SECONDS_MAX = 10.0
-CALL_SECONDS = 1.0
-START_SECONDS_MAX = 3.0  # longest start-up delay for unreachable peers, even on slow links
+MAX_PAUSE_SECONDS = 10.0
+RPC_TIMEOUT_SECONDS = 1.0
+MAX_STARTUP_WAIT_SECONDS = 3.0  # longest start-up delay for unreachable peers, even on slow links
 
 
-def check(directory: DataDirectory, settings: Settings, identify: Identify) -> list[Identification]:
+def check_directory(
+    directory: DataDirectory, settings: Settings, identify: Identify
+) -> list[Identification]:
     """Check at start-up that the directory is not stale; return the peers' responses. Blocks.
 
     Raises StorageError if it is stale and ``--replace`` is not set, or if the member is already
     running elsewhere.
     """
-    answers: list[Identification] = []
+    responses: list[Identification] = []
     node_id, log = settings.node_id, directory.log
     configuration, _ = configuration_in_force(log)
-    others = others_of(configuration, settings.address, settings.peers)
+    others = peer_addresses(configuration, settings.address, settings.peers)
     identity = directory.identity
-    if identity.forgotten and configuration.has_disk(node_id, identity.incarnation):
+    if identity.forgotten and configuration.has_incarnation(node_id, identity.incarnation):
         directory.be_let_in()  # it had rejoined, but stopped before recording that
     if not directory.identity.forgotten:
         # The hub's cached time predates opening the directory, so timeouts would expire at once.
         gevent.get_hub().loop.update_now()
-        seconds = max(CALL_SECONDS, settings.election_timeout_ms / 1000)
-        answers = ask(identify, others, min(seconds, START_SECONDS_MAX))
-        if (twin := twin_among(answers, node_id, identity.incarnation)) is not None:
-            raise StorageError(runs_twice(twin, settings.address))
-        forgotten = what_is_forgotten(answers, node_id, log.hard_state().term, log.last_index())
-        if forgotten:
-            directory.disown(forgotten)
+        seconds = max(RPC_TIMEOUT_SECONDS, settings.election_timeout_ms / 1000)
+        responses = identify_all(identify, others, min(seconds, MAX_STARTUP_WAIT_SECONDS))
+        if (duplicate := find_duplicate(responses, node_id, identity.incarnation)) is not None:
+            raise StorageError(duplicate_member_message(duplicate, settings.address))
+        lost_state = describe_lost_state(
+            responses, node_id, log.hard_state().term, log.last_index()
+        )
+        if lost_state:
+            directory.disown(lost_state)
     if directory.identity.forgotten and not settings.replace:
-        raise StorageError(complaint(directory, settings.peers or others))
-    return answers
+        raise StorageError(stale_directory_message(directory, settings.peers or others))
+    return responses
 
 
-class OldCopy:
+class StaleDirectoryMonitor:
     """Repeats the stale-directory check while the node runs."""
 
     def __init__(
         self,
-        parts: Parts,
+        parts: NodeDependencies,
         die: Callable[[str], None],
-        heard: Callable[[list[Identification]], None] = lambda _answers: None,
+        on_responses: Callable[[list[Identification]], None] = lambda _responses: None,
     ) -> None:
         """``on_responses`` receives the peers' responses of each round."""
         self._raft = parts.raft
         self._transport = parts.transport
         self._directory = parts.directory
-        self._itself = parts.itself
+        self._local = parts.local_member
         self._peers = parts.peers
         self._die = die
-        self._heard = heard
+        self._on_responses = on_responses
 
     def run(self) -> None:
         """Query the peers periodically, and stop the node if its directory is stale."""
         pause_seconds = FIRST_PAUSE_SECONDS
         while True:
             gevent.sleep(pause_seconds)
-            pause_seconds = min(2 * pause_seconds, PAUSE_SECONDS_MAX)
+            pause_seconds = min(2 * pause_seconds, MAX_PAUSE_SECONDS)
             raft = self._raft
-            others = others_of(raft.configuration, self._itself.address, self._peers)
-            answers = ask(self._transport.identify, others, CALL_SECONDS)
-            self._heard(answers)
+            others = peer_addresses(raft.configuration, self._local.address, self._peers)
+            responses = identify_all(self._transport.identify, others, RPC_TIMEOUT_SECONDS)
+            self._on_responses(responses)
             # Use the current term and index: the responses may reflect newer acknowledgements.
-            forgotten = what_is_forgotten(answers, raft.id, raft.term, raft.last_log_index)
-            if forgotten:
+            lost_state = describe_lost_state(responses, raft.id, raft.term, raft.last_log_index)
+            if lost_state:
                 # blocks the hub, so nothing is acknowledged meanwhile
-                self._directory.disown(forgotten)
-                self._die(complaint(self._directory, self._peers or others))
+                self._directory.disown(lost_state)
+                self._die(stale_directory_message(self._directory, self._peers or others))
                 return
 
 
-def say_who_denies(raft: Raft, events: Events) -> None:
+def warn_about_lost_entries(raft: Raft, events: Events) -> None:
     """As leader, warn about followers that have lost entries which they had acknowledged.
 
     This catches a rollback under a running node, or under an older version without the check.
     """
-    for member_id, index in raft.take_denied().items():
-        events.say(
+    for member_id, index in raft.take_lost_indexes().items():
+        events.emit(
             "membership",
             f"{member_id} has lost entry {index}, which it had acknowledged: its disk was rolled "
             "back to an older copy. The entries are replicated again, but it may have lost a vote: "
@@ -131,49 +135,53 @@ def say_who_denies(raft: Raft, events: Events) -> None:
         )
 
 
-def others_of(configuration: Configuration, own: str, peers: Iterable[str]) -> list[str]:
+def peer_addresses(
+    configuration: Configuration, own_address: str, peers: Iterable[str]
+) -> list[str]:
     """Return the other members' addresses, plus the peers in case the copy is empty."""
     members = {member.address for member in configuration.members.values()}
-    return sorted({*members, *peers} - {own, ""})
+    return sorted({*members, *peers} - {own_address, ""})
 
 
-def ask(identify: Identify, addresses: Iterable[str], seconds: float) -> list[Identification]:
+def identify_all(
+    identify: Identify, addresses: Iterable[str], seconds: float
+) -> list[Identification]:
     """Send ``Identify`` to all addresses concurrently; return the responses that arrive in time."""
 
-    def ask_one(address: str) -> Identification | None:
+    def identify_one(address: str) -> Identification | None:
         try:
             return identify(address, seconds)
         except TransportError:
             return None
 
-    asking = [gevent.spawn(ask_one, address) for address in addresses]
-    gevent.joinall(asking, timeout=seconds)
-    gevent.killall(asking)
-    return [asked.value for asked in asking if isinstance(asked.value, Identification)]
+    calls = [gevent.spawn(identify_one, address) for address in addresses]
+    gevent.joinall(calls, timeout=seconds)
+    gevent.killall(calls)
+    return [call.value for call in calls if isinstance(call.value, Identification)]
 
 
-def what_is_forgotten(
-    answers: Iterable[Identification], node_id: str, term: int, last_index: int
+def describe_lost_state(
+    responses: Iterable[Identification], node_id: str, term: int, last_index: int
 ) -> str:
     """Describe a term or entry that a peer recorded and this node lacks; "" if there is none."""
-    for answer in answers:
-        remembered = answer.remembered
-        if not remembered.is_forgotten_by(term, last_index):
+    for response in responses:
+        recorded = response.remembered
+        if not recorded.is_lost_by(term, last_index):
             continue
-        index = max(remembered.match_index, remembered.committed_index)
+        index = max(recorded.match_index, recorded.committed_index)
         if last_index < index:
             return (
-                f"{answer.member_id} recorded that {node_id} had entry {index}, "
+                f"{response.member_id} recorded that {node_id} had entry {index}, "
                 f"but its log ends at {last_index}"
             )
         return (
-            f"{answer.member_id} recorded {node_id} in term {remembered.term}, "
+            f"{response.member_id} recorded {node_id} in term {recorded.term}, "
             f"but the last term on its disk is {term}"
         )
     return ""
 
 
-def complaint(directory: DataDirectory, addresses: Iterable[str]) -> str:
+def stale_directory_message(directory: DataDirectory, addresses: Iterable[str]) -> str:
     """Return the error message for a stale directory.
 
     Pass the configured peers as ``addresses`` if there are any. The members are the same nodes, but
@@ -186,18 +194,20 @@ def complaint(directory: DataDirectory, addresses: Iterable[str]) -> str:
     )
 
 
-def twin_among(
-    answers: Iterable[Identification], node_id: str, incarnation: int
+def find_duplicate(
+    responses: Iterable[Identification], node_id: str, incarnation: int
 ) -> Identification | None:
     """Return the response that has this id and incarnation, if any."""
-    own = (node_id, incarnation)
-    return next((each for each in answers if (each.member_id, each.incarnation) == own), None)
+    own_address = (node_id, incarnation)
+    return next(
+        (each for each in responses if (each.member_id, each.incarnation) == own_address), None
+    )
 
 
-def runs_twice(twin: Identification, address: str) -> str:
+def duplicate_member_message(duplicate: Identification, address: str) -> str:
     """Return the error message for a member that is running twice."""
     return (
-        f"{twin.member_id} is already running at {twin.address}, and this data directory is a "
+        f"{duplicate.member_id} is already running at {duplicate.address}, and this data directory is a "
         f"copy of that node's. A member must not run twice: stop that node first, or start "
         f"{address} with an empty --dir and another --id"
     )

@@ -13,29 +13,29 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING
 
-from anchor.node.snapshots.snapshots import REST_SECONDS_MAX
+from anchor.node.snapshots.snapshots import MAX_REST_SECONDS
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.fsm import StateMachine
-    from anchor.node.diskspace.monitor import Space
-    from anchor.node.snapshots.snapshots import Snapshots
+    from anchor.node.diskspace.monitor import DiskSpaceMonitor
+    from anchor.node.snapshots.snapshots import SnapshotManager
     from anchor.storage import DataDirectory
 
 PAUSE_SECONDS = 2.0  # minimum interval between compactions
-FORGOTTEN_BYTES = 32 << 20
+HISTORY_THRESHOLD_BYTES = 32 << 20
 """The history's key range is compacted after this many bytes were removed from it."""
 
 
-class Tidying:
+class StateCompactor:
     """Compacts the state when that may free space, at a limited rate."""
 
     def __init__(
         self,
         directory: DataDirectory,
-        space: Space,
-        snapshots: Snapshots,
+        space: DiskSpaceMonitor,
+        snapshots: SnapshotManager,
         machine: StateMachine,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -44,113 +44,117 @@ class Tidying:
         self._snapshots = snapshots
         self._machine = machine
         self._clock = clock
-        self._is_under_way = False
+        self._is_running = False
         self._due_at = float("-inf")
-        self._done_index = -1
-        self._too_much = -1, 0  # applied index and spare bytes when the live data did not fit
-        self._past_due_at = float("-inf")
-        self._given_back_bytes = machine.forgotten()[0]
+        self._compacted_index = -1
+        self._last_misfit = -1, 0  # applied index and spare bytes when the live data did not fit
+        self._history_check_at = float("-inf")
+        self._reclaimed_bytes = machine.trimmed_history()[0]
 
     def is_due(self, applied_index: int) -> bool:
         """Return whether a compaction should run because writes are being rejected. Hub-safe."""
         return (
-            self._space.refuses
-            and not self._is_under_way
+            self._space.rejects_writes
+            and not self._is_running
             and self._clock() >= self._due_at
-            and self._done_index != applied_index
-            and (self._may_do_slices() or self._may_do_all(applied_index))
+            and self._compacted_index != applied_index
+            and (self._can_compact_slices() or self._can_compact_all(applied_index))
         )
 
-    def _may_do_slices(self) -> bool:
+    def _can_compact_slices(self) -> bool:
         return self._directory.slice_bytes() > 0 and not self._directory.state.has_given_up()
 
-    def _may_do_all(self, applied_index: int) -> bool:
+    def _can_compact_all(self, applied_index: int) -> bool:
         """Return whether a full compaction might fit now although the last attempt did not.
 
         The exact check takes up to a second, so it is repeated only after the state has changed or
         the spare space has doubled.
         """
-        index, before_bytes = self._too_much
+        index, previous_spare_bytes = self._last_misfit
         spare_bytes = self._directory.spare_for_all_bytes()
-        return spare_bytes > 0 and (applied_index != index or spare_bytes > 2 * before_bytes)
+        return spare_bytes > 0 and (
+            applied_index != index or spare_bytes > 2 * previous_spare_bytes
+        )
 
-    def tidy(self, applied_index: int) -> None:
+    def free_space(self, applied_index: int) -> None:
         """Compact the state to make writes possible again.
 
         Blocks this greenlet, maybe for minutes.
         """
-        self._is_under_way, began = True, self._clock()
+        self._is_running, started_at = True, self._clock()
         try:
-            self._machine.write_out()  # otherwise RocksDB may never see the last deletions
-            if self._compact() or self._compact_all(applied_index):
-                self._done_index = applied_index
+            self._machine.flush()  # otherwise RocksDB may never see the last deletions
+            if self._compact_slices() or self._compact_all(applied_index):
+                self._compacted_index = applied_index
         finally:
-            self._is_under_way, ended = False, self._clock()
+            self._is_running, ended_at = False, self._clock()
             # Compact up to half of the time, not a tenth: clients are waiting to write again.
-            self._due_at = ended + min(max(PAUSE_SECONDS, ended - began), REST_SECONDS_MAX)
+            self._due_at = ended_at + min(
+                max(PAUSE_SECONDS, ended_at - started_at), MAX_REST_SECONDS
+            )
 
-    def is_past_due(self) -> bool:
+    def is_history_due(self) -> bool:
         """Return whether enough history was removed to compact its range. Checks every 2 s."""
-        if self._is_under_way or self._clock() < self._past_due_at:
+        if self._is_running or self._clock() < self._history_check_at:
             return False
-        self._past_due_at = self._clock() + PAUSE_SECONDS
-        forgotten_bytes, _ = self._machine.forgotten()
-        return forgotten_bytes >= self._given_back_bytes + FORGOTTEN_BYTES
+        self._history_check_at = self._clock() + PAUSE_SECONDS
+        removed_bytes, _ = self._machine.trimmed_history()
+        return removed_bytes >= self._reclaimed_bytes + HISTORY_THRESHOLD_BYTES
 
-    def tidy_past(self) -> None:
+    def compact_history_range(self) -> None:
         """Compact the key range of the removed history. Blocks this greenlet."""
-        self._is_under_way = True
+        self._is_running = True
         try:
-            self._machine.write_out()
-            self._given_back_bytes, (start, end) = self._machine.forgotten()
+            self._machine.flush()
+            self._reclaimed_bytes, (start, end) = self._machine.trimmed_history()
             state = self._directory.state
-            self._snapshots.alone(state.flush)
+            self._snapshots.run_exclusive(state.flush)
             if self._directory.state is state and self._directory.slice_bytes():
-                self._snapshots.alone(partial(state.compact, start, end))
+                self._snapshots.run_exclusive(partial(state.compact, start, end))
         finally:
-            self._is_under_way = False
+            self._is_running = False
 
     def compact_state(self) -> bool:
         """Compact the whole state in slices; return whether it completed. Blocks this greenlet."""
-        if self._is_under_way or not self._may_do_slices():
+        if self._is_running or not self._can_compact_slices():
             return False
-        self._is_under_way = True
+        self._is_running = True
         try:
-            self._machine.write_out()
-            return self._compact()
+            self._machine.flush()
+            return self._compact_slices()
         finally:
-            self._is_under_way = False
+            self._is_running = False
 
     def _compact_all(self, applied_index: int) -> bool:
         """Compact the whole state at once if no slice fits but the live data does; True if done."""
         state, spare_bytes = self._directory.state, self._directory.spare_for_all_bytes()
-        if not spare_bytes or self._may_do_slices():
+        if not spare_bytes or self._can_compact_slices():
             return False
         fits = False
 
-        def look() -> None:
+        def check_fit() -> None:
             nonlocal fits
             fits = self._directory.state is state and state.is_within(spare_bytes)
 
-        self._snapshots.alone(look)
+        self._snapshots.run_exclusive(check_fit)
         if not fits:
-            self._too_much = applied_index, spare_bytes
+            self._last_misfit = applied_index, spare_bytes
             return False
         if state.has_given_up() and not self._snapshots.reopen_state():
             return False
-        self._snapshots.alone(state.compact)
+        self._snapshots.run_exclusive(state.compact)
         return not state.has_given_up()
 
-    def _compact(self) -> bool:
+    def _compact_slices(self) -> bool:
         """Compact slice by slice, releasing the file lock in between; return True if complete."""
         state = self._directory.state
-        self._snapshots.alone(state.flush)
+        self._snapshots.run_exclusive(state.flush)
         start = None
         while slice_bytes := self._directory.slice_bytes():
             if self._directory.state is not state:
                 break
             end = state.end_of_slice(start, slice_bytes)
-            self._snapshots.alone(partial(state.compact, start, end))
+            self._snapshots.run_exclusive(partial(state.compact, start, end))
             if end is None:
                 return not state.has_given_up()
             start = end

@@ -16,21 +16,21 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from anchor.fsm import StateMachine
-    from anchor.node.diskspace.monitor import Space
+    from anchor.node.diskspace.monitor import DiskSpaceMonitor
     from anchor.replica.writes import WriteQueue
 
-LOOK_SECONDS = 1.0
-PATIENCE_SECONDS = 5.0  # timeout of a proposed compaction, which is then retried
-SHARE = 2  # the history may use 1/N of the free space above the reserve
+POLL_SECONDS = 1.0
+PROPOSAL_TIMEOUT_SECONDS = 5.0  # timeout of a proposed compaction, which is then retried
+FREE_SPACE_DIVISOR = 2  # the history may use 1/N of the free space above the reserve
 
 
-class Thrift:
+class HistoryTrimmer:
     """Limits the size of the history according to this node's free disk space."""
 
     def __init__(
         self,
         machine: StateMachine,
-        space: Space,
+        space: DiskSpaceMonitor,
         writes: WriteQueue,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
@@ -38,27 +38,27 @@ class Thrift:
         self._space = space
         self._writes = writes
         self._clock = clock
-        self._looks_at = float("-inf")
-        self._is_asked = False
+        self._next_poll_at = float("-inf")
+        self._is_proposing = False
         self.deadline = 0.0  # for the ``replica.writes.Pending`` protocol
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Propose a compaction if the history is too large. Checks once a second, in a few µs."""
-        if not self._machine.revision or self._clock() < self._looks_at or self._is_asked:
+        if not self._machine.revision or self._clock() < self._next_poll_at or self._is_proposing:
             return
-        self._looks_at = self._clock() + LOOK_SECONDS
+        self._next_poll_at = self._clock() + POLL_SECONDS
         space = self._space
-        most_bytes = max(1, (space.free_bytes - space.reserve_bytes) // SHARE)
-        limits = Compact(kept_bytes=most_bytes)
-        if self._machine.forgets_with(limits):
-            self.deadline = self._clock() + PATIENCE_SECONDS
-            self._is_asked = True
+        max_bytes = max(1, (space.free_bytes - space.reserve_bytes) // FREE_SPACE_DIVISOR)
+        limits = Compact(kept_bytes=max_bytes)
+        if self._machine.would_compact(limits):
+            self.deadline = self._clock() + PROPOSAL_TIMEOUT_SECONDS
+            self._is_proposing = True
             try:
                 self._writes.add(encode_command(limits), None, self)
             except Overloaded:
-                self._is_asked = False
+                self._is_proposing = False
 
     def resolve(self, _outcome: object) -> None:
         """Handle the proposal's result: check again at once, in case more must be compacted."""
-        self._is_asked = False
-        self._looks_at = float("-inf")
+        self._is_proposing = False
+        self._next_poll_at = float("-inf")

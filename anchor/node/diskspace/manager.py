@@ -9,82 +9,82 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from anchor.node.diskspace.compactor import Tidying
-from anchor.node.diskspace.history_trim import Thrift
-from anchor.node.diskspace.monitor import Space
-from anchor.node.diskspace.reclaim import Reclamation
+from anchor.node.diskspace.compactor import StateCompactor
+from anchor.node.diskspace.history_trim import HistoryTrimmer
+from anchor.node.diskspace.monitor import DiskSpaceMonitor
+from anchor.node.diskspace.reclaim import SpaceReclaimer
 from anchor.raft import Role
 from anchor.storage import DiskFullError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.dependencies import Parts
-    from anchor.node.membership.leader_transfer import Leadership
-    from anchor.node.snapshots.snapshots import Snapshots
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.membership.leader_transfer import LeaderTransfer
+    from anchor.node.snapshots.snapshots import SnapshotManager
     from anchor.replica.writes import WriteQueue
 
 
-class Shortage:
+class DiskSpaceManager:
     """Owns the disk space components and starts their background work."""
 
     def __init__(
         self,
-        parts: Parts,
+        parts: NodeDependencies,
         writes: WriteQueue,
-        snapshots: Snapshots,
-        leadership: Leadership,
+        snapshots: SnapshotManager,
+        leader_transfer: LeaderTransfer,
         spawn: Callable[[Callable[[], None]], object],
     ) -> None:
         """``spawn`` runs a slow function in a new greenlet."""
         machine = parts.machine
-        self.space = Space(
-            parts.directory, parts.quota_bytes, parts.events, past_bytes=machine.history_bytes
+        self.space = DiskSpaceMonitor(
+            parts.directory, parts.quota_bytes, parts.events, history_bytes=machine.history_bytes
         )
         self._machine = machine
         self._raft = parts.raft
         self._writes = writes
-        self._leadership = leadership
+        self._leader_transfer = leader_transfer
         self._spawn = spawn
         self._grace_seconds = parts.election_timeout_seconds
-        self._thrift = Thrift(machine, self.space, writes)
-        self._tidying = Tidying(parts.directory, self.space, snapshots, machine)
-        self._reclamation = Reclamation(parts.directory, snapshots, self._tidying, machine)
-        self._handing_over = False
-        self._making_way = False
+        self._history_trimmer = HistoryTrimmer(machine, self.space, writes)
+        self._compactor = StateCompactor(parts.directory, self.space, snapshots, machine)
+        self._reclaimer = SpaceReclaimer(parts.directory, snapshots, self._compactor, machine)
+        self._is_transferring = False
+        self._is_cleaning_up = False
         self._snapshots = snapshots
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Measure the disk space and start whatever work is due. Hub-safe; call periodically."""
         space, raft = self.space, self._raft
-        space.look()
-        raft.set_room(space.room)
+        space.poll()
+        raft.set_free_space(space.level)
         if space.is_full:
-            self._writes.refuse_gathered(space.refusal)
-        if space.is_full and raft.role is Role.LEADER and not self._handing_over:
-            self._handing_over = True
-            self._spawn(self._hand_over)
-        if space.is_behind and not self._making_way:
-            self._making_way = True
-            self._spawn(self._make_way)
-        self._thrift.look()
+            self._writes.reject_queued(space.rejection_for)
+        if space.is_full and raft.role is Role.LEADER and not self._is_transferring:
+            self._is_transferring = True
+            self._spawn(self._transfer_leadership)
+        if space.needs_cleanup and not self._is_cleaning_up:
+            self._is_cleaning_up = True
+            self._spawn(self._clean_up)
+        self._history_trimmer.poll()
         applied_index = self._machine.applied_index
-        if self._tidying.is_due(applied_index):
-            self._spawn(lambda: self._tidying.tidy(applied_index))
-        elif self._tidying.is_past_due():
-            self._spawn(self._tidying.tidy_past)
-        elif self._reclamation.is_due():
-            self._spawn(self._reclamation.check)
+        if self._compactor.is_due(applied_index):
+            self._spawn(lambda: self._compactor.free_space(applied_index))
+        elif self._compactor.is_history_due():
+            self._spawn(self._compactor.compact_history_range)
+        elif self._reclaimer.is_due():
+            self._spawn(self._reclaimer.check)
 
-    def _make_way(self) -> None:
+    def _clean_up(self) -> None:
         try:
             with suppress(DiskFullError):  # a later poll tries again
-                self._snapshots.make_way()
+                self._snapshots.free_space()
         finally:
-            self._making_way = False
+            self._is_cleaning_up = False
 
-    def _hand_over(self) -> None:
+    def _transfer_leadership(self) -> None:
         try:
-            self._leadership.hand_over_for_good(self._grace_seconds)
+            self._leader_transfer.transfer_for_disk_space(self._grace_seconds)
         finally:
-            self._handing_over = False
+            self._is_transferring = False

@@ -28,7 +28,7 @@ import gevent
 from gevent.event import Event
 
 from anchor.fsm import takes_space
-from anchor.raft import Room
+from anchor.raft import FreeSpace
 from anchor.replica.errors import DiskFull, NodeError, QuotaExceeded
 
 if TYPE_CHECKING:
@@ -38,13 +38,13 @@ if TYPE_CHECKING:
     from anchor.storage import DataDirectory
 
 MEASURE_SECONDS = 0.5  # interval between queries of RocksDB's size estimates
-HOLD_PAUSE_SECONDS = 10.0  # after failing to refill the ballast, e.g. under a user quota
-TIDYING_SECONDS = 10.0  # how long pending cleanup can keep a disk from counting as full
+BALLAST_RETRY_SECONDS = 10.0  # after failing to refill the ballast, e.g. under a user quota
+CLEANUP_TIMEOUT_SECONDS = 10.0  # how long pending cleanup can keep a disk from counting as full
 WAITING_SHARE = 0.8  # the part of a write's timeout that it may spend waiting for cleanup
-LIFTS_AT = 0.95  # fraction of the quota at which writes resume (hysteresis)
+QUOTA_RESUME_SHARE = 0.95  # fraction of the quota at which writes resume (hysteresis)
 
 
-class Space:
+class DiskSpaceMonitor:
     """The free space and quota of one node. Call ``poll`` first, and then frequently."""
 
     def __init__(
@@ -53,42 +53,42 @@ class Space:
         quota_bytes: int,
         events: Events,
         clock: Callable[[], float] = time.monotonic,
-        past_bytes: Callable[[], int] = lambda: 0,
+        history_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
         """``history_bytes`` returns the uncompressed size of the history."""
         self._directory = directory
         self._events = events
-        self._past_bytes = past_bytes
+        self._history_bytes = history_bytes
         self._clock = clock
         self.quota_bytes = quota_bytes
         self.free_bytes = self.reserve_bytes = self.used_bytes = 0
-        self.room = Room.PLENTY
+        self.level = FreeSpace.PLENTY
         self.is_over_quota = False
-        self.refuses = False  # whether any writes are rejected; read for every write
-        self.is_behind = False  # writes that add data wait while this is set
-        self._behind_since: float | None = None
-        self._has_tidied = Event()
+        self.rejects_writes = False  # whether any writes are rejected; read for every write
+        self.needs_cleanup = False  # writes that add data wait while this is set
+        self._cleanup_since: float | None = None
+        self._cleanup_done = Event()
         self._measured_at = float("-inf")
         self.table_bytes = self.key_count = 0
-        self._hold_at = float("-inf")
-        self._holding: gevent.Greenlet[..., None] | None = None
+        self._refill_at = float("-inf")
+        self._refill_greenlet: gevent.Greenlet[..., None] | None = None
 
     @property
     def is_full(self) -> bool:
         """Whether writes that add data are rejected for lack of disk space."""
-        return self.room < Room.PLENTY
+        return self.level < FreeSpace.PLENTY
 
     @property
-    def takes_deletions(self) -> bool:
+    def accepts_deletions(self) -> bool:
         """Whether there is space for deletions, which free more than they use."""
-        return self.room > Room.VOTES
+        return self.level > FreeSpace.VOTES_ONLY
 
     @property
     def is_exhausted(self) -> bool:
         """Whether there is no space even for terms and votes."""
-        return self.room is Room.NOTHING
+        return self.level is FreeSpace.NONE
 
-    def hold_back(self, commands: Iterable[bytes], timeout_seconds: float) -> None:
+    def wait_for_cleanup(self, commands: Iterable[bytes], timeout_seconds: float) -> None:
         """Block writes that add data until the cleanup has finished or the disk is full.
 
         Raises DiskFull after ``WAITING_SHARE`` of the timeout.
@@ -96,28 +96,28 @@ class Space:
         if (
             any(map(takes_space, commands))
             and not self.is_over_quota
-            and not self._has_tidied.wait(timeout_seconds * WAITING_SHARE)
+            and not self._cleanup_done.wait(timeout_seconds * WAITING_SHARE)
         ):
             raise self._disk_full()
 
-    def let_go(self) -> None:
+    def release_waiters(self) -> None:
         """Wake all writes that wait for cleanup, because the node is stopping."""
-        self._has_tidied.set()
+        self._cleanup_done.set()
 
     def check(self, command: bytes) -> None:
         """Raise DiskFull or QuotaExceeded if the command must be rejected."""
-        refusal = self.refusal(command)
-        if refusal is not None:
+        error = self.rejection_for(command)
+        if error is not None:
             try:
-                raise refusal
+                raise error
             finally:
                 # Break the reference cycle between the error and this frame, which holds the
                 # command.
-                del refusal
+                del error
 
-    def refusal(self, command: bytes) -> NodeError | None:
+    def rejection_for(self, command: bytes) -> NodeError | None:
         """Return the error with which to reject the command, or None to accept it."""
-        if self.is_full and (not self.takes_deletions or takes_space(command)):
+        if self.is_full and (not self.accepts_deletions or takes_space(command)):
             return self._disk_full()
         if self.is_over_quota and takes_space(command):
             return QuotaExceeded(
@@ -127,129 +127,134 @@ class Space:
         return None
 
     def _disk_full(self) -> DiskFull:
-        cure = "delete keys or free disk space" if self.takes_deletions else "free disk space"
+        hint = "delete keys or free disk space" if self.accepts_deletions else "free disk space"
         return DiskFull(
             f"the disk of this node is full: {_mib(self.free_bytes)} are free, and "
-            f"{_mib(self.reserve_bytes)} must stay free; {cure}; nothing was done"
+            f"{_mib(self.reserve_bytes)} must stay free; {hint}; nothing was done"
         )
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Measure free space and data size, and update the state. Hub-safe."""
-        room = self._directory.room
+        disk = self._directory.room
         if self._clock() - self._measured_at >= MEASURE_SECONDS:
             self._measured_at = self._clock()
-            past_bytes = int(self._past_bytes() * self._directory.state.packing())
-            self.used_bytes = max(0, self._directory.state.live_bytes() - past_bytes)
+            history_bytes = int(self._history_bytes() * self._directory.state.packing())
+            self.used_bytes = max(0, self._directory.state.live_bytes() - history_bytes)
             self.reserve_bytes = self._directory.reserve_bytes()
             self.table_bytes = self._directory.state.table_bytes()
             self.key_count = self._directory.state.key_count()
-            self._judge_quota()
-        self.free_bytes = room.free_bytes()
+            self._update_quota()
+        self.free_bytes = disk.free_bytes()
         while self._directory.warnings:
-            self._say(self._directory.warnings.popleft(), logging.WARNING)
-        self._judge_room()
-        self.refuses = self.is_full or self.is_over_quota
-        self.is_behind = self._behind_since is not None and not self.is_full
-        if self.is_behind:
-            self._has_tidied.clear()
+            self._record_event(self._directory.warnings.popleft(), logging.WARNING)
+        self._update_level()
+        self.rejects_writes = self.is_full or self.is_over_quota
+        self.needs_cleanup = self._cleanup_since is not None and not self.is_full
+        if self.needs_cleanup:
+            self._cleanup_done.clear()
         else:
-            self._has_tidied.set()
+            self._cleanup_done.set()
         if (
-            self._has_plenty()
-            and self._clock() >= self._hold_at
-            and not self._holding
-            and room.ballast_left < room.ballast_bytes
+            self._can_refill_ballast()
+            and self._clock() >= self._refill_at
+            and not self._refill_greenlet
+            and disk.ballast_left < disk.ballast_bytes
         ):
-            self._holding = gevent.spawn(self._hold_ballast)
+            self._refill_greenlet = gevent.spawn(self._refill_ballast)
 
-    def _hold_ballast(self) -> None:
+    def _refill_ballast(self) -> None:
         """Refill the ballast file, in a native thread because the disk may be slow."""
-        room = self._directory.room
-        gevent.get_hub().threadpool.apply(room.hold)
-        if room.ballast_left < room.ballast_bytes:
-            self._hold_at = self._clock() + HOLD_PAUSE_SECONDS
+        disk = self._directory.room
+        gevent.get_hub().threadpool.apply(disk.hold)
+        if disk.ballast_left < disk.ballast_bytes:
+            self._refill_at = self._clock() + BALLAST_RETRY_SECONDS
 
-    def _has_plenty(self) -> bool:
+    def _can_refill_ballast(self) -> bool:
         """Return whether the ballast can be refilled without making the disk full again."""
         return self.free_bytes > self.reserve_bytes * 5 // 4 + self._directory.room.ballast_bytes
 
-    def _judge_room(self) -> None:
-        was, self.room = self.room, self._find_room()
-        if self.room is was:
+    def _update_level(self) -> None:
+        previous, self.level = self.level, self._compute_level()
+        if self.level is previous:
             return
         free = f"{_mib(self.free_bytes)} are free"
-        if self.room is Room.PLENTY:
-            self._say(f"the disk has enough free space again: {free}")
-        elif self.room is Room.LITTLE:
-            enough = _mib(self._enough_for(Room.PLENTY))
-            what = f"the disk is full: {free}; accepting only deletions until {enough} are free"
-            self._say(what, logging.WARNING)
-        elif self.room is Room.VOTES:
-            enough = _mib(self._enough_for(Room.LITTLE))
-            what = f"the disk is critically full: {free}; rejecting writes until {enough} are free"
-            self._say(what, logging.WARNING)
+        if self.level is FreeSpace.PLENTY:
+            self._record_event(f"the disk has enough free space again: {free}")
+        elif self.level is FreeSpace.LOW:
+            required_bytes = _mib(self._required_bytes(FreeSpace.PLENTY))
+            message = f"the disk is full: {free}; accepting only deletions until {required_bytes} are free"
+            self._record_event(message, logging.WARNING)
+        elif self.level is FreeSpace.VOTES_ONLY:
+            required_bytes = _mib(self._required_bytes(FreeSpace.LOW))
+            message = f"the disk is critically full: {free}; rejecting writes until {required_bytes} are free"
+            self._record_event(message, logging.WARNING)
         else:
-            what = "no disk space is left even for a vote; not participating until space is freed"
-            self._say(what, logging.ERROR)
+            message = (
+                "no disk space is left even for a vote; not participating until space is freed"
+            )
+            self._record_event(message, logging.ERROR)
 
-    def _find_room(self) -> Room:
-        enough = self._enough_for(Room.PLENTY)
+    def _compute_level(self) -> FreeSpace:
+        required_bytes = self._required_bytes(FreeSpace.PLENTY)
         # The reserve exists for compactions, so their temporary files do not count as used.
         if (
-            self.free_bytes >= enough
-            or self.free_bytes + self._directory.unfinished_bytes() >= enough
+            self.free_bytes >= required_bytes
+            or self.free_bytes + self._directory.unfinished_bytes() >= required_bytes
         ):
-            self._behind_since = None
-            return Room.PLENTY
-        if self.room is Room.PLENTY and self._may_tidy_up(enough):
-            return Room.PLENTY
-        if self.free_bytes >= self._enough_for(Room.LITTLE):
-            return Room.LITTLE
-        if self.free_bytes >= self._enough_for(Room.VOTES) or self._directory.room.ballast_left:
-            return Room.VOTES
-        return Room.NOTHING
+            self._cleanup_since = None
+            return FreeSpace.PLENTY
+        if self.level is FreeSpace.PLENTY and self._cleanup_may_suffice(required_bytes):
+            return FreeSpace.PLENTY
+        if self.free_bytes >= self._required_bytes(FreeSpace.LOW):
+            return FreeSpace.LOW
+        if (
+            self.free_bytes >= self._required_bytes(FreeSpace.VOTES_ONLY)
+            or self._directory.room.ballast_left
+        ):
+            return FreeSpace.VOTES_ONLY
+        return FreeSpace.NONE
 
-    def _may_tidy_up(self, enough: int) -> bool:
+    def _cleanup_may_suffice(self, required_bytes: int) -> bool:
         """Return whether pending cleanup can still free ``required_bytes`` in time."""
-        if self._behind_since is None:
-            self._behind_since = self._clock()
+        if self._cleanup_since is None:
+            self._cleanup_since = self._clock()
         directory = self._directory
         return (
-            self._clock() < self._behind_since + TIDYING_SECONDS
+            self._clock() < self._cleanup_since + CLEANUP_TIMEOUT_SECONDS
             and self.free_bytes >= directory.room.reserve_bytes()
             and self.free_bytes + directory.unfinished_bytes() + directory.untidied_bytes()
-            >= enough
+            >= required_bytes
         )
 
-    def _enough_for(self, room: Room) -> int:
+    def _required_bytes(self, level: FreeSpace) -> int:
         """Return the free bytes required for a level; returning to it takes an eighth more."""
-        directory_room = self._directory.room
-        enough = {
-            Room.PLENTY: self.reserve_bytes,
-            Room.LITTLE: directory_room.least_bytes,
-            Room.VOTES: directory_room.minimum_bytes,
-        }[room]
-        return enough * 9 // 8 if self.room < room else enough
+        disk = self._directory.room
+        required_bytes = {
+            FreeSpace.PLENTY: self.reserve_bytes,
+            FreeSpace.LOW: disk.least_bytes,
+            FreeSpace.VOTES_ONLY: disk.minimum_bytes,
+        }[level]
+        return required_bytes * 9 // 8 if self.level < level else required_bytes
 
-    def _judge_quota(self) -> None:
+    def _update_quota(self) -> None:
         if not self.quota_bytes:
             return
         was_over = self.is_over_quota
-        limit = int(self.quota_bytes * LIFTS_AT) if was_over else self.quota_bytes
+        limit = int(self.quota_bytes * QUOTA_RESUME_SHARE) if was_over else self.quota_bytes
         self.is_over_quota = self.used_bytes >= limit
         if self.is_over_quota and not was_over:
-            lifts_at = _mib(int(self.quota_bytes * LIFTS_AT))
-            self._say(
+            resume_at = _mib(int(self.quota_bytes * QUOTA_RESUME_SHARE))
+            self._record_event(
                 f"the data uses {_mib(self.used_bytes)}: over quota; "
-                f"accepting only deletions until it is below {lifts_at}",
+                f"accepting only deletions until it is below {resume_at}",
                 logging.WARNING,
             )
         elif was_over and not self.is_over_quota:
-            self._say(f"the data uses {_mib(self.used_bytes)}: within quota again")
+            self._record_event(f"the data uses {_mib(self.used_bytes)}: within quota again")
 
-    def _say(self, what: str, level: int = logging.INFO) -> None:
-        self._events.say(
-            "disk", what, level, free_bytes=self.free_bytes, used_bytes=self.used_bytes
+    def _record_event(self, message: str, log_level: int = logging.INFO) -> None:
+        self._events.emit(
+            "disk", message, log_level, free_bytes=self.free_bytes, used_bytes=self.used_bytes
         )
 
     def status(self) -> dict[str, object]:

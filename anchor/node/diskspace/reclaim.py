@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from anchor.fsm import StateMachine
-    from anchor.node.diskspace.compactor import Tidying
-    from anchor.node.snapshots.snapshots import Snapshots
+    from anchor.node.diskspace.compactor import StateCompactor
+    from anchor.node.snapshots.snapshots import SnapshotManager
     from anchor.storage import DataDirectory
 
 CHECK_SECONDS = 2.0
@@ -43,20 +43,20 @@ MIN_DEAD_SHARE = 0.1
 RECLAIMED_FILE = "reclaimed"
 
 
-class Reclamation:
+class SpaceReclaimer:
     """Call ``check`` in a greenlet of its own whenever ``is_due`` returns True."""
 
     def __init__(
         self,
         directory: DataDirectory,
-        snapshots: Snapshots,
-        tidying: Tidying,
+        snapshots: SnapshotManager,
+        compactor: StateCompactor,
         machine: StateMachine,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._directory = directory
         self._snapshots = snapshots
-        self._tidying = tidying
+        self._compactor = compactor
         self._machine = machine
         self._clock = clock
         self._check_at = self._rest_until = clock()
@@ -84,7 +84,7 @@ class Reclamation:
 
     def _needs_pass(self) -> bool:
         state = self._directory.state
-        before, (self._removed_bytes, _) = self._removed_bytes, self._machine.forgotten()
+        before, (self._removed_bytes, _) = self._removed_bytes, self._machine.trimmed_history()
         if self._removed_bytes == before and self._dead_since is None:
             return False
         min_bytes = max(MIN_GAIN_BYTES, MIN_DEAD_SHARE * state.table_bytes() / state.packing())
@@ -100,15 +100,17 @@ class Reclamation:
         )
 
     def _run_pass(self) -> None:
-        began, state = self._clock(), self._directory.state
+        started_at, state = self._clock(), self._directory.state
         try:
-            if self._tidying.compact_state():
+            if self._compactor.compact_state():
                 self._snapshots.shorten_log()
                 self._snapshots.remove_unneeded()
-                self._snapshots.alone(partial(_write_count, state.path, self._removed_bytes))
+                self._snapshots.run_exclusive(
+                    partial(_write_count, state.path, self._removed_bytes)
+                )
                 self._dead_since = None
         finally:
-            self._rest_until = self._clock() + rest_seconds(self._clock() - began)
+            self._rest_until = self._clock() + rest_seconds(self._clock() - started_at)
 
     def _snapshots_pin_space(self) -> bool:
         """Return whether snapshots have long kept replaced tables, and no new one was taken."""

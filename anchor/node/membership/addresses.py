@@ -34,9 +34,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import gevent
 
-from anchor.node.bootstrap.expect import addresses_of
-from anchor.node.bootstrap.stale_directory import runs_twice
-from anchor.node.membership.coordinator import answer_of
+from anchor.node.bootstrap.expect import resolve_peer
+from anchor.node.bootstrap.stale_directory import duplicate_member_message
+from anchor.node.membership.coordinator import call_leader
 from anchor.raft import Role
 from anchor.replica.errors import (
     CHANGE_IN_PROGRESS,
@@ -50,185 +50,193 @@ from anchor.replica.errors import (
     NoLeader,
     RequestTimeout,
 )
-from anchor.transport import JoinRequest, OrderRequest, TransportError, admin_requests
+from anchor.transport import AdminRequest, JoinRequest, TransportError, admin_requests
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.node.dependencies import Parts
-    from anchor.node.membership.add import Admission
-    from anchor.node.membership.coordinator import Changes
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.membership.add import MemberAdder
+    from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.raft import Configuration, Member
     from anchor.transport import Identification
 
-CALL_SECONDS = 5.0
-DIAL_SECONDS = 1.0
+RPC_TIMEOUT_SECONDS = 5.0
+IDENTIFY_TIMEOUT_SECONDS = 1.0
 PAUSE_SECONDS = (0.2, 10.0)
-PATIENCE_TIMEOUTS = 3.0  # election timeouts without a leader before announcing anyway
-WORRY_SECONDS = 3.0  # members that moved together need a moment to find each other
+LEADERLESS_TIMEOUTS = 3.0  # election timeouts without a leader before announcing anyway
+WARN_AFTER_SECONDS = 3.0  # members that moved together need a moment to find each other
 
 # Response codes meaning that the peer reached this node, even if the address is not committed yet.
-_REACHED = {"", NoLeader.code, RequestTimeout.code, CHANGE_IN_PROGRESS}
-_OLDER = "bad_request"  # from a version that does not support address changes
+_REACHED_CODES = {"", NoLeader.code, RequestTimeout.code, CHANGE_IN_PROGRESS}
+_UNSUPPORTED_CODE = "bad_request"  # from a version that does not support address changes
 
 
-class Outcome(NamedTuple):
+class AnnounceResult(NamedTuple):
     """A peer's response to an announcement. ``reached`` means it could connect to this node."""
 
     reached: bool
     code: str = ""
-    why: str = ""
+    detail: str = ""
 
 
-class Whereabouts:
+class AddressOverrides:
     """The actual addresses of members that are not at their configured address."""
 
     def __init__(self) -> None:
-        self._found: dict[str, tuple[Member, str]] = {}  # by id: configured member, actual address
+        self._overrides: dict[
+            str, tuple[Member, str]
+        ] = {}  # by id: configured member, actual address
 
-    def note(self, known: Member, address: str) -> None:
+    def record(self, known: Member, address: str) -> None:
         """Record that the member was reached at this address."""
-        self._found[known.id] = (known, address)
+        self._overrides[known.id] = (known, address)
 
-    def of(self, member: Member) -> Member:
+    def apply(self, member: Member) -> Member:
         """Return the member with the address to dial.
 
         A later configuration change takes priority.
         """
-        known, address = self._found.get(member.id, (member, member.address))
+        known, address = self._overrides.get(member.id, (member, member.address))
         is_same = (known.address, known.incarnation) == (member.address, member.incarnation)
         return replace(member, address=address) if is_same else member
 
 
-class Addresses:
+class AddressAnnouncer:
     """Announces this node's address, and handles the announcements of other members."""
 
     def __init__(
         self,
-        parts: Parts,
-        changes: Changes,
-        admission: Admission,
-        found: Callable[[], None],
+        parts: NodeDependencies,
+        coordinator: ChangeCoordinator,
+        adder: MemberAdder,
+        on_override: Callable[[], None],
         die: Callable[[str], None],
     ) -> None:
         """``on_override`` is called when a member was reached at a new address."""
-        self.whereabouts = Whereabouts()
+        self.overrides = AddressOverrides()
         self.reason = ""  # why no peer has reached this node yet, if none has
         self._parts = parts
         self._raft = parts.raft
         self._transport = parts.transport
-        self._itself = parts.itself
-        self._changes = changes
-        self._admission = admission
-        self._on_found = found
+        self._local = parts.local_member
+        self._coordinator = coordinator
+        self._adder = adder
+        self._on_override = on_override
         self._die = die
-        self._said: set[str] = set()
+        self._logged: set[str] = set()
 
     # ----------------------------------------------------------------- sending announcements
 
     def run(self) -> None:
         """Announce the address until it is committed and a leader is known."""
         raft = self._raft
-        if not raft.is_in(raft.configuration):
+        if not raft.is_member_of(raft.configuration):
             return  # the join request carries the address
-        raft.set_reachable(not self._needs_others)
-        patience_seconds = PATIENCE_TIMEOUTS * self._parts.election_timeout_seconds
-        began = time.monotonic()
-        pause_seconds, most = PAUSE_SECONDS
-        while not (self._is_written_down() and raft.leader_id) and not raft.is_removed:
-            waited = time.monotonic() - began
-            if not self._is_written_down() or waited > patience_seconds:
-                self._tell(is_worried=waited > WORRY_SECONDS)
-                pause_seconds = min(most, 1.5 * pause_seconds)
+        raft.set_reachable(not self._must_be_found)
+        leaderless_seconds = LEADERLESS_TIMEOUTS * self._parts.election_timeout_seconds
+        started_at = time.monotonic()
+        pause_seconds, max_pause_seconds = PAUSE_SECONDS
+        while not (self._is_committed() and raft.leader_id) and not raft.is_removed:
+            waited = time.monotonic() - started_at
+            if not self._is_committed() or waited > leaderless_seconds:
+                self._announce(warn=waited > WARN_AFTER_SECONDS)
+                pause_seconds = min(max_pause_seconds, 1.5 * pause_seconds)
             gevent.sleep(pause_seconds)
         raft.set_reachable(True)
         self.reason = ""
 
     @property
-    def _needs_others(self) -> bool:
+    def _must_be_found(self) -> bool:
         """Whether this node has moved and there are other voters that must find it."""
-        configuration, itself = self._raft.configuration, self._itself
-        known = configuration.members.get(itself.id)
-        others = (configuration.voters | configuration.voters_outgoing) - {itself.id}
-        return bool(others) and known is not None and known.address != itself.address
+        configuration, local = self._raft.configuration, self._local
+        known = configuration.members.get(local.id)
+        others = (configuration.voters | configuration.voters_outgoing) - {local.id}
+        return bool(others) and known is not None and known.address != local.address
 
-    def _is_written_down(self) -> bool:
-        known = self._raft.committed_configuration.members.get(self._itself.id)
-        return known is not None and _places(known) == _places(self._itself)
+    def _is_committed(self) -> bool:
+        known = self._raft.committed_configuration.members.get(self._local.id)
+        return known is not None and _addresses_of(known) == _addresses_of(self._local)
 
-    def _tell(self, *, is_worried: bool) -> None:
-        itself, raft = self._itself, self._raft
-        move = admin_requests.Move(
-            itself.id, itself.incarnation, itself.address, itself.http_address
-        )
-        if raft.role is Role.LEADER and not self._needs_others:
+    def _announce(self, *, warn: bool) -> None:
+        local, raft = self._local, self._raft
+        move = admin_requests.Move(local.id, local.incarnation, local.address, local.http_address)
+        if raft.role is Role.LEADER and not self._must_be_found:
             with suppress(NodeError):  # the next round tries again
-                self.told(move, time.monotonic() + CALL_SECONDS, forwarded=True)
+                self.on_announcement(move, time.monotonic() + RPC_TIMEOUT_SECONDS, forwarded=True)
             return
-        telling = {each: gevent.spawn(self._tell_one, each, move) for each in self._addresses()}
-        gevent.joinall(list(telling.values()))
-        outcomes = {address: call.value for address, call in telling.items() if call.value}
-        if twice := next((o.why for o in outcomes.values() if o.code == RUNS_TWICE), ""):
-            self._die(twice)
-        if any(outcome.reached for outcome in outcomes.values()) or self._is_heard():
+        calls = {
+            each: gevent.spawn(self._announce_to, each, move) for each in self._peer_addresses()
+        }
+        gevent.joinall(list(calls.values()))
+        results = {address: call.value for address, call in calls.items() if call.value}
+        if duplicate_error := next(
+            (o.detail for o in results.values() if o.code == RUNS_TWICE), ""
+        ):
+            self._die(duplicate_error)
+        if any(result.reached for result in results.values()) or self._has_remote_leader():
             raft.set_reachable(True)
             self.reason = ""
-        elif is_worried and self._needs_others:
-            self.reason = self._why_not(outcomes)
-            if self.reason not in self._said:
-                self._said.add(self.reason)
-                self._parts.events.say("membership", self.reason, logging.WARNING)
+        elif warn and self._must_be_found:
+            self.reason = self._describe_failure(results)
+            if self.reason not in self._logged:
+                self._logged.add(self.reason)
+                self._parts.events.emit("membership", self.reason, logging.WARNING)
 
-    def _is_heard(self) -> bool:
+    def _has_remote_leader(self) -> bool:
         """Return whether another node is the leader and reaches this node."""
-        return self._raft.leader_id not in {None, self._itself.id}
+        return self._raft.leader_id not in {None, self._local.id}
 
-    def _addresses(self) -> list[str]:
+    def _peer_addresses(self) -> list[str]:
         members = self._raft.configuration.members.values()
         known = {
-            self.whereabouts.of(each).address for each in members if each.id != self._itself.id
+            self.overrides.apply(each).address for each in members if each.id != self._local.id
         }
         peers = {
             address
             for peer in self._parts.peers
-            for family in addresses_of(peer)
+            for family in resolve_peer(peer)
             for address in family
         }
-        return sorted((known | peers) - {self._itself.address, ""})
+        return sorted((known | peers) - {self._local.address, ""})
 
-    def _tell_one(self, address: str, move: admin_requests.Move) -> Outcome | None:
+    def _announce_to(self, address: str, move: admin_requests.Move) -> AnnounceResult | None:
         try:
-            response = self._transport.order(address, OrderRequest(move), CALL_SECONDS)
+            response = self._transport.admin_request(
+                address, AdminRequest(move), RPC_TIMEOUT_SECONDS
+            )
         except TransportError:
             return None
         code = response.error_code
         if code == ITSELF:  # the peer is this node under another name
             return None
-        return Outcome(code in _REACHED, code, response.error_detail)
+        return AnnounceResult(code in _REACHED_CODES, code, response.error_detail)
 
-    def _why_not(self, outcomes: dict[str, Outcome]) -> str:
+    def _describe_failure(self, results: dict[str, AnnounceResult]) -> str:
         """Explain why no peer has reached this node."""
-        itself = self._itself
-        known = self._raft.configuration.members[itself.id].address
-        begin = f"the cluster knows {itself.id} at {known}, not at {itself.address}, and "
-        if not outcomes:
+        local = self._local
+        known = self._raft.configuration.members[local.id].address
+        prefix = f"the cluster knows {local.id} at {known}, not at {local.address}, and "
+        if not results:
             return (
-                f"{begin}no node responds at {', '.join(self._addresses())}: start this node with "
+                f"{prefix}no node responds at {', '.join(self._peer_addresses())}: start this node with "
                 "--peers set to the members' current addresses"
             )
-        if any(outcome.code == _OLDER for outcome in outcomes.values()):
+        if any(result.code == _UNSUPPORTED_CODE for result in results.values()):
             return (
-                f"{begin}the version running at {', '.join(outcomes)} cannot change addresses: "
+                f"{prefix}the version running at {', '.join(results)} cannot change addresses: "
                 f"upgrade the other members first, or start this node at {known}"
             )
-        address, outcome = next(iter(outcomes.items()))
-        cure = ". Set --host and --advertise to an address that the other members can reach"
-        cannot_dial = outcome.code in {UNREACHABLE, WRONG_NODE}
-        return f"{begin}{address} reports: {outcome.why}{cure if cannot_dial else ''}"
+        address, result = next(iter(results.items()))
+        hint = ". Set --host and --advertise to an address that the other members can reach"
+        cannot_dial = result.code in {UNREACHABLE, WRONG_NODE}
+        return f"{prefix}{address} reports: {result.detail}{hint if cannot_dial else ''}"
 
     # ----------------------------------------------------------------- receiving announcements
 
-    def told(self, move: admin_requests.Move, deadline: float, *, forwarded: bool) -> None:
+    def on_announcement(
+        self, move: admin_requests.Move, deadline: float, *, forwarded: bool
+    ) -> None:
         """Handle a member's new address; return once it is committed. Raises a NodeError."""
         raft = self._raft
         known = raft.configuration.members.get(move.member_id)
@@ -237,45 +245,45 @@ class Addresses:
                 f"{move.member_id} is not a member, or has another data directory", NOT_A_MEMBER
             )
         if known.id != raft.id:
-            self._find(known, move)
+            self._verify_and_override(known, move)
         elif not forwarded:
             raise MembershipError(f"{known.id} sent the request to itself", ITSELF)
         if raft.leader_id is None:
             raise NoLeader("there is no leader to record the new address")
-        self._changes.through_leader(
-            lambda: self._write_down(move, deadline),
-            lambda leader, seconds: self._ask_leader(leader, move, seconds),
+        self._coordinator.through_leader(
+            lambda: self._commit_address(move, deadline),
+            lambda leader, seconds: self._forward_to_leader(leader, move, seconds),
             deadline,
             forwarded=forwarded,
         )
 
-    def _find(self, known: Member, move: admin_requests.Move) -> None:
+    def _verify_and_override(self, known: Member, move: admin_requests.Move) -> None:
         """Use the announced address, after checking that the member runs there and only there."""
-        if self.whereabouts.of(known).address == move.address:
+        if self.overrides.apply(known).address == move.address:
             return
         request = JoinRequest(known.id, move.address, move.http_address, move.incarnation)
-        self._admission.dial(request)
-        check_moved(self._transport.identify, known, move.address)
-        self.whereabouts.note(known, move.address)
-        self._on_found()
+        self._adder.verify_node(request)
+        check_not_duplicate(self._transport.identify, known, move.address)
+        self.overrides.record(known, move.address)
+        self._on_override()
 
-    def _ask_leader(self, leader: Member, move: admin_requests.Move, seconds: float) -> None:
-        address = self.whereabouts.of(leader).address
-        request = OrderRequest(move, forwarded=True)
-        answer_of(leader, lambda: self._transport.order(address, request, seconds))
+    def _forward_to_leader(self, leader: Member, move: admin_requests.Move, seconds: float) -> None:
+        address = self.overrides.apply(leader).address
+        request = AdminRequest(move, forwarded=True)
+        call_leader(leader, lambda: self._transport.admin_request(address, request, seconds))
 
-    def _write_down(self, move: admin_requests.Move, deadline: float) -> None:
+    def _commit_address(self, move: admin_requests.Move, deadline: float) -> None:
         """As leader, commit the member's new address to the configuration."""
-        self._changes.check_free()
+        self._coordinator.check_not_busy()
 
-        def is_there(configuration: Configuration) -> bool:
+        def has_address(configuration: Configuration) -> bool:
             member = configuration.members.get(move.member_id)
             if member is None or member.incarnation != move.incarnation:
                 raise MembershipError(f"{move.member_id} was removed meanwhile", NOT_A_MEMBER)
-            return _places(member) == (move.address, move.http_address)
+            return _addresses_of(member) == (move.address, move.http_address)
 
-        def moved(configuration: Configuration) -> Configuration:
-            if is_there(configuration):
+        def with_address(configuration: Configuration) -> Configuration:
+            if has_address(configuration):
                 return configuration
             member = replace(
                 configuration.members[move.member_id],
@@ -284,21 +292,21 @@ class Addresses:
             )
             return replace(configuration, members={**configuration.members, member.id: member})
 
-        self._changes.change(moved, is_there, deadline)
+        self._coordinator.commit_change(with_address, has_address, deadline)
 
 
-def check_moved(
+def check_not_duplicate(
     identify: Callable[[str, float], Identification], known: Member, address: str
 ) -> None:
     """Raise MembershipError if the member is also running at its old address."""
     try:
-        found = identify(known.address, DIAL_SECONDS)
+        identity = identify(known.address, IDENTIFY_TIMEOUT_SECONDS)
     except TransportError:
         return
-    is_its_disk = (found.member_id, found.incarnation) == (known.id, known.incarnation)
-    if is_its_disk and found.address != address:  # otherwise one process has two addresses
-        raise MembershipError(runs_twice(found, address), RUNS_TWICE)
+    is_same_disk = (identity.member_id, identity.incarnation) == (known.id, known.incarnation)
+    if is_same_disk and identity.address != address:  # otherwise one process has two addresses
+        raise MembershipError(duplicate_member_message(identity, address), RUNS_TWICE)
 
 
-def _places(member: Member) -> tuple[str, str]:
+def _addresses_of(member: Member) -> tuple[str, str]:
     return (member.address, member.http_address)

@@ -43,27 +43,27 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.probe import who_answers
+from anchor.node.membership.probe import probe_members
 from anchor.raft import NotLeader, Role
 from anchor.replica.errors import INCARNATION_CONFLICT, UNREACHABLE, MembershipError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from anchor.node.membership.coordinator import Changes
+    from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.raft import Configuration, Raft
     from anchor.transport import Identification
 
 QUIET_TIMEOUTS = 2.0  # election timeouts; a live member sends several messages in each
 
 
-class LostDisk:
+class AutoReplaceCheck:
     """The leader's safety check for a join request with ``--replace-lost``."""
 
-    def __init__(self, changes: Changes, election_timeout_seconds: float) -> None:
-        self._changes = changes
-        self._raft = changes.raft
-        self._transport = changes.transport
+    def __init__(self, coordinator: ChangeCoordinator, election_timeout_seconds: float) -> None:
+        self._coordinator = coordinator
+        self._raft = coordinator.raft
+        self._transport = coordinator.transport
         self._quiet_seconds = QUIET_TIMEOUTS * election_timeout_seconds
 
     def check(self, member_id: str, deadline: float) -> None:
@@ -72,15 +72,15 @@ class LostDisk:
         Raises MembershipError naming the unmet condition, NotLeader, or another NodeError.
         """
         raft = self._raft
-        self._await(
+        self._wait_as_leader(
             lambda: raft.log.term(raft.commit_index) == raft.term,
             "the leader has not committed anything yet",
             deadline,
         )
         others = other_voters(raft.configuration, member_id) - {raft.id}
         members = raft.configuration.members
-        found = who_answers(self._transport, [members[i] for i in sorted(others)])
-        if missing := sorted(others - found.keys()):
+        responses = probe_members(self._transport, [members[i] for i in sorted(others)])
+        if missing := sorted(others - responses.keys()):
             raise MembershipError(
                 f"the disk of {member_id} is lost, and is replaced only when all other voters "
                 "respond with their data; until then it may be needed. Missing: "
@@ -88,35 +88,42 @@ class LostDisk:
                 "with --replace",
                 UNREACHABLE,
             )
-        if self._is_alive(member_id, found.values()):
+        if self._is_alive(member_id, responses.values()):
             raise MembershipError(
                 f"{member_id} was active a moment ago with another data directory: if two nodes "
                 "have that id, stop one of them",
                 INCARNATION_CONFLICT,
             )
-        needed_index = needed_of_others(raft, member_id)
-        self._await(
-            lambda: not who_lacks(raft, others, needed_index),
+        needed_index = required_index(raft, member_id)
+        self._wait_as_leader(
+            lambda: not voters_behind(raft, others, needed_index),
             f"the disk of {member_id} is lost, and is replaced as soon as all other voters have "
             "caught up",
             deadline,
         )
 
-    def _await(self, condition: Callable[[], bool], why_not: str, deadline: float) -> None:
+    def _wait_as_leader(
+        self, condition: Callable[[], bool], timeout_message: str, deadline: float
+    ) -> None:
         """Wait for the condition. Raises NotLeader if this node loses leadership."""
         while True:
             if self._raft.role is not Role.LEADER:
                 raise NotLeader(self._raft.leader_id)
             if condition():
                 return
-            self._changes.pause(deadline, why_not)
+            self._coordinator.pause(deadline, timeout_message)
 
     def _is_alive(self, member_id: str, witnesses: Iterable[Identification]) -> bool:
         """Return whether this node or a witness recently received a message from the old disk."""
-        own = self._transport.unmet_seconds(member_id)
-        heard = [] if own is None else [own]
-        heard += [ago / 1000 for each in witnesses for i, ago in each.heard if i == member_id]
-        return min(heard, default=self._quiet_seconds) < self._quiet_seconds
+        own = self._transport.seconds_since_contact(member_id)
+        ages = [] if own is None else [own]
+        ages += [
+            age_ms / 1000
+            for each in witnesses
+            for i, age_ms in each.last_contacts
+            if i == member_id
+        ]
+        return min(ages, default=self._quiet_seconds) < self._quiet_seconds
 
 
 def other_voters(configuration: Configuration, member_id: str) -> frozenset[str]:
@@ -124,13 +131,13 @@ def other_voters(configuration: Configuration, member_id: str) -> frozenset[str]
     return (configuration.voters | configuration.voters_outgoing) - {member_id}
 
 
-def needed_of_others(raft: Raft, member_id: str) -> int:
+def required_index(raft: Raft, member_id: str) -> int:
     """As leader, return the last index that is committed or that this member has acknowledged."""
     progress = raft.progress.get(member_id)
     return max(raft.commit_index, 0 if progress is None else progress.match_index)
 
 
-def who_lacks(raft: Raft, voters: Iterable[str], index: int) -> list[str]:
+def voters_behind(raft: Raft, voters: Iterable[str], index: int) -> list[str]:
     """As leader, return the voters that have not acknowledged the log up to ``index``."""
     progress = raft.progress
     return sorted(i for i in voters if i not in progress or progress[i].match_index < index)

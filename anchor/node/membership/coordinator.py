@@ -34,20 +34,20 @@ from anchor.transport import TransportError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
     from anchor.node.node import Node
     from anchor.raft import Configuration, Member
-    from anchor.transport import JoinResponse, OrderResponse, RemoveResponse
+    from anchor.transport import AdminResponse, JoinResponse, RemoveResponse
 
 T = TypeVar("T")
 
 RETRY_SECONDS = 0.02  # poll interval while a change is in progress
 
 
-class Changes:
+class ChangeCoordinator:
     """Makes a change as leader or forwards it to the leader, and waits until it is committed."""
 
-    def __init__(self, node: Node, parts: Parts) -> None:
+    def __init__(self, node: Node, parts: NodeDependencies) -> None:
         self._node = node
         self._directory = parts.directory
         self.raft = parts.raft
@@ -59,8 +59,8 @@ class Changes:
 
     def through_leader(
         self,
-        lead: Callable[[], T],
-        ask: Callable[[Member, float], T],
+        as_leader: Callable[[], T],
+        forward: Callable[[Member, float], T],
         deadline: float,
         *,
         forwarded: bool,
@@ -81,9 +81,9 @@ class Changes:
             leader = raft.configuration.members.get(leader_id or "")
             try:
                 if raft.role is Role.LEADER:
-                    return lead()
+                    return as_leader()
                 if leader is not None and not forwarded:
-                    return ask(leader, max(0.1, deadline - time.monotonic()))
+                    return forward(leader, max(0.1, deadline - time.monotonic()))
             except NotLeader:
                 pass  # leadership changed; retry with the new leader
             except NoLeader as error:
@@ -93,10 +93,10 @@ class Changes:
             if leader is None:
                 self.pause(deadline, "no leader is known", NoLeader)
 
-    def pause(self, deadline: float, why: str, error: type[NodeError] = RequestTimeout) -> None:
+    def pause(self, deadline: float, message: str, error: type[NodeError] = RequestTimeout) -> None:
         """Sleep before a retry, or raise ``error`` with the message if the deadline has passed."""
         if time.monotonic() >= deadline:
-            raise error(why)
+            raise error(message)
         self._node.wake()
         gevent.sleep(RETRY_SECONDS)
 
@@ -107,21 +107,21 @@ class Changes:
     # ----------------------------------------------------------------- as leader
 
     @contextmanager
-    def exclusively(self, what: str) -> Iterator[None]:
+    def exclusively(self, description: str) -> Iterator[None]:
         """Block other changes within the context. Raises MembershipError if one already does."""
-        self.check_free()
-        self._exclusive = what
+        self.check_not_busy()
+        self._exclusive = description
         try:
             yield
         finally:
             self._exclusive = ""
 
-    def check_free(self) -> None:
+    def check_not_busy(self) -> None:
         """Raise MembershipError while an exclusive change is in progress."""
         if self._exclusive:
             raise MembershipError(f"{self._exclusive} is in progress", CHANGE_IN_PROGRESS)
 
-    def change(
+    def commit_change(
         self,
         change: Callable[[Configuration], Configuration],
         is_done: Callable[[Configuration], bool],
@@ -146,9 +146,9 @@ class Changes:
             self.pause(deadline, "the membership change is not committed yet")
 
 
-def answer_of(
-    leader: Member, call: Callable[[], JoinResponse | RemoveResponse | OrderResponse]
-) -> JoinResponse | RemoveResponse | OrderResponse:
+def call_leader(
+    leader: Member, call: Callable[[], JoinResponse | RemoveResponse | AdminResponse]
+) -> JoinResponse | RemoveResponse | AdminResponse:
     """Call the leader and return its response; an error response is raised as a NodeError."""
     try:
         response = call()
@@ -157,11 +157,11 @@ def answer_of(
             f"the leader {leader.id} at {leader.address} did not respond: {error}"
         ) from None
     if response.error_code:
-        raise _refusal(response.error_code, response.error_detail)
+        raise _error_from_code(response.error_code, response.error_detail)
     return response
 
 
-def _refusal(code: str, detail: str) -> NodeError:
+def _error_from_code(code: str, detail: str) -> NodeError:
     for kind in (NoLeader, RequestTimeout, Removed):
         if code == kind.code:
             return NoLeader(detail) if kind is Removed else kind(detail)

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.node")
 
-CALL_SECONDS = 1.0
+RPC_TIMEOUT_SECONDS = 1.0
 
 
 def majority_digest(digests: Mapping[str, bytes], voters: int) -> bytes | None:
@@ -37,7 +37,7 @@ def majority_digest(digests: Mapping[str, bytes], voters: int) -> bytes | None:
     return digest if count > voters // 2 else None
 
 
-class Digests:
+class CorruptionCheck:
     """Compares this node's digest with those of the other voters."""
 
     def __init__(
@@ -54,21 +54,21 @@ class Digests:
         self._compared_index = 0
         self._next_index = 0
 
-    def asked(self, question: CompareDigest) -> bytes | None:
+    def on_request(self, request: CompareDigest) -> bytes | None:
         """Return the digest at the requested index; stop if it differs from the majority's."""
-        for incarnation in question.held_by:
-            self._raft.memory.promised(incarnation, committed_index=question.applied_index)
-        own = self._machine.digest_at(question.applied_index)
+        for incarnation in request.held_by:
+            self._raft.peer_acks.record(incarnation, committed_index=request.applied_index)
+        own = self._machine.digest_at(request.applied_index)
         # only the leader can report the majority's digest
-        if question.sender == self._raft.leader_id:
-            self._judge(question.applied_index, own, question.majority_digest)
+        if request.sender == self._raft.leader_id:
+            self._stop_if_diverged(request.applied_index, own, request.majority_digest)
         return own
 
-    def _judge(self, index: int, own: bytes | None, right: bytes) -> None:
-        if right and own is not None and own != right:
+    def _stop_if_diverged(self, index: int, own: bytes | None, expected: bytes) -> None:
+        if expected and own is not None and own != expected:
             self._die(
                 f"what this node applied up to entry {index} differs from the majority "
-                f"(digest {own.hex()} here, {right.hex()} there); stopping to avoid serving "
+                f"(digest {own.hex()} here, {expected.hex()} there); stopping to avoid serving "
                 "wrong data: wipe its directory and let it join again"
             )
 
@@ -82,27 +82,31 @@ class Digests:
         own = self._machine.digest_at(index)
         if own is None or index <= self._compared_index:
             return
-        digests = {self._raft.id: own, **self._ask(voters, index)}
+        digests = {self._raft.id: own, **self._request_digests(voters, index)}
         self._compared_index = index
         if len(set(digests.values())) < 2:
             return
-        right = majority_digest(digests, len(voters))
-        if right is None:
+        expected = majority_digest(digests, len(voters))
+        if expected is None:
             _log.critical("no majority agrees on what was applied up to entry %d", index)
             if digests.keys() != voters:
                 return  # the missing voters will decide it
             # No member can be trusted, so send a digest that matches none and stops them all.
-            right = bytes(len(own))
-        self._ask(frozenset(digests), index, right)
-        self._judge(index, own, right)
+            expected = bytes(len(own))
+        self._request_digests(frozenset(digests), index, expected)
+        self._stop_if_diverged(index, own, expected)
 
-    def _ask(self, voters: frozenset[str], index: int, right: bytes = b"") -> dict[str, bytes]:
-        digests, held_by = {}, self._raft.holders_of(index)
+    def _request_digests(
+        self, voters: frozenset[str], index: int, expected: bytes = b""
+    ) -> dict[str, bytes]:
+        digests, held_by = {}, self._raft.incarnations_with(index)
         for voter in sorted(voters - {self._raft.id}):
             if not self._transport.connected(voter):
                 continue
             try:
-                digest = self._transport.compare_digest(voter, index, right, held_by, CALL_SECONDS)
+                digest = self._transport.compare_digest(
+                    voter, index, expected, held_by, RPC_TIMEOUT_SECONDS
+                )
             except TransportError:
                 continue  # the next comparison tries again
             if digest is not None:

@@ -37,7 +37,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.node.membership.probe import who_answers
+from anchor.node.membership.probe import probe_members
 from anchor.node.membership.promotion import is_caught_up
 from anchor.raft import Configuration, Role
 from anchor.replica.errors import NodeError
@@ -46,170 +46,174 @@ from anchor.system import aligned_timers
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
 
-    from anchor.node.dependencies import Parts
-    from anchor.node.membership.remove import Removal
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.membership.remove import MemberRemover
     from anchor.raft import Member
     from anchor.storage import DataDirectory
     from anchor.transport import Identification
 
 _log = logging.getLogger("anchor.membership")
 
-LOOK_SECONDS = (0.2, 10.0)
-LOOKS = 10  # polls per ``--remove-dead-after`` period
-LATE_LOOKS = 3.0  # a late poll adds at most this many poll intervals
-REMOVAL_SECONDS = 5.0
-BETWEEN_SECONDS = 3600.0
+POLL_SECONDS_RANGE = (0.2, 10.0)
+POLLS_PER_PERIOD = 10  # polls per ``--remove-dead-after`` period
+MAX_STEP_POLLS = 3.0  # a late poll adds at most this many poll intervals
+REMOVAL_TIMEOUT_SECONDS = 5.0
+MIN_STABLE_SECONDS = 3600.0
 
 
-class Silence:
+class SilenceTracker:
     """Accumulates how long each member has been silent, as observed by the current leader."""
 
-    def __init__(self, most_seconds: float) -> None:
+    def __init__(self, max_step_seconds: float) -> None:
         """``max_step_seconds`` is the most that one update can add."""
-        self._most_seconds = most_seconds
-        self._began: tuple[int, float] | None = None  # term and time of the last update
+        self._max_step_seconds = max_step_seconds
+        self._last_update: tuple[int, float] | None = None  # term and time of the last update
         self._seconds: dict[Member, float] = {}
 
-    def look(
-        self, term: int, now: float, members: Iterable[Member], heard: Mapping[str, float]
+    def update(
+        self, term: int, now: float, members: Iterable[Member], last_contact: Mapping[str, float]
     ) -> None:
         """Advance the counters.
 
         ``last_contact`` holds the seconds since any node's last contact.
         """
-        if self._began is None or self._began[0] != term:
-            self._seconds, passed = {}, 0.0
+        if self._last_update is None or self._last_update[0] != term:
+            self._seconds, elapsed = {}, 0.0
         else:
-            passed = min(now - self._began[1], self._most_seconds)
-        self._began = (term, now)
-        silent = {member: self._seconds.get(member, -passed) + passed for member in members}
-        self._seconds = {m: min(s, heard.get(m.id, s)) for m, s in silent.items()}
+            elapsed = min(now - self._last_update[1], self._max_step_seconds)
+        self._last_update = (term, now)
+        silent = {member: self._seconds.get(member, -elapsed) + elapsed for member in members}
+        self._seconds = {m: min(s, last_contact.get(m.id, s)) for m, s in silent.items()}
 
     def dead(self, after_seconds: float) -> list[str]:
         """Return the members that have been silent for at least this long, longest first."""
-        found = [(-s, m.id) for m, s in self._seconds.items() if s >= after_seconds]
-        return [member_id for _, member_id in sorted(found)]
+        overdue = [(-s, m.id) for m, s in self._seconds.items() if s >= after_seconds]
+        return [member_id for _, member_id in sorted(overdue)]
 
 
-class DeadMembers:
+class DeadMemberRemover:
     """While this node leads, detects dead members and removes them one at a time."""
 
     def __init__(
         self,
-        parts: Parts,
-        removal: Removal,
-        where: Callable[[Member], Member],
+        parts: NodeDependencies,
+        remover: MemberRemover,
+        locate: Callable[[Member], Member],
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         """``locate`` returns a member with the address to dial."""
-        self.removed = 0  # by this node
+        self.removed_count = 0  # by this node
         self._raft = parts.raft
         self._transport = parts.transport
         self._directory = parts.directory
         self._events = parts.events
-        self._removal = removal
-        self._where = where
+        self._remover = remover
+        self._locate = locate
         self._clock = clock
         self._after_seconds = parts.remove_dead_after_seconds
-        shortest, longest = LOOK_SECONDS
-        self._look_seconds = min(longest, max(shortest, self._after_seconds / LOOKS))
-        self._silence = Silence(LATE_LOOKS * self._look_seconds)
-        self._same_since = clock()  # earlier changes are unknown
-        self._said = ""
+        shortest, longest = POLL_SECONDS_RANGE
+        self._poll_seconds = min(longest, max(shortest, self._after_seconds / POLLS_PER_PERIOD))
+        self._silence = SilenceTracker(MAX_STEP_POLLS * self._poll_seconds)
+        self._stable_since = clock()  # earlier changes are unknown
+        self._last_warning = ""
 
     def configuration_changed(self) -> None:
         """Restart the waiting period after a membership change."""
-        self._same_since = self._clock()
+        self._stable_since = self._clock()
 
     def run(self) -> None:
         """Poll for the lifetime of the node. Returns at once if the feature is off."""
         while self._after_seconds:
-            gevent.sleep(aligned_timers.until(self._look_seconds))
+            gevent.sleep(aligned_timers.until(self._poll_seconds))
             if self._raft.role is Role.LEADER:
-                self.look()
+                self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """As leader, probe the members, update the counters and remove a dead one if that is safe."""
         raft, term = self._raft, self._raft.term
         configuration = raft.configuration
         others = [m for i, m in sorted(configuration.members.items()) if i != raft.id]
-        is_needed = not all(map(self._was_just_heard, others))
-        answers = who_answers(self._transport, map(self._where, others if is_needed else ()))
+        needs_probe = not all(map(self._had_recent_contact, others))
+        responses = probe_members(self._transport, map(self._locate, others if needs_probe else ()))
         if raft.term != term or raft.role is not Role.LEADER:
             return
-        self._silence.look(term, self._clock(), others, self._heard(others, answers))
+        self._silence.update(term, self._clock(), others, self._last_contacts(others, responses))
         dead = self._silence.dead(self._after_seconds)
         if not dead:
-            self._said = ""
+            self._last_warning = ""
             return
-        why_not = self._why_not(dead, answers.keys())
-        if why_not:
-            self._say_once(f"{dead[0]} is dead, but is not removed yet: {why_not}")
+        obstacle = self._removal_obstacle(dead, responses.keys())
+        if obstacle:
+            self._warn_once(f"{dead[0]} is dead, but is not removed yet: {obstacle}")
             return
         self._remove(dead[0])
 
-    def _was_just_heard(self, member: Member) -> bool:
-        unmet_seconds = self._transport.unmet_seconds(member.id)
-        return unmet_seconds is not None and unmet_seconds < self._look_seconds
+    def _had_recent_contact(self, member: Member) -> bool:
+        idle_seconds = self._transport.seconds_since_contact(member.id)
+        return idle_seconds is not None and idle_seconds < self._poll_seconds
 
-    def _heard(
-        self, members: Iterable[Member], answers: Mapping[str, Identification]
+    def _last_contacts(
+        self, members: Iterable[Member], responses: Mapping[str, Identification]
     ) -> dict[str, float]:
         """Return the seconds since any node's last contact with each member, where known."""
-        if not all(answer.heard for answer in answers.values()):
+        if not all(response.last_contacts for response in responses.values()):
             # an older version does not report contacts
             return {member.id: 0.0 for member in members}
-        heard = dict.fromkeys(answers, 0.0)
-        told = [(i, ms / 1000) for answer in answers.values() for i, ms in answer.heard]
-        own = [(m.id, self._transport.unmet_seconds(m.id)) for m in members]
-        for member_id, seconds in [*told, *own]:
+        last_contact = dict.fromkeys(responses, 0.0)
+        reported = [
+            (i, ms / 1000) for response in responses.values() for i, ms in response.last_contacts
+        ]
+        own = [(m.id, self._transport.seconds_since_contact(m.id)) for m in members]
+        for member_id, seconds in [*reported, *own]:
             if seconds is not None:
-                heard[member_id] = min(seconds, heard.get(member_id, seconds))
-        return heard
+                last_contact[member_id] = min(seconds, last_contact.get(member_id, seconds))
+        return last_contact
 
-    def _why_not(self, dead: list[str], answering: Iterable[str]) -> str:
+    def _removal_obstacle(self, dead: list[str], reachable: Iterable[str]) -> str:
         """Return why the first dead member cannot be removed now, or "" if it can."""
         raft = self._raft
         voters = raft.configuration.voters - {dead[0]}
-        well = {i for i in answering if is_caught_up(raft, i)} | {raft.id}
+        healthy = {i for i in reachable if is_caught_up(raft, i)} | {raft.id}
         if raft.configuration.is_joint or raft.configuration_index > raft.commit_index:
             return "a membership change is in progress"
-        if away := sorted(voters - well - set(dead)):
-            return f"{' and '.join(away)} must be reachable and caught up first"
-        if len(voters & well) <= len(raft.configuration.voters) // 2:
+        if unhealthy := sorted(voters - healthy - set(dead)):
+            return f"{' and '.join(unhealthy)} must be reachable and caught up first"
+        if len(voters & healthy) <= len(raft.configuration.voters) // 2:
             return "too few other voters are reachable"
-        is_soon = self._clock() - self._same_since < BETWEEN_SECONDS
-        if is_soon and not nobody_ever_left(self._directory):
+        changed_recently = self._clock() - self._stable_since < MIN_STABLE_SECONDS
+        if changed_recently and not no_member_ever_left(self._directory):
             return "the membership changed less than an hour ago, or this node has just started"
         return ""
 
     def _remove(self, member_id: str) -> None:
         try:
-            until = time.monotonic() + REMOVAL_SECONDS
-            self._removal.remove(member_id, until, forwarded=True)
+            deadline = time.monotonic() + REMOVAL_TIMEOUT_SECONDS
+            self._remover.remove(member_id, deadline, forwarded=True)
         except NodeError as error:
-            self._say_once(f"{member_id} is dead, but removing it failed: {error}")
+            self._warn_once(f"{member_id} is dead, but removing it failed: {error}")
             return
-        self.removed += 1
-        what = f"removed dead member {member_id}: no contact for {period(self._after_seconds)}"
-        self._events.say("membership", what, logging.WARNING, removed=member_id)
+        self.removed_count += 1
+        message = f"removed dead member {member_id}: no contact for {format_duration(self._after_seconds)}"
+        self._events.emit("membership", message, logging.WARNING, removed=member_id)
 
-    def _say_once(self, what: str) -> None:
-        if what != self._said:
-            self._said = what
-            _log.warning("%s", what)
+    def _warn_once(self, message: str) -> None:
+        if message != self._last_warning:
+            self._last_warning = message
+            _log.warning("%s", message)
 
 
-def nobody_ever_left(directory: DataDirectory) -> bool:
+def no_member_ever_left(directory: DataDirectory) -> bool:
     """Return whether the log goes back to the bootstrap and contains no removal."""
     log = directory.log
     if log.first_index() > 1:
         return False
-    told = [Configuration.decode(each.payload).members for each in log.configuration_entries()]
-    return all(before.keys() <= after.keys() for before, after in pairwise(told))
+    member_sets = [
+        Configuration.decode(each.payload).members for each in log.configuration_entries()
+    ]
+    return all(before.keys() <= after.keys() for before, after in pairwise(member_sets))
 
 
-def period(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration, such as ``24 h``."""
     size, unit = next(each for each in ((3600, "h"), (60, "min"), (0, "s")) if seconds >= each[0])
     return f"{seconds / (size or 1):.3g} {unit}"

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.node.membership.promotion import is_caught_up
-from anchor.node.membership.protocol_version import check_joiner
+from anchor.node.membership.protocol_version import check_joiner_protocol
 from anchor.raft import Configuration, Member, NotLeader, Role
 from anchor.replica.errors import CHANGE_IN_PROGRESS, MembershipError
 from anchor.transport import Identification, JoinRequest
@@ -32,24 +32,28 @@ from anchor.transport import Identification, JoinRequest
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from anchor.node.membership.add import Admission
-    from anchor.node.membership.coordinator import Changes
-    from anchor.node.membership.leader_transfer import Leadership
-    from anchor.node.membership.remove import Removal
+    from anchor.node.membership.add import MemberAdder
+    from anchor.node.membership.coordinator import ChangeCoordinator
+    from anchor.node.membership.leader_transfer import LeaderTransfer
+    from anchor.node.membership.remove import MemberRemover
     from anchor.transport import TargetMember
 
 
-class Replacement:
+class JointChange:
     """Changes the membership to a given list."""
 
     def __init__(
-        self, changes: Changes, admission: Admission, removal: Removal, leadership: Leadership
+        self,
+        coordinator: ChangeCoordinator,
+        adder: MemberAdder,
+        remover: MemberRemover,
+        leader_transfer: LeaderTransfer,
     ) -> None:
-        self._changes = changes
-        self._raft = changes.raft
-        self._admission = admission
-        self._removal = removal
-        self._leadership = leadership
+        self._coordinator = coordinator
+        self._raft = coordinator.raft
+        self._adder = adder
+        self._remover = remover
+        self._leader_transfer = leader_transfer
 
     def replace_as_leader(
         self, targets: Sequence[TargetMember], deadline: float, *, force: bool
@@ -58,56 +62,58 @@ class Replacement:
         raft = self._raft
         while raft.role is Role.LEADER and raft.log.term(raft.commit_index) < raft.term:
             # A new leader may not know yet that the last change is committed.
-            self._changes.pause(deadline, "the leader has not committed anything yet")
-        if is_as_wished(raft.committed_configuration, targets) and is_as_wished(
+            self._coordinator.pause(deadline, "the leader has not committed anything yet")
+        if matches_targets(raft.committed_configuration, targets) and matches_targets(
             raft.configuration, targets
         ):
             return
         if raft.configuration_index > raft.commit_index or raft.configuration.is_joint:
             raise MembershipError("another membership change is in progress", CHANGE_IN_PROGRESS)
-        with self._changes.exclusively("a change of the whole configuration"):
+        with self._coordinator.exclusively("a change of the whole configuration"):
             self._replace(targets, deadline, force=force)
 
     def _replace(self, targets: Sequence[TargetMember], deadline: float, *, force: bool) -> None:
         raft = self._raft
         voters = frozenset(target.id for target in targets if target.voter)
-        found = self._dial(targets, raft.configuration)
+        identities = self._verify_new_nodes(targets, raft.configuration)
 
         def check(configuration: Configuration) -> None:
             if not force and voters != configuration.voters:
-                self._removal.check_quorum(voters, "after the change", found)
+                self._remover.check_quorum(voters, "after the change", identities)
 
         if not force and voters != raft.configuration.voters:
-            self._removal.ask_for_quorum(voters, "after the change", found)
-        newcomers = [_newcomer(t, found[t.id]) for t in targets if t.id in found]
-        self._let_in(newcomers, found, deadline)
+            self._remover.probe_quorum(voters, "after the change", identities)
+        new_members = [_new_member(t, identities[t.id]) for t in targets if t.id in identities]
+        self._add_learners(new_members, identities, deadline)
         self._await_caught_up(voters - raft.configuration.voters, deadline)
         if raft.id not in voters:
             grace = max(0.1, (deadline - time.monotonic()) / 2)
-            self._leadership.hand_over(grace, among=voters & raft.configuration.voters)
+            self._leader_transfer.transfer_to_best(grace, among=voters & raft.configuration.voters)
             if raft.role is not Role.LEADER:
                 raise NotLeader(raft.leader_id)
-            self._leadership.check_successor(voters)
+            self._leader_transfer.check_successor(voters)
 
         def to_target(configuration: Configuration) -> Configuration:
-            gone = [target.id for target in targets if target.id not in configuration.members]
-            if gone:
-                raise MembershipError(f"{gone[0]} was removed meanwhile", CHANGE_IN_PROGRESS)
+            removed = [target.id for target in targets if target.id not in configuration.members]
+            if removed:
+                raise MembershipError(f"{removed[0]} was removed meanwhile", CHANGE_IN_PROGRESS)
             check(configuration)
-            return target_of(configuration, targets)
+            return target_configuration(configuration, targets)
 
-        self._changes.change(to_target, lambda done: is_as_wished(done, targets), deadline)
+        self._coordinator.commit_change(
+            to_target, lambda done: matches_targets(done, targets), deadline
+        )
 
-    def _dial(
+    def _verify_new_nodes(
         self, targets: Sequence[TargetMember], configuration: Configuration
     ) -> Mapping[str, Identification]:
         """Verify the targets that are not members yet; return their identities by id."""
         staying = {target.id for target in targets}
-        newcomers = []
+        new_members = []
         for target in targets:
             known = configuration.members.get(target.id)
             if known is None:
-                newcomers.append(target)
+                new_members.append(target)
             elif known.address != target.address:
                 raise MembershipError(
                     f"{known.id} is a member at {known.address}, not at {target.address}: give the "
@@ -116,38 +122,43 @@ class Replacement:
             for other in configuration.members.values():
                 if other.address == target.address and other.id in staying - {target.id}:
                     raise MembershipError(f"{target.address} is the address of {other.id}")
-        asking = [gevent.spawn(self._dial_one, each) for each in newcomers]
-        gevent.joinall(asking)
-        found: dict[str, Identification] = {}
-        for each, call in zip(newcomers, asking, strict=True):
-            answer = call.get()
-            if isinstance(answer, MembershipError):
-                raise answer
-            found[each.id] = answer
-        return found
+        calls = [gevent.spawn(self._verify_one, target) for target in new_members]
+        gevent.joinall(calls)
+        identities: dict[str, Identification] = {}
+        for each, call in zip(new_members, calls, strict=True):
+            result = call.get()
+            if isinstance(result, MembershipError):
+                raise result
+            identities[each.id] = result
+        return identities
 
-    def _dial_one(self, target: TargetMember) -> Identification | MembershipError:
+    def _verify_one(self, target: TargetMember) -> Identification | MembershipError:
         try:
-            return self._admission.dial(JoinRequest(target.id, target.address, ""))
+            return self._adder.verify_node(JoinRequest(target.id, target.address, ""))
         except MembershipError as error:
             return error  # raised by the waiting greenlet; gevent would log it here
 
-    def _let_in(
-        self, newcomers: Sequence[Member], found: Mapping[str, Identification], deadline: float
+    def _add_learners(
+        self,
+        new_members: Sequence[Member],
+        identities: Mapping[str, Identification],
+        deadline: float,
     ) -> None:
-        ids = {member.id for member in newcomers}
+        ids = {member.id for member in new_members}
 
         def with_learners(configuration: Configuration) -> Configuration:
             for member_id in ids:
-                check_joiner(found[member_id], configuration)
-            fresh = {m.id: m for m in newcomers if m.id not in configuration.members}
+                check_joiner_protocol(identities[member_id], configuration)
+            added = {m.id: m for m in new_members if m.id not in configuration.members}
             return replace(
                 configuration,
-                members={**configuration.members, **fresh},
-                learners=configuration.learners | fresh.keys(),
+                members={**configuration.members, **added},
+                learners=configuration.learners | added.keys(),
             )
 
-        self._changes.change(with_learners, lambda done: ids <= done.members.keys(), deadline)
+        self._coordinator.commit_change(
+            with_learners, lambda done: ids <= done.members.keys(), deadline
+        )
 
     def _await_caught_up(self, joining: frozenset[str], deadline: float) -> None:
         raft = self._raft
@@ -157,18 +168,23 @@ class Replacement:
             behind = sorted(i for i in joining if not is_caught_up(raft, i))
             if not behind:
                 return
-            self._changes.pause(
+            self._coordinator.pause(
                 deadline, f"added, but not caught up yet: {', '.join(behind)}; repeat the request"
             )
 
 
-def _newcomer(target: TargetMember, found: Identification) -> Member:
+def _new_member(target: TargetMember, identity: Identification) -> Member:
     return Member(
-        target.id, target.address, target.http_address or found.http_address, found.incarnation
+        target.id,
+        target.address,
+        target.http_address or identity.http_address,
+        identity.incarnation,
     )
 
 
-def target_of(configuration: Configuration, targets: Sequence[TargetMember]) -> Configuration:
+def target_configuration(
+    configuration: Configuration, targets: Sequence[TargetMember]
+) -> Configuration:
     """Return the configuration with these members and roles. All must be members already."""
     known = configuration.members
     members = {
@@ -188,10 +204,10 @@ def target_of(configuration: Configuration, targets: Sequence[TargetMember]) -> 
     )
 
 
-def is_as_wished(configuration: Configuration, targets: Sequence[TargetMember]) -> bool:
+def matches_targets(configuration: Configuration, targets: Sequence[TargetMember]) -> bool:
     """Return whether the configuration has exactly these members, addresses and roles."""
-    if configuration.is_joint or configuration.members.keys() != {each.id for each in targets}:
+    if configuration.is_joint or configuration.members.keys() != {target.id for target in targets}:
         return False
-    if any(configuration.members[each.id].address != each.address for each in targets):
+    if any(configuration.members[target.id].address != target.address for target in targets):
         return False
-    return target_of(configuration, targets) == configuration
+    return target_configuration(configuration, targets) == configuration

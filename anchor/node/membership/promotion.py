@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.raft import Refused
+from anchor.raft import RejectedError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,7 +24,7 @@ def is_caught_up(raft: Raft, member_id: str) -> bool:
     return (
         progress is not None
         and progress.recently_active
-        and progress.has_room
+        and progress.has_space
         and progress.match_index > 0
         and progress.match_index + CAUGHT_UP_ENTRIES >= raft.commit_index
     )
@@ -60,6 +60,6 @@ def promote_together(raft: Raft, learners: Sequence[str]) -> bool:
     )
     try:
         raft.propose_configuration(promoted)
-    except Refused:
+    except RejectedError:
         return False  # the caller retries
     return True

@@ -2,7 +2,7 @@
 
 Every member reports its supported versions in ``Identification``. Once all support a newer version
 than the configuration records, the leader proposes a configuration with that version. When that
-entry commits, ``Raft.cluster_speaks`` becomes permanently true on every member. A node that
+entry commits, ``Raft.cluster_supports`` becomes permanently true on every member. A node that
 supports only older versions can no longer join, and stops if it is already a member. A cluster is
 therefore upgraded one node at a time, and enables new features after the last one.
 
@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.raft import Refused
+from anchor.raft import RejectedError
 from anchor.replica.errors import UNSUPPORTED_PROTOCOL, MembershipError
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport import TransportError
@@ -34,11 +34,11 @@ if TYPE_CHECKING:
 
 _log = logging.getLogger("anchor.membership")
 
-ASK_SECONDS = 2.0
-CALL_SECONDS = 1.0
+POLL_SECONDS = 2.0
+RPC_TIMEOUT_SECONDS = 1.0
 
 
-class Protocols:
+class ProtocolNegotiator:
     """Reports this node's protocol version and, as leader, upgrades the cluster's."""
 
     def __init__(
@@ -46,34 +46,34 @@ class Protocols:
         raft: Raft,
         transport: Transport,
         events: Events,
-        stays_at: int = NEWEST_PROTOCOL,
+        pinned_version: int = NEWEST_PROTOCOL,
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._raft = raft
         self._transport = transport
         self._events = events
-        self._stays_at = stays_at
+        self._pinned_version = pinned_version
         self._clock = clock
-        self._asked_at = float("-inf")
-        self._known = 0
+        self._polled_at = float("-inf")
+        self._seen_version = 0
 
     @property
     def newest(self) -> int:
         """The version to advertise: the pinned one, or the cluster's if that is newer."""
-        return max(self._stays_at, self._raft.committed_configuration.protocol_version)
+        return max(self._pinned_version, self._raft.committed_configuration.protocol_version)
 
     def configuration_changed(self, configuration: Configuration) -> None:
         """Warn once if the cluster's version is newer than the pinned one."""
-        spoken = configuration.protocol_version
-        if spoken > max(self._stays_at, self._known):
-            why = (
-                f"cannot stay at protocol {self._stays_at}: the cluster already uses protocol "
-                f"{spoken}, permanently; versions of anchor that do not support it cannot rejoin"
+        version = configuration.protocol_version
+        if version > max(self._pinned_version, self._seen_version):
+            message = (
+                f"cannot stay at protocol {self._pinned_version}: the cluster already uses protocol "
+                f"{version}, permanently; versions of anchor that do not support it cannot rejoin"
             )
-            self._events.say("membership", why, logging.WARNING)
-        self._known = spoken
+            self._events.emit("membership", message, logging.WARNING)
+        self._seen_version = version
 
-    def agree(self) -> bool:
+    def try_upgrade(self) -> bool:
         """As leader, propose the newest version that all members support; True if proposed.
 
         Blocks for one concurrent round of RPCs, at most every two seconds, and not at all once the
@@ -82,47 +82,53 @@ class Protocols:
         configuration = self._raft.committed_configuration
         if configuration.protocol_version >= self.newest:
             return False
-        if self._clock() - self._asked_at < ASK_SECONDS:
+        if self._clock() - self._polled_at < POLL_SECONDS:
             return False
-        self._asked_at = self._clock()
-        asking = [gevent.spawn(self._newest_of, member) for member in self._others(configuration)]
-        gevent.joinall(asking)
-        newest = min([self.newest, *(greenlet.get() for greenlet in asking)])
+        self._polled_at = self._clock()
+        calls = [
+            gevent.spawn(self._query_version, member)
+            for member in self._other_members(configuration)
+        ]
+        gevent.joinall(calls)
+        newest = min([self.newest, *(greenlet.get() for greenlet in calls)])
         # The configuration may have changed during the RPCs.
         if newest <= configuration.protocol_version or self._raft.configuration != configuration:
             return False
         try:
             self._raft.propose_configuration(replace(configuration, protocol_version=newest))
-        except Refused:
+        except RejectedError:
             return False
         _log.info("cluster protocol upgraded to version %d", newest)
         return True
 
-    def _others(self, configuration: Configuration) -> list[Member]:
+    def _other_members(self, configuration: Configuration) -> list[Member]:
         members = configuration.members
         return [members[i] for i in sorted(members.keys() - {self._raft.id})]
 
-    def _newest_of(self, member: Member) -> int:
+    def _query_version(self, member: Member) -> int:
         try:
-            found = self._transport.identify(member.address, CALL_SECONDS)
+            identity = self._transport.identify(member.address, RPC_TIMEOUT_SECONDS)
         except TransportError:
             return 0  # an unreachable member may run an old version
-        itself = found.member_id == member.id and member.incarnation in {0, found.incarnation}
-        return found.newest_protocol if itself else 0
+        matches = identity.member_id == member.id and member.incarnation in {
+            0,
+            identity.incarnation,
+        }
+        return identity.newest_protocol if matches else 0
 
 
-def check_joiner(found: Identification, configuration: Configuration) -> None:
+def check_joiner_protocol(identity: Identification, configuration: Configuration) -> None:
     """Raise MembershipError if the joining node does not support the cluster's protocol."""
-    if found.newest_protocol < configuration.protocol_version:
+    if identity.newest_protocol < configuration.protocol_version:
         raise MembershipError(
-            f"{found.member_id} supports protocol {found.newest_protocol}, but the cluster uses "
+            f"{identity.member_id} supports protocol {identity.newest_protocol}, but the cluster uses "
             f"protocol {configuration.protocol_version}: start it with a newer version of anchor "
             "or without --stay-at-protocol",
             UNSUPPORTED_PROTOCOL,
         )
 
 
-def why_too_old(configuration: Configuration) -> str | None:
+def unsupported_protocol_message(configuration: Configuration) -> str | None:
     """Return an error message if this version does not support the cluster's protocol, or None."""
     if configuration.protocol_version <= NEWEST_PROTOCOL:
         return None

@@ -6,8 +6,8 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from anchor.node.membership.coordinator import answer_of
-from anchor.node.membership.probe import who_answers
+from anchor.node.membership.coordinator import call_leader
+from anchor.node.membership.probe import probe_members
 from anchor.raft import Role
 from anchor.replica.errors import LAST_VOTER, QUORUM_WOULD_BE_LOST, MembershipError
 from anchor.transport import RemoveRequest
@@ -15,47 +15,47 @@ from anchor.transport import RemoveRequest
 if TYPE_CHECKING:
     from collections.abc import Collection
 
-    from anchor.node.membership.coordinator import Changes
-    from anchor.node.membership.leader_transfer import Leadership
+    from anchor.node.membership.coordinator import ChangeCoordinator
+    from anchor.node.membership.leader_transfer import LeaderTransfer
     from anchor.raft import Configuration, Member
 
 
-class Removal:
+class MemberRemover:
     """Removes a member if the remaining voters keep a quorum."""
 
-    def __init__(self, changes: Changes, leadership: Leadership) -> None:
-        self._changes = changes
-        self._raft = changes.raft
-        self._leadership = leadership
+    def __init__(self, coordinator: ChangeCoordinator, leader_transfer: LeaderTransfer) -> None:
+        self._coordinator = coordinator
+        self._raft = coordinator.raft
+        self._leader_transfer = leader_transfer
 
     def remove(self, member_id: str, deadline: float, *, forwarded: bool) -> None:
         """Return once the removal is committed. Raises a NodeError."""
-        self._changes.through_leader(
+        self._coordinator.through_leader(
             lambda: self._remove_as_leader(member_id, deadline),
-            lambda leader, seconds: self._ask_leader(leader, member_id, seconds),
+            lambda leader, seconds: self._forward_to_leader(leader, member_id, seconds),
             deadline,
             forwarded=forwarded,
         )
 
-    def _ask_leader(self, leader: Member, member_id: str, seconds: float) -> None:
+    def _forward_to_leader(self, leader: Member, member_id: str, seconds: float) -> None:
         request = RemoveRequest(member_id, forwarded=True)
-        transport = self._changes.transport
-        answer_of(leader, lambda: transport.remove(leader.address, request, seconds))
+        transport = self._coordinator.transport
+        call_leader(leader, lambda: transport.remove(leader.address, request, seconds))
 
     def _remove_as_leader(self, member_id: str, deadline: float) -> None:
-        self._changes.check_free()
+        self._coordinator.check_not_busy()
         configuration = self._raft.configuration
         self.check(member_id, configuration)
         if member_id in configuration.voters:
-            self.ask_for_quorum(configuration.voters - {member_id}, f"without {member_id}")
+            self.probe_quorum(configuration.voters - {member_id}, f"without {member_id}")
         if member_id == self._raft.id:
             # A remaining voter should lead the removal, so that no election follows it.
-            self._leadership.hand_over(max(0.1, (deadline - time.monotonic()) / 2))
+            self._leader_transfer.transfer_to_best(max(0.1, (deadline - time.monotonic()) / 2))
             if self._raft.role is Role.LEADER:
-                self._leadership.check_successor(configuration.voters - {member_id})
+                self._leader_transfer.check_successor(configuration.voters - {member_id})
 
         def without(configuration: Configuration) -> Configuration:
-            self._changes.check_free()
+            self._coordinator.check_not_busy()
             self.check(member_id, configuration)
             return replace(
                 configuration,
@@ -64,7 +64,7 @@ class Removal:
                 learners=configuration.learners - {member_id},
             )
 
-        self._changes.change(
+        self._coordinator.commit_change(
             without, lambda committed: member_id not in committed.members, deadline
         )
 
@@ -77,17 +77,21 @@ class Removal:
             raise MembershipError(f"cannot remove {member_id}: it is the last voter", LAST_VOTER)
         self.check_quorum(remaining, f"without {member_id}")
 
-    def check_quorum(self, voters: Collection[str], when: str, here: Collection[str] = ()) -> None:
+    def check_quorum(
+        self, voters: Collection[str], context: str, known_up: Collection[str] = ()
+    ) -> None:
         """Raise MembershipError unless a majority is connected or in ``known_up``."""
         alive = [
             voter
             for voter in voters
-            if voter == self._raft.id or voter in here or self._changes.transport.connected(voter)
+            if voter == self._raft.id
+            or voter in known_up
+            or self._coordinator.transport.connected(voter)
         ]
-        self._judge(alive, voters, when)
+        self._require_majority(alive, voters, context)
 
-    def ask_for_quorum(
-        self, voters: Collection[str], when: str, here: Collection[str] = ()
+    def probe_quorum(
+        self, voters: Collection[str], context: str, known_up: Collection[str] = ()
     ) -> None:
         """Raise MembershipError unless a majority responds to a probe now.
 
@@ -95,15 +99,21 @@ class Removal:
         could lose the quorum.
         """
         members = self._raft.configuration.members
-        asked = [members[i] for i in sorted(set(voters) & members.keys() - {self._raft.id, *here})]
-        there = {self._raft.id, *here, *who_answers(self._changes.transport, asked)}
-        self._judge([voter for voter in voters if voter in there], voters, when)
+        to_probe = [
+            members[i] for i in sorted(set(voters) & members.keys() - {self._raft.id, *known_up})
+        ]
+        reachable = {
+            self._raft.id,
+            *known_up,
+            *probe_members(self._coordinator.transport, to_probe),
+        }
+        self._require_majority([voter for voter in voters if voter in reachable], voters, context)
 
     @staticmethod
-    def _judge(alive: Collection[str], voters: Collection[str], when: str) -> None:
+    def _require_majority(alive: Collection[str], voters: Collection[str], context: str) -> None:
         if len(alive) <= len(voters) // 2:
             raise MembershipError(
-                f"{when} there are {len(voters)} voters, and only {len(alive)} of them are "
+                f"{context} there are {len(voters)} voters, and only {len(alive)} of them are "
                 "reachable: the quorum would be lost",
                 QUORUM_WOULD_BE_LOST,
             )

@@ -9,16 +9,16 @@ from anchor.raft import Role
 from anchor.replica.errors import NoLeader
 
 if TYPE_CHECKING:
-    from anchor.node.membership.coordinator import Changes
+    from anchor.node.membership.coordinator import ChangeCoordinator
     from anchor.raft import Raft
 
 
-def members_of(changes: Changes, cluster_id: str) -> dict[str, object]:
+def members_view(coordinator: ChangeCoordinator, cluster_id: str) -> dict[str, object]:
     """Return this node's current configuration as a JSON object.
 
     Only the leader knows the other members' progress; on other nodes those fields are null.
     """
-    raft = changes.raft
+    raft = coordinator.raft
     configuration = raft.configuration
     return {
         "node_id": raft.id,
@@ -30,16 +30,18 @@ def members_of(changes: Changes, cluster_id: str) -> dict[str, object]:
         "voters": sorted(configuration.voters),
         "voters_outgoing": sorted(configuration.voters_outgoing),
         "learners": sorted(configuration.learners),
-        "members": [_member(changes, member_id) for member_id in sorted(configuration.members)],
+        "members": [
+            _member_view(coordinator, member_id) for member_id in sorted(configuration.members)
+        ],
     }
 
 
-def _member(changes: Changes, member_id: str) -> dict[str, object]:
-    raft = changes.raft
+def _member_view(coordinator: ChangeCoordinator, member_id: str) -> dict[str, object]:
+    raft = coordinator.raft
     member = raft.configuration.members[member_id]
-    is_itself, leads = member_id == raft.id, raft.role is Role.LEADER
+    is_local, is_leader = member_id == raft.id, raft.role is Role.LEADER
     progress = raft.progress.get(member_id)
-    match_index = raft.log.persisted_index if is_itself else None
+    match_index = raft.log.persisted_index if is_local else None
     if progress is not None:
         match_index = progress.match_index
     return {
@@ -49,10 +51,10 @@ def _member(changes: Changes, member_id: str) -> dict[str, object]:
         "voter": raft.configuration.has_vote(member_id),
         "becomes_voter": member.promote,
         "role": role_of(raft, member_id),
-        "connected": is_itself or changes.transport.connected(member_id),
+        "connected": is_local or coordinator.transport.connected(member_id),
         "match_index": match_index,
-        "lag": raft.last_log_index - match_index if leads and match_index is not None else None,
-        "caught_up": (is_itself or is_caught_up(changes.raft, member_id)) if leads else None,
+        "lag": raft.last_log_index - match_index if is_leader and match_index is not None else None,
+        "caught_up": (is_local or is_caught_up(coordinator.raft, member_id)) if is_leader else None,
     }
 
 
@@ -61,7 +63,7 @@ def role_of(raft: Raft, member_id: str) -> str:
     if raft.is_removed and member_id == raft.id:
         return "removed"
     is_known = member_id in raft.configuration.members
-    if not is_known or (member_id == raft.id and not raft.is_in(raft.configuration)):
+    if not is_known or (member_id == raft.id and not raft.is_member_of(raft.configuration)):
         # A new node learns of its leader before it has a configuration that contains it. Its
         # configuration may also still contain the incarnation that it replaces.
         return "joining"
@@ -72,7 +74,7 @@ def role_of(raft: Raft, member_id: str) -> str:
     return Role.LEADER.value if member_id == raft.leader_id else Role.FOLLOWER.value
 
 
-def leader_of(raft: Raft) -> dict[str, object]:
+def leader_view(raft: Raft) -> dict[str, object]:
     """Return the leader known to this node as a JSON object. Raises NoLeader."""
     leader_id = raft.leader_id
     if leader_id is None:

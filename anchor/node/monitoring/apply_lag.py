@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-KEEPS_UP_SECONDS = 5.0
+MAX_ROUND_SECONDS = 5.0
 
 
-class Pursuit:
+class ApplyLag:
     """Measures catch-up in rounds (thesis §4.2.1).
 
     A round ends when the node has applied everything that was committed at its start. The node
@@ -21,21 +21,21 @@ class Pursuit:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._goal = 0
-        self._began = clock()
-        self._has_arrived = False
+        self._target_index = 0
+        self._round_started_at = clock()
+        self._finished_a_round = False
 
-    def look(self, commit_index: int, applied_index: int) -> None:
+    def update(self, commit_index: int, applied_index: int) -> None:
         """Record progress. ``commit_index`` is the leader's, or 0 if unknown."""
-        if not self._goal:
-            self._begin(commit_index)
-        if self._goal and applied_index >= self._goal:
-            self._has_arrived = True
-            self._begin(commit_index)
+        if not self._target_index:
+            self._start_round(commit_index)
+        if self._target_index and applied_index >= self._target_index:
+            self._finished_a_round = True
+            self._start_round(commit_index)
 
-    def _begin(self, commit_index: int) -> None:
-        self._goal, self._began = commit_index, self._clock()
+    def _start_round(self, commit_index: int) -> None:
+        self._target_index, self._round_started_at = commit_index, self._clock()
 
     @property
     def keeps_up(self) -> bool:
-        return self._has_arrived and self._clock() - self._began < KEEPS_UP_SECONDS
+        return self._finished_a_round and self._clock() - self._round_started_at < MAX_ROUND_SECONDS

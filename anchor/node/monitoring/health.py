@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from anchor.node.bootstrap.initial_voters import not_in_cluster
+from anchor.node.bootstrap.initial_voters import describe_join_state
 from anchor.node.membership.views import role_of
 from anchor.replica.errors import WrongCluster
 
@@ -23,19 +23,19 @@ class Check(NamedTuple):
     code: str = NOT_READY  # the error code if the check failed
 
 
-def checks_of(node: Node) -> list[Check]:
+def run_checks(node: Node) -> list[Check]:
     """Run all readiness checks."""
-    return [_membership(node), _leader(node), _pursuit(node), _disk(node)]
+    return [_check_membership(node), _check_leader(node), _check_caught_up(node), _check_disk(node)]
 
 
-def _membership(node: Node) -> Check:
+def _check_membership(node: Node) -> Check:
     role = role_of(node.raft, node.raft.id)
     if role == "removed":
         return Check("membership", False, "this node was removed from its cluster", role)
-    if reason := node.membership.alone.reason:
+    if reason := node.membership.single_node.reason:
         return Check("membership", False, reason, WrongCluster.code)
     if role == "joining":
-        return Check("membership", False, not_in_cluster(node.membership.joiner))
+        return Check("membership", False, describe_join_state(node.membership.joiner))
     if reason := node.membership.bootstrap.reason:
         return Check("membership", False, reason)
     if role == "learner":
@@ -43,22 +43,22 @@ def _membership(node: Node) -> Check:
     return Check("membership", True, "this node is a voter")
 
 
-def _leader(node: Node) -> Check:
+def _check_leader(node: Node) -> Check:
     leader_id, term = node.raft.leader_id, node.raft.term
     advice = f"; {node.timeouts.advice}" if node.timeouts.advice else ""
     if leader_id is None:
-        why = node.membership.addresses.reason or "no leader is known here"
-        return Check("leader", False, f"{why}{advice}", "no_leader")
-    if node.vitals.elections.come_and_go:
-        why = f"leadership is unstable: {leader_id} leads term {term} for now"
-        return Check("leader", False, f"{why}{advice}")
+        reason = node.membership.addresses.reason or "no leader is known here"
+        return Check("leader", False, f"{reason}{advice}", "no_leader")
+    if node.vitals.elections.is_flapping:
+        reason = f"leadership is unstable: {leader_id} leads term {term} for now"
+        return Check("leader", False, f"{reason}{advice}")
     return Check("leader", True, f"{leader_id} leads term {term}{advice}")
 
 
-def _pursuit(node: Node) -> Check:
+def _check_caught_up(node: Node) -> Check:
     if node.apply_stall.reason:
         return Check("caught_up", False, node.apply_stall.reason)
-    keeps_up, applied = node.vitals.pursuit.keeps_up, node.applied_index
+    keeps_up, applied = node.vitals.apply_lag.keeps_up, node.applied_index
     if not keeps_up and not node.vitals.leader_commit_index:
         return Check("caught_up", False, "no leader has reported its commit index yet")
     newest = max(node.vitals.leader_commit_index, applied)
@@ -66,8 +66,8 @@ def _pursuit(node: Node) -> Check:
     return Check("caught_up", keeps_up, reason)
 
 
-def _disk(node: Node) -> Check:
-    if not node.space.takes_deletions:
+def _check_disk(node: Node) -> Check:
+    if not node.space.accepts_deletions:
         return Check("disk", False, "the disk is full")
     if node.replica.disk_stalls:
         return Check("disk", False, "the disk does not respond")

@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 BUCKETS_PER_DOUBLING = 4
 DOUBLINGS = 22  # from 16 µs to 67 s
 BOUNDS = tuple(
-    16e-6 * 2 ** (place / BUCKETS_PER_DOUBLING)
-    for place in range(DOUBLINGS * BUCKETS_PER_DOUBLING + 1)
+    16e-6 * 2 ** (bucket / BUCKETS_PER_DOUBLING)
+    for bucket in range(DOUBLINGS * BUCKETS_PER_DOUBLING + 1)
 )
 RECENT_SECONDS = 10
 
 
-class Durations:
+class Histogram:
     """All durations of one kind since the start."""
 
     __slots__ = ("counts", "sum_seconds")
@@ -43,36 +43,36 @@ class Durations:
     def cumulative(self) -> Iterator[tuple[float, int]]:
         """How many took at most so long, for each doubling; the last bound is infinite."""
         total = 0
-        for place, count in enumerate(self.counts[:-1]):
+        for bucket, count in enumerate(self.counts[:-1]):
             total += count
-            if place % BUCKETS_PER_DOUBLING == 0:
-                yield round(BOUNDS[place], 6), total
+            if bucket % BUCKETS_PER_DOUBLING == 0:
+                yield round(BOUNDS[bucket], 6), total
         yield float("inf"), total + self.counts[-1]
 
 
-class Recent:
-    """Quantiles of the last ten seconds or so. Call ``pass_by`` once a second."""
+class RecentQuantiles:
+    """Quantiles of the last ten seconds or so. Call ``rotate`` once a second."""
 
-    def __init__(self, durations: Durations) -> None:
-        self._durations = durations
-        self._before = deque([durations.counts[:]], maxlen=RECENT_SECONDS)
+    def __init__(self, histogram: Histogram) -> None:
+        self._histogram = histogram
+        self._earlier_counts = deque([histogram.counts[:]], maxlen=RECENT_SECONDS)
 
-    def pass_by(self) -> None:
-        self._before.append(self._durations.counts[:])
+    def rotate(self) -> None:
+        self._earlier_counts.append(self._histogram.counts[:])
 
-    def quantile_ms(self, share: float) -> float | None:
+    def quantile_ms(self, quantile: float) -> float | None:
         """What this share of them took at most; None if there were none."""
         counts = [
             now - before
-            for now, before in zip(self._durations.counts, self._before[0], strict=True)
+            for now, before in zip(self._histogram.counts, self._earlier_counts[0], strict=True)
         ]
-        wanted = share * sum(counts)
-        if not wanted:
+        rank = quantile * sum(counts)
+        if not rank:
             return None
-        for place, count in enumerate(counts):
-            if count and wanted <= count:
-                lower = BOUNDS[place - 1] if place else 0.0
-                upper = BOUNDS[min(place, len(BOUNDS) - 1)]
-                return round(1000 * (lower + (upper - lower) * wanted / count), 3)
-            wanted -= count
+        for bucket, count in enumerate(counts):
+            if count and rank <= count:
+                lower = BOUNDS[bucket - 1] if bucket else 0.0
+                upper = BOUNDS[min(bucket, len(BOUNDS) - 1)]
+                return round(1000 * (lower + (upper - lower) * rank / count), 3)
+            rank -= count
         return None

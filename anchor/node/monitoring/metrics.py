@@ -10,21 +10,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
-from anchor.node.monitoring.histograms import Durations
+from anchor.node.monitoring.histograms import Histogram
 from anchor.raft import Role
 from anchor.settings import VERSION
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
     from anchor.node.monitoring.timing import TimedMachine
     from anchor.node.node import Node
     from anchor.raft import Raft
     from anchor.storage import RocksLog
     from anchor.transport import Transport
 
-Value: TypeAlias = float | Durations
+Value: TypeAlias = float | Histogram
 Kind: TypeAlias = Literal["counter", "gauge", "histogram"]
 
 
@@ -51,7 +51,7 @@ def gauge(name: str, meaning: str, samples: float | Mapping[str, float], label: 
 
 
 def histogram(
-    name: str, meaning: str, samples: Durations | Mapping[str, Durations], label: str = ""
+    name: str, meaning: str, samples: Histogram | Mapping[str, Histogram], label: str = ""
 ) -> Family:
     """How often something took how long."""
     return _family(name, "histogram", meaning, samples, label)
@@ -64,7 +64,7 @@ def _family(
     return Family(f"anchor_{name}", kind, meaning, by_label, label)
 
 
-def figures_of(node: Node, parts: Parts) -> list[Family]:
+def figures_of(node: Node, parts: NodeDependencies) -> list[Family]:
     """Read everything, as of now. Cheap: some tens of µs."""
     return [
         *_consensus(node),
@@ -153,7 +153,7 @@ def _requests(node: Node, machine: TimedMachine) -> Iterator[Family]:
 def _members(node: Node, transport: Transport) -> Iterator[Family]:
     raft = node.raft
     others = sorted(raft.configuration.members.keys() - {raft.id})
-    quiet = {member_id: transport.quiet_seconds(member_id) for member_id in others}
+    quiet = {member_id: transport.silent_seconds(member_id) for member_id in others}
     yield gauge(
         "server_quorum_margin",
         "How many more voters may fail before nothing can be committed; known to the leader.",
@@ -162,7 +162,7 @@ def _members(node: Node, transport: Transport) -> Iterator[Family]:
     yield counter(
         "server_dead_members_removed_total",
         "Members that this node took out as leader, because nobody had heard of them for long.",
-        node.membership.dead.removed,
+        node.membership.dead_members.removed_count,
     )
     yield gauge(
         "network_active_peers",
@@ -260,7 +260,9 @@ def _snapshots(node: Node) -> Iterator[Family]:
     snapshots = node.snapshots
     newest = snapshots.newest
     yield histogram(
-        "snapshot_save_duration_seconds", "How long it took to take a snapshot.", snapshots.taking
+        "snapshot_save_duration_seconds",
+        "How long it took to take a snapshot.",
+        snapshots.save_durations,
     )
     yield gauge(
         "snapshot_last_included_index",
@@ -289,22 +291,24 @@ def _snapshots(node: Node) -> Iterator[Family]:
 def _backups(node: Node) -> Iterator[Family]:
     """Nothing where none are made."""
     archivist = node.archivist
-    if archivist.options.folder is None:
+    if archivist.options.directory is None:
         return
-    newest, troubles = archivist.newest, archivist.troubles
+    newest, troubles = archivist.newest, archivist.failures
     yield gauge(
         "backup_timestamp_seconds",
         "When the newest good backup in this node's folder was made, since 1970; 0 without one.",
-        newest.made_at if newest else 0.0,
+        newest.started_at if newest else 0.0,
     )
     yield gauge("backup_size_bytes", "How large it is.", newest.size_bytes if newest else 0)
     yield gauge(
-        "backup_interval_seconds", "How often there shall be one.", archivist.options.every_seconds
+        "backup_interval_seconds",
+        "How often there shall be one.",
+        archivist.options.interval_seconds,
     )
     yield gauge(
         "backup_failing",
         "Whether this failed when it was tried last.",
-        {step: step in troubles.present for step in troubles.failed_at},
+        {step: step in troubles.current for step in troubles.failed_at},
         "step",
     )
     yield gauge(

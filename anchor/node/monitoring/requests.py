@@ -9,32 +9,35 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING
 
-from anchor.node.monitoring.histograms import Durations, Recent
+from anchor.node.monitoring.histograms import Histogram, RecentQuantiles
 
 if TYPE_CHECKING:
     from anchor.replica.errors import NodeError
 
 
-class Requests:
-    """Counts reads and writes. Call ``pass_by`` once a second."""
+class RequestStats:
+    """Counts reads and writes. Call ``rotate`` once a second."""
 
     def __init__(self) -> None:
-        self.writes = Durations()
-        self.reads = Durations()
+        self.writes = Histogram()
+        self.reads = Histogram()
         self.failed_writes: Counter[str] = Counter()  # by the code of the error
-        self._recent = {"write_ms": Recent(self.writes), "read_ms": Recent(self.reads)}
+        self._recent = {
+            "write_ms": RecentQuantiles(self.writes),
+            "read_ms": RecentQuantiles(self.reads),
+        }
 
     def write_failed(self, error: NodeError, times: int = 1) -> None:
         """Count a write that was not done, or may not have been; or some together."""
         self.failed_writes[error.code] += times
 
-    def read_at_once(self) -> None:
+    def count_immediate_read(self) -> None:
         """Count a read that did not have to wait."""
         self.reads.counts[0] += 1
 
-    def pass_by(self) -> None:
+    def rotate(self) -> None:
         for recent in self._recent.values():
-            recent.pass_by()
+            recent.rotate()
 
     def status(self) -> dict[str, object]:
         """What ``/status`` says of them."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING
 
-from anchor.node.monitoring.histograms import Durations
+from anchor.node.monitoring.histograms import Histogram
 from anchor.raft import AppendEntries, AppendEntriesResponse
 
 if TYPE_CHECKING:
@@ -27,10 +27,10 @@ class RoundTrips:
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._open: dict[str, tuple[int, float]] = {}  # by member: a heartbeat's round, and when
+        self._pending: dict[str, tuple[int, float]] = {}  # by member: a heartbeat's round, and when
         self._rounds: dict[str, int] = {}  # by member: the newest that anything sent was of
         self._smoothed_seconds: dict[str, float] = {}
-        self.durations: dict[str, Durations] = {}
+        self.durations: dict[str, Histogram] = {}
         self.leader_commit_index = 0
 
     def sent(self, messages: Sequence[Message]) -> None:
@@ -42,25 +42,25 @@ class RoundTrips:
             if read_round == self._rounds.get(recipient):
                 continue  # an answer may be to what was sent before
             self._rounds[recipient] = read_round
-            if not message.entries and recipient not in self._open:
-                self._open[recipient] = (read_round, self._clock())
+            if not message.entries and recipient not in self._pending:
+                self._pending[recipient] = (read_round, self._clock())
 
-    def heard(self, message: Message) -> None:
+    def received(self, message: Message) -> None:
         """See whether this answers a heartbeat, or says how far the leader has committed."""
         kind = type(message)
         if kind is AppendEntriesResponse:
-            asked = self._open.get(message.sender)
-            if asked is not None and message.read_round >= asked[0]:  # type: ignore[attr-defined]
-                del self._open[message.sender]
-                self._add(message.sender, self._clock() - asked[1])
+            pending = self._pending.get(message.sender)
+            if pending is not None and message.read_round >= pending[0]:  # type: ignore[attr-defined]
+                del self._pending[message.sender]
+                self._add(message.sender, self._clock() - pending[1])
         elif kind is AppendEntries:
             self.leader_commit_index = message.commit_index  # type: ignore[attr-defined]
 
     def _add(self, member_id: str, seconds: float) -> None:
-        before = self._smoothed_seconds.get(member_id, seconds)
-        self._smoothed_seconds[member_id] = before + SMOOTHING * (seconds - before)
+        previous = self._smoothed_seconds.get(member_id, seconds)
+        self._smoothed_seconds[member_id] = previous + SMOOTHING * (seconds - previous)
         if member_id not in self.durations:
-            self.durations[member_id] = Durations()
+            self.durations[member_id] = Histogram()
         self.durations[member_id].add(seconds)
 
     def seconds_to(self, member_id: str) -> float | None:
@@ -69,11 +69,11 @@ class RoundTrips:
 
     def disconnected(self, member_id: str) -> None:
         """What was asked of this member will not be answered."""
-        self._open.pop(member_id, None)
+        self._pending.pop(member_id, None)
         self._smoothed_seconds.pop(member_id, None)
 
-    def start_anew(self) -> None:
+    def reset(self) -> None:
         """Forget what was measured: another leader, or another term."""
-        self._open.clear()
+        self._pending.clear()
         self._rounds.clear()
         self._smoothed_seconds.clear()

@@ -15,24 +15,24 @@ if TYPE_CHECKING:
     from anchor.node.node import Node
     from anchor.system.sd_notify import ServiceManager
 
-PATIENCE_SECONDS = 10.0  # with a cluster in which too few may be there yet
-LOOK_SECONDS = 0.1
+READY_TIMEOUT_SECONDS = 10.0  # with a cluster in which too few may be there yet
+POLL_SECONDS = 0.1
 # Between two messages: a third of the time that the watchdog gives, if there is one.
 WATCHDOG_SHARE = 1 / 3
-TELL_SECONDS = 10.0
+STATUS_SECONDS = 10.0
 
 
-def keep_told(node: Node, manager: ServiceManager) -> None:
+def notify_until_stopped(node: Node, manager: ServiceManager) -> None:
     """Tell it when the node is up, then how it is, until the node stops."""
-    until = time.monotonic() + PATIENCE_SECONDS
-    while not is_up(node) and time.monotonic() < until:
-        gevent.sleep(LOOK_SECONDS)
-    manager.tell("READY=1", f"STATUS={in_a_line(node)}")
-    pause_seconds = manager.watchdog_seconds * WATCHDOG_SHARE or TELL_SECONDS
+    deadline = time.monotonic() + READY_TIMEOUT_SECONDS
+    while not is_up(node) and time.monotonic() < deadline:
+        gevent.sleep(POLL_SECONDS)
+    manager.tell("READY=1", f"STATUS={status_line(node)}")
+    pause_seconds = manager.watchdog_seconds * WATCHDOG_SHARE or STATUS_SECONDS
     while not node.events.has_ended:
-        manager.tell("WATCHDOG=1", f"STATUS={in_a_line(node)}")
+        manager.tell("WATCHDOG=1", f"STATUS={status_line(node)}")
         if node.events.await_after(node.events.last_number, pause_seconds):
-            gevent.sleep(LOOK_SECONDS)  # more may follow, and be one message with it
+            gevent.sleep(POLL_SECONDS)  # more may follow, and be one message with it
     manager.tell("STOPPING=1", "STATUS=stops")
 
 
@@ -43,10 +43,10 @@ def is_up(node: Node) -> bool:
     return all(check.passed for check in node.health() if check.name != "membership")
 
 
-def in_a_line(node: Node) -> str:
+def status_line(node: Node) -> str:
     """Say what it does, or why it is not ready."""
     checks = node.health()
-    missing = [check.reason for check in checks if not check.passed]
-    if missing:
-        return f"not ready: {missing[0]}"
+    failures = [check.reason for check in checks if not check.passed]
+    if failures:
+        return f"not ready: {failures[0]}"
     return f"serves; {next(check.reason for check in checks if check.name == 'leader')}"

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.monitoring.apply_lag import Pursuit
-from anchor.node.monitoring.elections import Elections
-from anchor.node.monitoring.requests import Requests
+from anchor.node.monitoring.apply_lag import ApplyLag
+from anchor.node.monitoring.elections import ElectionTracker
+from anchor.node.monitoring.requests import RequestStats
 from anchor.node.monitoring.round_trips import RoundTrips
 from anchor.node.monitoring.stalls import StallMonitor
-from anchor.node.monitoring.timing import Lateness, Syncs
+from anchor.node.monitoring.timing import LoopLag, SyncTimer
 from anchor.raft import Role
 
 if TYPE_CHECKING:
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 SWEEPS_PER_SECOND = 10
 
 
-class Vitals:
+class NodeStats:
     """Owns all that measures one node. Call ``sweep`` ten times a second."""
 
     def __init__(
@@ -35,14 +35,14 @@ class Vitals:
     ) -> None:
         self._raft = replica.raft
         self._transport = transport
-        self.requests = Requests()
+        self.requests = RequestStats()
         self.round_trips = RoundTrips()
-        self.elections = Elections(
-            replica, events, transport.quiet_seconds, election_timeout_seconds
+        self.elections = ElectionTracker(
+            replica, events, transport.silent_seconds, election_timeout_seconds
         )
-        self.syncs = Syncs(events, election_timeout_seconds / 2)
-        self.pursuit = Pursuit()
-        self.hub_lag = Lateness(events, election_timeout_seconds)
+        self.syncs = SyncTimer(events, election_timeout_seconds / 2)
+        self.apply_lag = ApplyLag()
+        self.hub_lag = LoopLag(events, election_timeout_seconds)
         self.stalls = StallMonitor()
         self.installed_snapshots = 0
         self._sweeps = 0
@@ -52,9 +52,9 @@ class Vitals:
         self._sweeps += 1
         is_second = self._sweeps % SWEEPS_PER_SECOND == 0
         if is_second:
-            self.requests.pass_by()
+            self.requests.rotate()
             self.stalls.rotate()
-        self.pursuit.look(self.leader_commit_index, self._raft.last_applied)
+        self.apply_lag.update(self.leader_commit_index, self._raft.last_applied)
         return is_second
 
     def timer_fired(self, late_seconds: float) -> None:
@@ -63,8 +63,8 @@ class Vitals:
         self.stalls.wall.add(late_seconds)
 
     def role_changed(self) -> None:
-        self.round_trips.start_anew()
-        self.elections.look()
+        self.round_trips.reset()
+        self.elections.update()
 
     @property
     def leader_commit_index(self) -> int:

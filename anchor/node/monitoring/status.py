@@ -14,28 +14,28 @@ if TYPE_CHECKING:
     from anchor.transport import Transport
 
 
-def status_of(node: Node, transport: Transport, version: str) -> dict[str, object]:
+def build_status(node: Node, transport: Transport, version: str) -> dict[str, object]:
     """A JSON-ready object; ``anchor/manual/monitoring.md`` says what each field means."""
     raft = node.raft
-    itself = node.membership.itself
+    local = node.membership.local
     return {
         "node_id": raft.id,
         "role": role_of(raft, raft.id),
         "term": raft.term,
         "commit_index": raft.commit_index,
         "leader_id": raft.leader_id,
-        "peers": [_peer(node, transport, member_id) for member_id in _others(node)],
+        "peers": [_peer(node, transport, member_id) for member_id in _other_member_ids(node)],
         "replication_lag": _replication_lag(node),
         "cluster_id": node.membership.cluster_id,
         # Why it serves no clients, if others know better: then they know who the members are, too.
-        "wrong_cluster": node.membership.alone.reason or None,
+        "wrong_cluster": node.membership.single_node.reason or None,
         "applied_index": node.applied_index,
         "last_log_index": raft.last_log_index,
         "first_log_index": node.first_log_index,
         **node.snapshots.status(),
-        "address": itself.address,
-        "http_address": itself.http_address,
-        "http_addr": itself.http_address,
+        "address": local.address,
+        "http_address": local.http_address,
+        "http_addr": local.http_address,
         "digest": node.digest.hex(),
         "revision": node.revision,
         "oldest_revision": node.compacted,
@@ -51,18 +51,18 @@ def status_of(node: Node, transport: Transport, version: str) -> dict[str, objec
 
 def _backup(node: Node) -> dict[str, object]:
     """The newest good one in the folder of this node, and what is wrong there."""
-    newest, failure = node.archivist.newest, str(node.archivist.troubles) or None
+    newest, failure = node.archivist.newest, str(node.archivist.failures) or None
     if newest is None:
         return {"time": None, "age_seconds": None, "size_bytes": None, "failure": failure}
     return {
-        "time": datetime.fromtimestamp(newest.made_at, UTC).isoformat(timespec="seconds"),
-        "age_seconds": round(time.time() - newest.made_at),
+        "time": datetime.fromtimestamp(newest.started_at, UTC).isoformat(timespec="seconds"),
+        "age_seconds": round(time.time() - newest.started_at),
         "size_bytes": newest.size_bytes,
         "failure": failure,
     }
 
 
-def _others(node: Node) -> list[str]:
+def _other_member_ids(node: Node) -> list[str]:
     return sorted(node.raft.configuration.members.keys() - {node.raft.id})
 
 
@@ -73,7 +73,7 @@ def _peer(node: Node, transport: Transport, member_id: str) -> dict[str, object]
         "id": member_id,
         "role": role_of(node.raft, member_id),
         "connected": transport.connected(member_id),
-        "last_contact_ms": _ms(transport.quiet_seconds(member_id)),
+        "last_contact_ms": _ms(transport.silent_seconds(member_id)),
         "round_trip_ms": _ms(node.vitals.round_trip_seconds(member_id)),
         # Only the leader knows how far the others are.
         "match_index": progress.match_index if progress is not None else None,
@@ -92,6 +92,6 @@ def _replication_lag(node: Node) -> dict[str, int]:
         return {}
     return {
         member_id: raft.last_log_index - raft.progress[member_id].match_index
-        for member_id in _others(node)
+        for member_id in _other_member_ids(node)
         if member_id in raft.progress
     }

@@ -11,7 +11,7 @@ from collections import deque
 from typing import TYPE_CHECKING
 
 from anchor.fsm import StateMachine
-from anchor.node.monitoring.histograms import Durations
+from anchor.node.monitoring.histograms import Histogram
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -19,54 +19,54 @@ if TYPE_CHECKING:
     from anchor.fsm import AppliedEntry, BatchOutcome, StateStore
     from anchor.node.events import Events
 
-SLOW_PAUSE_SECONDS = 10.0  # between two complaints about the same
+WARNING_INTERVAL_SECONDS = 10.0  # between two complaints about the same
 
 
-class Commits:
+class CommitTimer:
     """How long entries take from this node's log until they are committed."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._open: deque[tuple[int, float]] = deque()  # the last index of an append, and when
-        self.durations = Durations()
+        self._pending: deque[tuple[int, float]] = deque()  # the last index of an append, and when
+        self.durations = Histogram()
 
     def written(self, first_index: int, last_index: int) -> None:
         """These are in the log; what was there from the first on is not any more."""
-        while self._open and self._open[-1][0] >= first_index:
-            self._open.pop()
-        self._open.append((last_index, self._clock()))
+        while self._pending and self._pending[-1][0] >= first_index:
+            self._pending.pop()
+        self._pending.append((last_index, self._clock()))
 
     def committed(self, index: int) -> None:
-        while self._open and self._open[0][0] <= index:
-            self.durations.add(self._clock() - self._open.popleft()[1])
+        while self._pending and self._pending[0][0] <= index:
+            self.durations.add(self._clock() - self._pending.popleft()[1])
 
 
 class TimedMachine(StateMachine):
     """A state machine that tells how long it takes to apply what is committed."""
 
-    def __init__(self, store: StateStore, entries_a_write: int = 1) -> None:
-        self.commits = Commits()
-        self.durations = Durations()
+    def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
+        self.commits = CommitTimer()
+        self.durations = Histogram()
         self._preparing_seconds = 0.0
-        super().__init__(store, entries_a_write)
+        super().__init__(store, entries_per_write)
 
     def prepare(self, entries: Sequence[AppliedEntry]) -> None:
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         super().prepare(entries)
-        self._preparing_seconds += time.perf_counter() - began
+        self._preparing_seconds += time.perf_counter() - started_at
 
     def apply(self, entries: Sequence[AppliedEntry]) -> list[BatchOutcome | None]:
         if not entries:
             return []
         self.commits.committed(entries[-1].index)
-        began = time.perf_counter()
+        started_at = time.perf_counter()
         outcomes = super().apply(entries)
-        self.durations.add(self._preparing_seconds + time.perf_counter() - began)
+        self.durations.add(self._preparing_seconds + time.perf_counter() - started_at)
         self._preparing_seconds = 0.0
         return outcomes
 
 
-class Syncs:
+class SyncTimer:
     """How long the disk takes to make the log durable; says so when that is too long."""
 
     def __init__(
@@ -77,43 +77,43 @@ class Syncs:
         self._clock = clock
         self._quiet_until = float("-inf")
         self._slow: list[float] = []  # since the last complaint
-        self.durations = Durations()
+        self.durations = Histogram()
 
-    def ended(self, seconds: float) -> None:
+    def record(self, seconds: float) -> None:
         """Count a sync that took so long."""
         self.durations.add(seconds)
         if seconds >= self._slow_seconds:
             self._slow.append(seconds)
             if self._clock() >= self._quiet_until:
-                self._complain()
+                self._warn()
 
-    def _complain(self) -> None:
+    def _warn(self) -> None:
         worst, others = max(self._slow), len(self._slow) - 1
-        self._quiet_until = self._clock() + SLOW_PAUSE_SECONDS
+        self._quiet_until = self._clock() + WARNING_INTERVAL_SECONDS
         self._slow.clear()
         message = f"the disk is slow: it took {worst:.2f} s to make the log durable"
         if others:
             message += f", and nearly as long {others} times more"
-        self._events.say("disk", message, logging.WARNING, seconds=round(worst, 3))
+        self._events.emit("disk", message, logging.WARNING, seconds=round(worst, 3))
 
 
-class Lateness(Durations):
+class LoopLag(Histogram):
     """How late the hub gets to what is due; says so when others may have given this node up."""
 
-    __slots__ = ("_clock", "_events", "_missed_seconds", "_quiet_until")
+    __slots__ = ("_clock", "_events", "_quiet_until", "_warn_seconds")
 
     def __init__(
-        self, events: Events, missed_seconds: float, clock: Callable[[], float] = time.monotonic
+        self, events: Events, warn_seconds: float, clock: Callable[[], float] = time.monotonic
     ) -> None:
         super().__init__()
         self._events = events
-        self._missed_seconds = missed_seconds
+        self._warn_seconds = warn_seconds
         self._clock = clock
         self._quiet_until = float("-inf")
 
     def add(self, seconds: float, times: int = 1) -> None:
         super().add(seconds, times)
-        if seconds >= self._missed_seconds and self._clock() >= self._quiet_until:
-            self._quiet_until = self._clock() + SLOW_PAUSE_SECONDS
+        if seconds >= self._warn_seconds and self._clock() >= self._quiet_until:
+            self._quiet_until = self._clock() + WARNING_INTERVAL_SECONDS
             message = f"came {seconds:.2f} s late to its work: it was paused, or is starved"
-            self._events.say("node", message, logging.WARNING, seconds=round(seconds, 3))
+            self._events.emit("node", message, logging.WARNING, seconds=round(seconds, 3))

@@ -63,8 +63,8 @@ class ReadContext:
         "inline_bytes",
         "read_bytes",
         "snapshot",
-        "turns",
         "waits",
+        "yielder",
     )
 
     def __init__(self, *, after_write: bool = False) -> None:
@@ -74,7 +74,7 @@ class ReadContext:
         self.cached_bytes = 0
         self.inline_bytes = 0  # of the records that were put into the response itself
         self.read_bytes = 0  # of the records that were read without a snapshot
-        self.turns = Turns()
+        self.yielder = Turns()
         self.waits = 0  # how often it has waited for a budget, and lost its cache
         self._requester = current_requester.get()
         self._budget: Budget | None = None
@@ -112,7 +112,7 @@ class ReadContext:
             held = self._share[1] if self._budget is not None and self._share is not None else 0
             if size > held + held // 8:  # A value that has barely grown does not queue again.
                 self._acquire(CACHE_BYTES, size)
-        self.turns.take_turns()
+        self.yielder.take_turns()
 
     def restart(self) -> None:
         """Forget what was read but keep the budget, so that the request can read again."""

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from anchor.fsm import (
     KEY_PREFIX,
+    HistoryReader,
+    KeysAtRevision,
     ListedKey,
-    Past,
-    PastKeys,
-    entries_below,
+    export_entries,
     list_keys,
     list_locks,
 )
@@ -27,17 +27,17 @@ from anchor.system.yielding import TURN_SECONDS, Turns, give_way
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.fsm import CommonPrefix, KeyRange, Lock
+    from anchor.fsm import CommonPrefix, ListQuery, Lock
     from anchor.storage import DataDirectory, RocksState
 
 _T = TypeVar("_T")
 
-PIECE_BYTES = 64 << 10
+CHUNK_BYTES = 64 << 10
 PAGE_BYTES = 16 << 20
 """The values that a page passes over, at most: to get to a key costs reading what it holds."""
 
 
-class Moment(NamedTuple):
+class ReadPosition(NamedTuple):
     """What this node had applied when it was asked; ``as_of``: an earlier revision, or 0."""
 
     applied_index: int
@@ -50,20 +50,22 @@ class KeyPage(NamedTuple):
 
     keys: list[ListedKey | CommonPrefix]
     next_after: bytes | None
-    moment: Moment
+    position: ReadPosition
 
 
-def page_of(keys: Iterable[ListedKey | CommonPrefix], limit: int, moment: Moment) -> KeyPage:
+def page_of(
+    keys: Iterable[ListedKey | CommonPrefix], limit: int, position: ReadPosition
+) -> KeyPage:
     """Take ``limit`` of the keys, or fewer where the values are large."""
-    taken: list[ListedKey | CommonPrefix] = []
-    passed_bytes = 0
-    for each in keys:
-        if len(taken) == limit or passed_bytes > PAGE_BYTES:
-            return KeyPage(taken, taken[-1].name, moment)
-        taken.append(each)
-        if isinstance(each, ListedKey):
-            passed_bytes += each.size_bytes
-    return KeyPage(taken, None, moment)
+    page: list[ListedKey | CommonPrefix] = []
+    value_bytes = 0
+    for item in keys:
+        if len(page) == limit or value_bytes > PAGE_BYTES:
+            return KeyPage(page, page[-1].name, position)
+        page.append(item)
+        if isinstance(item, ListedKey):
+            value_bytes += item.size_bytes
+    return KeyPage(page, None, position)
 
 
 class LockPage(NamedTuple):
@@ -71,21 +73,21 @@ class LockPage(NamedTuple):
 
     locks: list[Lock]
     next_after: bytes | None
-    moment: Moment
+    position: ReadPosition
 
 
-def page_of_locks(locks: Iterable[Lock | None], limit: int, moment: Moment) -> LockPage:
+def page_of_locks(locks: Iterable[Lock | None], limit: int, position: ReadPosition) -> LockPage:
     """Take ``limit`` of them."""
-    taken: list[Lock] = []
+    page: list[Lock] = []
     for lock in locks:
         if lock is not None:
-            if len(taken) == limit:
-                return LockPage(taken, taken[-1].name, moment)
-            taken.append(lock)
-    return LockPage(taken, None, moment)
+            if len(page) == limit:
+                return LockPage(page, page[-1].name, position)
+            page.append(lock)
+    return LockPage(page, None, position)
 
 
-class Keys:
+class KeysView:
     """The keys below a prefix as they are now, or as they were, however they go on. ``close`` it.
 
     What it sees stays on the disk until then. ``look_back`` before anything else.
@@ -94,61 +96,63 @@ class Keys:
     def __init__(self, state: RocksState, prefix: bytes, as_of: int) -> None:
         # Of one moment, as nothing is written between; each iterates once at a time.
         self._views = [StateView(state) for _ in range(2 if as_of else 1)]
-        self._past: PastKeys | None = None
+        self._history_keys: KeysAtRevision | None = None
         if as_of:
-            present, past = self._views
-            self._past = PastKeys(present, Past(past), as_of, KEY_PREFIX + prefix)
+            present, history = self._views
+            self._history_keys = KeysAtRevision(
+                present, HistoryReader(history), as_of, KEY_PREFIX + prefix
+            )
 
-    def look_back(self) -> Iterator[None]:
+    def load_history(self) -> Iterator[None]:
         """Find what has changed since, a little at a time."""
-        return iter(()) if self._past is None else self._past.look_back()
+        return iter(()) if self._history_keys is None else self._history_keys.scan_changes()
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Give all keys that start with ``prefix``, from ``start`` on, in order, with records."""
-        return (self._past or self._views[0]).iterate(prefix, start)
+        return (self._history_keys or self._views[0]).iterate(prefix, start)
 
     def close(self) -> None:
         """Let go of the state."""
-        self._past = None
+        self._history_keys = None
         for view in self._views:
             view.close()
 
 
 def read_page(
     directory: DataDirectory,
-    asked: KeyRange,
+    query: ListQuery,
     limit: int,
-    moment: Moment,
+    position: ReadPosition,
     check_serving: Callable[[], None],
 ) -> KeyPage:
     """Read a page of the state as it is now, or as it was."""
-    with closing(Keys(directory.state, asked.prefix, moment.as_of)) as keys:
-        for _ in in_turns(keys.look_back(), check_serving):
+    with closing(KeysView(directory.state, query.prefix, position.as_of)) as keys:
+        for _ in with_yields(keys.load_history(), check_serving):
             pass
-        return page_of(in_turns(list_keys(keys, asked), check_serving), limit, moment)
+        return page_of(with_yields(list_keys(keys, query), check_serving), limit, position)
 
 
 def read_locks(
     directory: DataDirectory,
-    asked: KeyRange,
+    query: ListQuery,
     limit: int,
-    moment: Moment,
+    position: ReadPosition,
     check_serving: Callable[[], None],
 ) -> LockPage:
     """Read a page of the locks there are now."""
     with closing(StateView(directory.state)) as view:
-        return page_of_locks(in_turns(list_locks(view, asked), check_serving), limit, moment)
+        return page_of_locks(with_yields(list_locks(view, query), check_serving), limit, position)
 
 
-def in_turns(each_of: Iterable[_T], check_serving: Callable[[], None]) -> Iterator[_T]:
+def with_yields(items: Iterable[_T], check_serving: Callable[[], None]) -> Iterator[_T]:
     """Give them all, with turns for others between; ends with an error when the node stops.
 
     A stopping node lets everybody have a turn before it closes its files.
     """
-    turns = Turns()
-    for each in each_of:
-        yield each
-        if turns.take_turns():
+    yielder = Turns()
+    for item in items:
+        yield item
+        if yielder.take_turns():
             check_serving()
 
 
@@ -162,17 +166,17 @@ class EntryStream:
         self,
         state: RocksState,
         prefix: bytes,
-        moment: Moment,
-        closed: Callable[[EntryStream], None],
+        position: ReadPosition,
+        on_close: Callable[[EntryStream], None],
     ) -> None:
-        self.moment = moment
-        self._keys = Keys(state, prefix, moment.as_of)
-        self._entries: Iterator[tuple[bytes, bytes]] | None = entries_below(self._keys, prefix)
-        self._closed = closed
+        self.position = position
+        self._keys = KeysView(state, prefix, position.as_of)
+        self._entries: Iterator[tuple[bytes, bytes]] | None = export_entries(self._keys, prefix)
+        self._on_close = on_close
 
-    def look_back(self) -> Iterator[None]:
+    def load_history(self) -> Iterator[None]:
         """Find what has changed since the moment, a little at a time; before anything is read."""
-        return self._keys.look_back()
+        return self._keys.load_history()
 
     def __iter__(self) -> Iterator[list[tuple[bytes, bytes]]]:
         return self
@@ -182,24 +186,24 @@ class EntryStream:
         give_way()
         if self._entries is None:
             raise StorageError("the node stops, and its data is read no further")
-        piece: list[tuple[bytes, bytes]] = []
-        size_bytes, turn_ends = 0, time.perf_counter() + TURN_SECONDS
+        chunk: list[tuple[bytes, bytes]] = []
+        size_bytes, deadline = 0, time.perf_counter() + TURN_SECONDS
         for entry in self._entries:
-            piece.append(entry)
+            chunk.append(entry)
             size_bytes += len(entry[0]) + len(entry[1])
-            if size_bytes >= PIECE_BYTES or time.perf_counter() >= turn_ends:
+            if size_bytes >= CHUNK_BYTES or time.perf_counter() >= deadline:
                 break
-        if not piece:
+        if not chunk:
             raise StopIteration
-        return piece
+        return chunk
 
     def close(self) -> None:
         """Let go of the state; may be called again."""
         if self._entries is not None:
             self._entries = None  # it has an iterator, which refers to the state too
             self._keys.close()
-        self._closed(self)
+        self._on_close(self)
 
-    def end(self, _deadline: float) -> None:
+    def abort(self, _deadline: float) -> None:
         """Close it from another greenlet."""
         self.close()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from anchor.fsm import KEY_PREFIX, Past, PastKeys, overlaid
+from anchor.fsm import KEY_PREFIX, HistoryReader, KeysAtRevision, iterate_with_overlay
 from anchor.fsm.encoding.records import unpack_header
 from anchor.replica.errors import Compacted
 from anchor.system.yielding import Turns
@@ -12,7 +12,7 @@ from anchor.system.yielding import Turns
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from anchor.fsm import Span, StateMachine
+    from anchor.fsm import KeyRange, StateMachine
     from anchor.node.reads.context import ReadContext
 
 MAX_UNSCANNED_BYTES = 2 << 20
@@ -29,14 +29,14 @@ class View(Protocol):
     def close(self) -> None: ...
 
 
-def is_single_key(span: Span) -> bool:
+def is_single_key(key_range: KeyRange) -> bool:
     """Return whether the key range can contain only one key."""
-    return span[1] == span[0] + b"\0"
+    return key_range[1] == key_range[0] + b"\0"
 
 
-def common_prefix(span: Span) -> bytes:
+def common_prefix(key_range: KeyRange) -> bytes:
     """Return the prefix that all keys of a range share."""
-    start, end = span
+    start, end = key_range
     if end is None:
         return b""
     shared = 0
@@ -46,34 +46,38 @@ def common_prefix(span: Span) -> bytes:
 
 
 def read_at_once(
-    machine: StateMachine, span: Span, revision: int, context: ReadContext
+    machine: StateMachine, key_range: KeyRange, revision: int, context: ReadContext
 ) -> list[tuple[bytes, bytes]] | None:
     """Read a range in one short step, or return None if it needs a scan. Raises Compacted."""
-    if not machine.remembers(revision):
-        return _read_unchanged(machine, span, revision)
+    if not machine.can_read(revision):
+        return _read_unchanged(machine, key_range, revision)
     if context.read_bytes > MAX_UNSCANNED_BYTES:
         return None
-    if is_single_key(span):
-        record = machine.record_as_of(span[0], revision)
-        found = [] if record is None else [(span[0], record)]
-    elif (several := machine.get_between(span, revision)) is not None:
-        found = several
+    if is_single_key(key_range):
+        record = machine.record_as_of(key_range[0], revision)
+        records = [] if record is None else [(key_range[0], record)]
+    elif (several := machine.get_range(key_range, revision)) is not None:
+        records = several
     else:
         return None
-    context.read_bytes += sum([len(record) for _, record in found])
-    return found
+    context.read_bytes += sum([len(record) for _, record in records])
+    return records
 
 
-def _read_unchanged(machine: StateMachine, span: Span, revision: int) -> list[tuple[bytes, bytes]]:
+def _read_unchanged(
+    machine: StateMachine, key_range: KeyRange, revision: int
+) -> list[tuple[bytes, bytes]]:
     """Read a single key that has not changed since a compacted revision. Raises Compacted.
 
     This lets a response continue whose revision was compacted after the request was accepted.
     """
-    record = machine.record_as_of(span[0], machine.revision) if is_single_key(span) else None
+    record = (
+        machine.record_as_of(key_range[0], machine.revision) if is_single_key(key_range) else None
+    )
     if record is not None:
         *_, mod_revision = unpack_header(record)
         if mod_revision <= revision:
-            return [(span[0], record)]
+            return [(key_range[0], record)]
     raise Compacted(machine.compacted)
 
 
@@ -92,25 +96,25 @@ class ReadSnapshot:
         oldest: int,
         check_serving: Callable[[], None],
     ) -> None:
-        machine.write_out()
+        machine.flush()
         self.revision = machine.revision
         self._machine = machine
         self._compacted = machine.compacted
         self._recent = machine.recent.copy_after(oldest - 1)
         self._check_serving = check_serving
         self._views = [open_view(), open_view()]
-        self._past = Past(self._views[1])
-        self._turns = Turns()
+        self._history = HistoryReader(self._views[1])
+        self._yielder = Turns()
         self._oldest_read = self.revision
         # Consecutive reads mostly ask for the same revision, so the last result is kept.
         self._undone: tuple[int, dict[bytes, bytes | None]] | None = None
-        self._past_keys: tuple[int, bytes, PastKeys] | None = None
+        self._history_keys: tuple[int, bytes, KeysAtRevision] | None = None
 
     def can_be_reopened(self) -> bool:
         """Return whether a new snapshot could read what this one has read."""
         return self._oldest_read >= self._machine.compacted
 
-    def between(self, span: Span, revision: int) -> Iterator[tuple[bytes, bytes]]:
+    def between(self, key_range: KeyRange, revision: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the keys of a range with their records. Raises a NodeError.
 
         Starting an iteration invalidates the previous one.
@@ -119,46 +123,48 @@ class ReadSnapshot:
         if revision < min(self._compacted, self._recent.since):
             raise Compacted(self._compacted)
         self._oldest_read = min(self._oldest_read, revision)
-        start, end = span
-        if is_single_key(span):
-            self._take_turns()
+        start, end = key_range
+        if is_single_key(key_range):
+            self._maybe_yield()
             if (record := self._get(KEY_PREFIX + start, revision)) is not None:
                 yield start, record
             return
-        prefix, prefix_bytes = KEY_PREFIX + common_prefix(span), len(KEY_PREFIX)
-        take_turns = self._turns.take_turns
+        prefix, prefix_bytes = KEY_PREFIX + common_prefix(key_range), len(KEY_PREFIX)
+        maybe_yield = self._yielder.take_turns
         for stored_key, record in self._iterate(prefix, KEY_PREFIX + start, revision):
             key = stored_key[prefix_bytes:]
             if end is not None and key >= end:
                 return
             yield key, record
-            if take_turns():
+            if maybe_yield():
                 self._check_serving()
 
     def _get(self, stored_key: bytes, revision: int) -> bytes | None:
         if revision < self._recent.since:
-            return self._past.get(stored_key, revision)
+            return self._history.get(stored_key, revision)
         undone = self._undone_at(revision)
         return undone[stored_key] if stored_key in undone else self._views[0].get(stored_key)
 
     def _iterate(self, prefix: bytes, start: bytes, revision: int) -> Iterator[tuple[bytes, bytes]]:
         if revision >= self._recent.since:
-            return overlaid(self._views[0].iterate, self._undone_at(revision), prefix, start)
-        known = self._past_keys
+            return iterate_with_overlay(
+                self._views[0].iterate, self._undone_at(revision), prefix, start
+            )
+        known = self._history_keys
         if known is None or known[0] != revision or not prefix.startswith(known[1]):
-            keys = PastKeys(self._views[0], self._past, revision, prefix)
-            for _ in keys.look_back():
-                self._take_turns()
-            known = self._past_keys = revision, prefix, keys
+            keys = KeysAtRevision(self._views[0], self._history, revision, prefix)
+            for _ in keys.scan_changes():
+                self._maybe_yield()
+            known = self._history_keys = revision, prefix, keys
         return known[2].iterate(prefix, start)
 
     def _undone_at(self, revision: int) -> dict[bytes, bytes | None]:
         if self._undone is None or self._undone[0] != revision:
-            self._undone = revision, self._recent.undone(revision)
+            self._undone = revision, self._recent.previous_records(revision)
         return self._undone[1]
 
-    def _take_turns(self) -> None:
-        if self._turns.take_turns():
+    def _maybe_yield(self) -> None:
+        if self._yielder.take_turns():
             self._check_serving()
 
     def close(self) -> None:

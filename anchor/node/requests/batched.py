@@ -24,8 +24,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import ResultFields
-    from anchor.node.dependencies import Parts
-    from anchor.node.monitoring.requests import Requests
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.monitoring.requests import RequestStats
     from anchor.node.node import Node
     from anchor.node.requests.blocking import Serving
 
@@ -46,7 +46,7 @@ class _Writes:
 
     def resolve(self, outcome: object) -> None:
         """Pass it on."""
-        done = outcome.did if isinstance(outcome, BatchOutcome) else outcome
+        done = outcome.raw_results if isinstance(outcome, BatchOutcome) else outcome
         self._answer(self._group, cast("Outcome", done))
 
 
@@ -67,13 +67,15 @@ class _Reads:
 class Together:
     """The same node for many requests at a time."""
 
-    def __init__(self, node: Node, parts: Parts, serving: Serving, requests: Requests) -> None:
+    def __init__(
+        self, node: Node, parts: NodeDependencies, serving: Serving, requests: RequestStats
+    ) -> None:
         self._node = node
         self._replica = node.replica
         self._get = LatelyRead(parts.machine).get
         self._serving = serving
         self._load = DirectoryLoad(parts.directory)
-        self._alone = node.membership.alone
+        self._alone = node.membership.single_node
         self._requests = requests
         self.among_others = AmongOthers(node, self, requests, serving.lease_covers_now)
 
@@ -83,7 +85,10 @@ class Together:
         node = self._node
         space = node.space
         return node.is_serving and not (
-            space.is_behind or space.refuses or self._alone.reason or node.apply_stall.reason
+            space.needs_cleanup
+            or space.rejects_writes
+            or self._alone.reason
+            or node.apply_stall.reason
         )
 
     def write(
@@ -98,7 +103,7 @@ class Together:
         """
         if not self.is_usual or any(map(self._load.is_too_costly, groups)):
             return False
-        add = self._replica.writes.add_whole
+        add = self._replica.writes.add_batch
         for place, commands in enumerate(groups):
             waiter = _Writes(answer, place, deadline)
             try:

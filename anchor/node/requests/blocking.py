@@ -21,21 +21,21 @@ from anchor.node.reads.listing import (
     EntryStream,
     KeyPage,
     LockPage,
-    Moment,
-    in_turns,
+    ReadPosition,
     read_locks,
     read_page,
+    with_yields,
 )
 from anchor.node.reads.snapshot import ReadSnapshot, read_at_once
-from anchor.node.snapshots.backups import Backups, BackupStream
+from anchor.node.snapshots.backups import BackupStream, Downloads
 from anchor.node.sync import Waiter
 from anchor.raft import Role
 from anchor.replica.errors import (
     Compacted,
     FutureRevision,
     NodeError,
-    NotAllDone,
-    RightsChanged,
+    PartialBatchError,
+    PermissionsChanged,
     Stalled,
     StalledWrite,
     Stopping,
@@ -48,9 +48,9 @@ from anchor.system.time_slice import TimeSlice
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
 
-    from anchor.fsm import KeyRange, KeyValue, Result, SessionResult, Span
-    from anchor.node.dependencies import Parts
-    from anchor.node.monitoring.requests import Requests
+    from anchor.fsm import KeyRange, KeyValue, ListQuery, Result, SessionResult
+    from anchor.node.dependencies import NodeDependencies
+    from anchor.node.monitoring.requests import RequestStats
     from anchor.node.node import Node
     from anchor.node.reads.context import ReadContext
 
@@ -63,14 +63,16 @@ MAX_LISTINGS = 8
 class Serving:
     """Serves the clients of one node."""
 
-    def __init__(self, node: Node, parts: Parts, requests: Requests) -> None:
+    def __init__(self, node: Node, parts: NodeDependencies, requests: RequestStats) -> None:
         self._node = node
         self._replica = node.replica
         self._machine = parts.machine
         self._directory = parts.directory
-        self._alone = node.membership.alone  # looked at with each request: a call would be dear
+        self._alone = (
+            node.membership.single_node
+        )  # looked at with each request: a call would be dear
         self._requests = requests
-        self._backups = Backups(parts.directory, parts.version)
+        self._backups = Downloads(parts.directory, parts.version)
         self._large_bytes = 0  # of the large values read since a reader last yielded
         self._time_slice = TimeSlice()
         self._listings = BoundedSemaphore(MAX_LISTINGS)
@@ -88,12 +90,12 @@ class Serving:
         try:
             if key is None and (renewed := self._renew(command, waiter.deadline, timeout_seconds)):
                 return renewed
-            if node.space.is_behind:
+            if node.space.needs_cleanup:
                 self._hold_back([command], timeout_seconds)
             node.check_serving()
             if self._alone.reason:
                 node.check_cluster()
-            if node.space.refuses:
+            if node.space.rejects_writes:
                 node.space.check(command)
             if node.apply_stall.reason:
                 raise StalledWrite(node.apply_stall.reason)
@@ -123,7 +125,7 @@ class Serving:
         """
         writes = self._replica.writes
         outcome: BatchOutcome = self._gather(
-            commands, timeout_seconds, lambda waiter: writes.add_whole(commands, waiter)
+            commands, timeout_seconds, lambda waiter: writes.add_batch(commands, waiter)
         )
         return outcome.revision
 
@@ -143,12 +145,12 @@ class Serving:
         node = self._node
         waiter = Waiter(time.monotonic() + timeout_seconds)
         try:
-            if node.space.is_behind:
+            if node.space.needs_cleanup:
                 self._hold_back(commands, timeout_seconds)
             node.check_serving()
             if self._alone.reason:
                 node.check_cluster()
-            if node.space.refuses:
+            if node.space.rejects_writes:
                 for command in commands:
                     node.space.check(command)
             if node.apply_stall.reason:
@@ -156,8 +158,8 @@ class Serving:
             add(waiter)
             node.attend()
             result = waiter.wait()
-            if isinstance(result, BatchOutcome) and (refused := result.first_impossible()):
-                raise NotAllDone(*refused)
+            if isinstance(result, BatchOutcome) and (refused := result.first_aborted()):
+                raise PartialBatchError(*refused)
         except NodeError as error:
             self._requests.write_failed(error, len(commands))
             raise
@@ -169,10 +171,10 @@ class Serving:
         """Let whoever writes values wait until the node has tidied up its disk."""
         self._node.check_serving()
         access_version = self._machine.access_version
-        self._node.space.hold_back(commands, timeout_seconds)
+        self._node.space.wait_for_cleanup(commands, timeout_seconds)
         if self._machine.access_version != access_version:
             # They were judged before that, and the queue cannot know.
-            raise RightsChanged("rights have changed meanwhile; nothing was written")
+            raise PermissionsChanged("rights have changed meanwhile; nothing was written")
 
     def read(self, key: bytes, consistency: Consistency, timeout_seconds: float) -> KeyValue | None:
         """Read a key, as fresh as asked; None where it is not there. Raises a NodeError."""
@@ -195,7 +197,7 @@ class Serving:
                 self._large_bytes = 0
                 self._node.check_serving()
         else:
-            self._requests.read_at_once()
+            self._requests.count_immediate_read()
         try:
             found = self._machine.get(key)
         except (StorageError, FsmError) as error:
@@ -236,7 +238,7 @@ class Serving:
 
     def keys(
         self,
-        asked: KeyRange,
+        asked: ListQuery,
         limit: int,
         consistency: Consistency,
         timeout_seconds: float,
@@ -252,7 +254,7 @@ class Serving:
                 self._directory,
                 asked,
                 limit,
-                Moment(self._machine.applied_index, self._machine.revision, revision),
+                ReadPosition(self._machine.applied_index, self._machine.revision, revision),
                 self._check_listing,
             )
 
@@ -262,7 +264,7 @@ class Serving:
         check_cancelled(current_requester.get(), others_wait=self._listings.locked())
 
     def between(
-        self, span: Span, revision: int, context: ReadContext
+        self, span: KeyRange, revision: int, context: ReadContext
     ) -> Iterable[tuple[bytes, bytes]]:
         """Return the keys of a range with their records, as of a revision that is applied here.
 
@@ -295,7 +297,7 @@ class Serving:
         return context.snapshot
 
     def _scan(
-        self, snapshot: ReadSnapshot, span: Span, revision: int
+        self, snapshot: ReadSnapshot, span: KeyRange, revision: int
     ) -> Iterator[tuple[bytes, bytes]]:
         with self._looking():
             yield from snapshot.between(span, revision)
@@ -306,13 +308,13 @@ class Serving:
             return self._machine.keys_of_session(session)
 
     def locks(
-        self, asked: KeyRange, limit: int, consistency: Consistency, timeout_seconds: float
+        self, asked: ListQuery, limit: int, consistency: Consistency, timeout_seconds: float
     ) -> LockPage:
         """List locks as of one moment, as fresh as asked. Raises a NodeError."""
         self.read(b"", consistency, timeout_seconds)
         with self._listings, self._reading():
             self._check_listing()
-            moment = Moment(self._machine.applied_index, self._machine.revision)
+            moment = ReadPosition(self._machine.applied_index, self._machine.revision)
             return read_locks(self._directory, asked, limit, moment, self._check_listing)
 
     def entries(
@@ -327,10 +329,10 @@ class Serving:
         while self._backups.is_full and self._backups.await_close(deadline - time.monotonic()):
             check_cancelled(current_requester.get(), others_wait=self._backups.is_full)
             self._await_moment(revision, consistency, timeout_seconds)
-        moment = Moment(self._machine.applied_index, self._machine.revision, revision)
+        moment = ReadPosition(self._machine.applied_index, self._machine.revision, revision)
         with self._reading():
             stream = self._backups.begin_entries(prefix, moment)
-            for _ in in_turns(stream.look_back(), self._node.check_serving):
+            for _ in with_yields(stream.load_history(), self._node.check_serving):
                 pass
             return stream
 
@@ -344,13 +346,13 @@ class Serving:
         """End what still reads from the directory, before that is closed."""
         for context in list(self._scanning):
             context.close()
-        self._backups.end_all(timeout_seconds)
+        self._backups.abort_all(timeout_seconds)
 
     @contextmanager
     def _reading(self) -> Iterator[None]:
         """Look into the store itself, which has all then."""
         with self._looking():
-            self._machine.write_out()
+            self._machine.flush()
             yield
 
     @contextmanager

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from anchor.fsm import Result
-    from anchor.node.monitoring.requests import Requests
+    from anchor.node.monitoring.requests import RequestStats
     from anchor.node.node import Node
     from anchor.node.requests.batched import Together
 
@@ -150,7 +150,7 @@ class AmongOthers:
         self,
         node: Node,
         together: Together,
-        requests: Requests,
+        requests: RequestStats,
         lease_covers_now: Callable[[], bool],
     ) -> None:
         self._node = node
@@ -163,7 +163,7 @@ class AmongOthers:
     @property
     def serves_one(self) -> bool:
         """Whether who was answered last was alone, and others would have to be asked."""
-        return self._node.serves_one and not self._node.raft.is_whole_cluster
+        return self._node.serves_one and not self._node.raft.is_sole_member
 
     def read(
         self,
@@ -229,7 +229,7 @@ class AmongOthers:
             if asked.began:
                 durations.add(now - asked.began)
             else:
-                self._requests.read_at_once()
+                self._requests.count_immediate_read()
             failure = tell(asked, asked.found, record, revision)
             if isinstance(failure, FsmError):  # a damaged record
                 self._node.die_of(failure)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.fsm import ends
+from anchor.fsm import expires
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -68,7 +68,7 @@ class LatelyRead:
 
     def _remember(self, found: dict[bytes, bytes | None]) -> None:
         for key, record in found.items():
-            if record is None or not ends(record):
+            if record is None or not expires(record):
                 self._records[key] = record
                 self._size_bytes += len(key) + len(record or b"")
         if len(self._records) > MOST_RECORDS and self._spared < MOST_RECORDS // 4:

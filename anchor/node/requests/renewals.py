@@ -26,7 +26,7 @@ from anchor.fsm import (
 )
 from anchor.node.sync import Waiter
 from anchor.raft import Role
-from anchor.replica.errors import CommitUnknown, RightsChanged
+from anchor.replica.errors import CommitUnknown, PermissionsChanged
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -66,7 +66,7 @@ class Renewals:
         Returns None if the caller must submit the command as an ordinary write. Raises a NodeError.
         """
         raft, machine = self._replica.raft, self._replica.machine
-        if raft.leader_id in {None, raft.id} or not raft.cluster_speaks(RENEWALS_PROTOCOL):
+        if raft.leader_id in {None, raft.id} or not raft.cluster_supports(RENEWALS_PROTOCOL):
             return None
         renewal = decode_command(command)
         if not isinstance(renewal, KeepAlive):
@@ -78,7 +78,7 @@ class Renewals:
         if ttl_ms := waiter.wait():
             return SessionResult(renewal.session, ttl_ms)
         if machine.access_version != access_version:
-            raise RightsChanged("permissions changed during the renewal; send it again")
+            raise PermissionsChanged("permissions changed during the renewal; send it again")
         return None
 
     def _flush(self) -> None:

@@ -19,16 +19,18 @@ if TYPE_CHECKING:
 # are slow: they need no snapshot then.
 TAIL_SHARE = 0.25
 _SPREAD = 0.25  # of the bytes
-SPARE_SHARE = 8  # the log may take one in so many of the bytes that are free beside the reserve
-LEAST_BYTES = 1 << 20
+FREE_SPACE_DIVISOR = (
+    8  # the log may take one in so many of the bytes that are free beside the reserve
+)
+MIN_LOG_BYTES = 1 << 20
 
 
-def share_bytes(spare_bytes: int) -> int:
+def max_log_bytes(spare_bytes: int) -> int:
     """Give how much the log may take on a disk on which so much is free beside the reserve.
 
     What it took of the reserve itself would have values refused that there is room for.
     """
-    return max(LEAST_BYTES, spare_bytes // SPARE_SHARE)
+    return max(MIN_LOG_BYTES, spare_bytes // FREE_SPACE_DIVISOR)
 
 
 @frozen
@@ -50,23 +52,23 @@ class Thresholds:
 
     def within(self, spare_bytes: int) -> Thresholds:
         """Give those for a disk with so much to spare: a short log makes room there."""
-        most_bytes = share_bytes(spare_bytes)
-        return self if self.size_bytes <= most_bytes else replace(self, size_bytes=most_bytes)
+        max_bytes = max_log_bytes(spare_bytes)
+        return self if self.size_bytes <= max_bytes else replace(self, size_bytes=max_bytes)
 
-    def are_passed(
-        self, place: float, snapshot_index: int, applied_index: int, size_bytes: int
+    def are_exceeded(
+        self, stagger: float, snapshot_index: int, applied_index: int, size_bytes: int
     ) -> bool:
         """Whether the next snapshot is due; ``size_bytes`` of log follow the last one."""
         if applied_index <= snapshot_index:
             return False
-        phase = int(self.entries * place)
+        phase = int(self.entries * stagger)
         by_entries = (applied_index + phase) // self.entries
         return by_entries > (
             snapshot_index + phase
-        ) // self.entries or size_bytes >= self.size_bytes * (1 - _SPREAD * place)
+        ) // self.entries or size_bytes >= self.size_bytes * (1 - _SPREAD * stagger)
 
 
-def place_among(member_id: str, configuration: Configuration) -> float:
+def stagger_of(member_id: str, configuration: Configuration) -> float:
     """Give where this member stands among all: 0 for the first, below 1 for the last."""
     ids = sorted(configuration.members)
     return ids.index(member_id) / len(ids) if member_id in ids else 0.0

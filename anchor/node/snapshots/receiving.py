@@ -20,7 +20,7 @@ from anchor.storage import (
     StorageError,
     checked_file,
 )
-from anchor.transport import SnapshotPosition, SnapshotRefused
+from anchor.transport import SnapshotPosition, SnapshotRejected
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -31,66 +31,68 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-LOOK_BYTES = 1 << 20  # so much is written between two looks at what is free on the disk
+SPACE_CHECK_BYTES = 1 << 20  # so much is written between two looks at what is free on the disk
 
 
-class SnapshotReceptions:
+class SnapshotInbox:
     """The ``transport.SnapshotReceiver`` of a node: one transfer at a time."""
 
     def __init__(self, directory: DataDirectory) -> None:
         self._directory = directory
-        self._sink: Sink | None = None
+        self._sink: IncomingSnapshot | None = None
         # Old snapshots go when nothing else works on them: ``Snapshots.alone``, of a whole node.
-        self.alone: Callable[[Callable[[], None]], None] = _in_thread
+        self.run_exclusive: Callable[[Callable[[], None]], None] = _in_thread
 
-    def receive(self, message: InstallSnapshot, manifest: transport.SnapshotManifest) -> Sink:
+    def receive(
+        self, message: InstallSnapshot, manifest: transport.SnapshotManifest
+    ) -> IncomingSnapshot:
         """Begin, or go on with what was begun. Raises SnapshotRefused."""
-        wanted = self._read(message.snapshot, manifest)
+        parsed = self._parse_manifest(message.snapshot, manifest)
         sink = self._sink
         snapshots = self._directory.snapshots
-        if sink is not None and sink.is_usable and sink.manifest == wanted:
+        if sink is not None and sink.is_usable and sink.manifest == parsed:
             needed = sink.needed_bytes
-            if not self._has_room(needed):
-                self.forget()
-                raise self._no_room(needed)
+            if not self._has_space(needed):
+                self.discard()
+                raise self._no_space_error(needed)
             return sink
-        self.forget()
-        needed = wanted.size_bytes + snapshots.placing_bytes(wanted)
+        self.discard()
+        needed = parsed.size_bytes + snapshots.placing_bytes(parsed)
         try:
-            if not self._has_room(needed):
-                self.alone(snapshots.make_room)
-            if not self._has_room(needed):
-                raise self._no_room(needed)
-            self._sink = Sink(self._directory, wanted)
+            if not self._has_space(needed):
+                self.run_exclusive(snapshots.make_room)
+            if not self._has_space(needed):
+                raise self._no_space_error(needed)
+            self._sink = IncomingSnapshot(self._directory, parsed)
         except (StorageError, Stopping) as error:
-            raise SnapshotRefused(str(error)) from None
+            raise SnapshotRejected(str(error)) from None
         return self._sink
 
-    def _room_bytes(self) -> int:
+    def _available_bytes(self) -> int:
         """How much may come and leave the reserve free."""
         return max(0, self._directory.free_bytes() - self._directory.room.reserve_bytes())
 
-    def _has_room(self, needed: int) -> bool:
-        return needed <= self._room_bytes()
+    def _has_space(self, needed: int) -> bool:
+        return needed <= self._available_bytes()
 
-    def _no_room(self, needed: int) -> SnapshotRefused:
-        room = self._room_bytes()
-        return SnapshotRefused(f"it takes {needed} bytes, and there is room for {room}")
+    def _no_space_error(self, needed: int) -> SnapshotRejected:
+        available = self._available_bytes()
+        return SnapshotRejected(f"it takes {needed} bytes, and there is room for {available}")
 
-    def _read(
+    def _parse_manifest(
         self, metadata: SnapshotMetadata, manifest: transport.SnapshotManifest
     ) -> SnapshotManifest:
         if manifest.format_version != SNAPSHOT_FORMAT:
-            raise SnapshotRefused(f"format {manifest.format_version} is not known here")
+            raise SnapshotRejected(f"format {manifest.format_version} is not known here")
         try:
             files = tuple(
                 checked_file(file.name, file.size_bytes, file.sha256.hex())
                 for file in manifest.files
             )
         except ValueError as error:
-            raise SnapshotRefused(str(error)) from None
+            raise SnapshotRejected(str(error)) from None
         if len({file.name for file in files}) < len(files):
-            raise SnapshotRefused("two of its files have the same name")
+            raise SnapshotRejected("two of its files have the same name")
         return SnapshotManifest(self._directory.identity.cluster_id, metadata, files)
 
     def take(self, metadata: SnapshotMetadata) -> Installation:
@@ -101,13 +103,13 @@ class SnapshotReceptions:
         self._sink = None
         return sink.installation
 
-    def forget(self) -> None:
+    def discard(self) -> None:
         """Remove what has come, if the core has not taken it. Blocks this greenlet."""
         sink, self._sink = self._sink, None
         if sink is not None:
             sink.discard()
 
-    def forget_if_overtaken(self, applied_index: int) -> None:
+    def discard_if_overtaken(self, applied_index: int) -> None:
         """Remove a snapshot that the core had no use for. Blocks this greenlet."""
         sink = self._sink
         if (
@@ -115,10 +117,10 @@ class SnapshotReceptions:
             and sink.installation is not None
             and sink.manifest.metadata.last_included_index <= applied_index
         ):
-            self.forget()
+            self.discard()
 
 
-class Sink:
+class IncomingSnapshot:
     """The ``transport.SnapshotSink`` of one snapshot, through however many streams it takes."""
 
     def __init__(self, directory: DataDirectory, manifest: SnapshotManifest) -> None:
@@ -126,45 +128,45 @@ class Sink:
         self.installation: Installation | None = None
         self.is_usable = True
         self._directory = directory
-        self._unlooked_bytes = 0  # written since the last look at the disk
+        self._unchecked_bytes = 0  # written since the last look at the disk
         self._published: SnapshotMetadata | None = None  # a snapshot that was made of this
         if directory.raise_format(manifest.metadata.configuration.protocol_version):
             _in_thread(directory.sync_format)
-        self._reception = _in_thread(lambda: Reception(directory.snapshots, manifest))
+        self._staging = _in_thread(lambda: Reception(directory.snapshots, manifest))
 
     @property
     def position(self) -> SnapshotPosition:
         """The file and offset of the next byte."""
-        return SnapshotPosition(self._reception.file, self._reception.offset)
+        return SnapshotPosition(self._staging.file, self._staging.offset)
 
     @property
     def needed_bytes(self) -> int:
         """How much what has still to come will take, and the state that is made of it all."""
         if self.installation is not None:
             return 0
-        placing_bytes = self._directory.snapshots.placing_bytes(self.manifest)
-        return self._reception.missing_bytes + placing_bytes
+        install_bytes = self._directory.snapshots.placing_bytes(self.manifest)
+        return self._staging.missing_bytes + install_bytes
 
     def write(self, position: SnapshotPosition, content: bytes) -> None:  # noqa: ARG002 - the next
         """Keep this. Raises SnapshotRefused: damaged on its way, or no room for it."""
-        self._unlooked_bytes += len(content)
-        if self._unlooked_bytes >= LOOK_BYTES:
-            self._unlooked_bytes = 0
+        self._unchecked_bytes += len(content)
+        if self._unchecked_bytes >= SPACE_CHECK_BYTES:
+            self._unchecked_bytes = 0
             self._check_reserve()
         try:
-            _in_thread(lambda: self._reception.write(content))
+            _in_thread(lambda: self._staging.write(content))
         except CorruptionError as error:  # that file is sent again
-            raise SnapshotRefused(f"{error.path.name} {error.detail}") from None
+            raise SnapshotRejected(f"{error.path.name} {error.detail}") from None
         except StorageError as error:
             self.discard()
-            raise SnapshotRefused(str(error)) from None
+            raise SnapshotRejected(str(error)) from None
 
     def _check_reserve(self) -> None:
         """Others may have filled the disk meanwhile, and this node needs some for itself."""
         free = self._directory.free_bytes()
         if free < self._directory.room.least_bytes:
             self.discard()
-            raise SnapshotRefused(f"the disk has filled up: {free} bytes are free")
+            raise SnapshotRejected(f"the disk has filled up: {free} bytes are free")
 
     def finish(self) -> None:
         """Make it a snapshot, and a state that may go live. Raises SnapshotRefused."""
@@ -174,7 +176,7 @@ class Sink:
                     self.installation = _in_thread(self._prepare)
             except StorageError as error:
                 self.discard()
-                raise SnapshotRefused(str(error)) from None
+                raise SnapshotRejected(str(error)) from None
 
     def suspend(self) -> None:
         """Keep what has come: the transfer may go on."""
@@ -186,12 +188,12 @@ class Sink:
         if installation is not None:
             _in_thread(lambda: self._directory.abandon(installation))
         _in_thread(self._unpublish)
-        _in_thread(self._reception.discard)
+        _in_thread(self._staging.discard)
 
     def _prepare(self) -> Installation:
         snapshots = self._directory.snapshots
         is_new = snapshots.find(self.manifest.metadata) is None
-        snapshot = self._reception.finish()
+        snapshot = self._staging.finish()
         if is_new:  # else this node has one of its own, which stays
             self._published = snapshot.metadata
         try:

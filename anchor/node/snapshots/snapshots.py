@@ -18,8 +18,8 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import gevent
 from gevent.lock import BoundedSemaphore
 
-from anchor.node.monitoring.histograms import Durations
-from anchor.node.snapshots.compaction import Thresholds, place_among, share_bytes
+from anchor.node.monitoring.histograms import Histogram
+from anchor.node.snapshots.compaction import Thresholds, max_log_bytes, stagger_of
 from anchor.replica.errors import Stopping
 from anchor.storage import CorruptionError, DiskFullError, StorageError
 from anchor.system import aligned_timers
@@ -36,23 +36,23 @@ _T = TypeVar("_T")
 CHECK_SECONDS = 0.2
 # At most this share of the time goes into snapshots, unless they come more rarely than that anyway.
 TIME_SHARE = 0.1
-REST_SECONDS_MAX = 30.0
+MAX_REST_SECONDS = 30.0
 DISK_FULL_SECONDS = 10.0  # until it is tried again
 DEMAND_SECONDS = 10.0  # by far more than a heartbeat
 MIN_TAIL_BYTES = 4 << 20  # of the log, for slow members, however small the state is
 
 
-def rest_seconds(took: float) -> float:
+def rest_seconds(elapsed: float) -> float:
     """Give how long to leave the files alone after work on them that took so long."""
-    return min(took / TIME_SHARE, REST_SECONDS_MAX)
+    return min(elapsed / TIME_SHARE, MAX_REST_SECONDS)
 
 
 class HeldSnapshot:
     """A snapshot whose files stay until ``release``, or the end of a ``with``."""
 
-    def __init__(self, snapshots: Snapshots, snapshot: Snapshot) -> None:
+    def __init__(self, snapshots: SnapshotManager, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
-        self._snapshots: Snapshots | None = snapshots
+        self._snapshots: SnapshotManager | None = snapshots
 
     def release(self) -> None:
         """Let it go; may be called again."""
@@ -67,7 +67,7 @@ class HeldSnapshot:
         self.release()
 
 
-class Snapshots:
+class SnapshotManager:
     """Takes snapshots and compacts the log. ``run`` is for a greenlet of its own."""
 
     def __init__(
@@ -85,18 +85,18 @@ class Snapshots:
         self._die = die
         self._stopped = False
         self._raft = raft
-        self._wanted_thresholds = thresholds
+        self._configured_thresholds = thresholds
         self._lock = BoundedSemaphore(1)
-        self._under_way: Any = None  # what the native thread does, or did last
-        self._scrubbing = directory.scrub()
-        self._log_needed: dict[str, int] = {}  # by member: the last entry it has, or gets
+        self._thread_job: Any = None  # what the native thread does, or did last
+        self._scrubber = directory.scrub()
+        self._retained_after: dict[str, int] = {}  # by member: the last entry it has, or gets
         self._rest_until = 0.0
         self._disk_was_full = False
         self.before_taking: Callable[[], None] = lambda: None  # some µs or ms
-        self._asked_for_until = 0.0
-        self._switched_by: int | None = None  # the Ready whose snapshot replaced the state
+        self._demand_until = 0.0
+        self._installed_by: int | None = None  # the Ready whose snapshot replaced the state
         self.taken_at: float | None = self._read_time()
-        self.taking = Durations()
+        self.save_durations = Histogram()
         self.sent: Counter[str] = Counter()  # to others, by their ids
         self.failed: Counter[str] = Counter()
 
@@ -112,10 +112,10 @@ class Snapshots:
                 snapshot = self._find(newest)
             if snapshot is None:
                 self._check_space()
-                began = time.monotonic()
+                started_at = time.monotonic()
                 self.before_taking()
                 snapshot = self._in_thread(self._directory.create_snapshot)
-                self.taking.add(time.monotonic() - began)
+                self.save_durations.add(time.monotonic() - started_at)
                 self._record(snapshot.metadata)
             self._directory.snapshots.hold(snapshot)
             return HeldSnapshot(self, snapshot)
@@ -134,8 +134,8 @@ class Snapshots:
         try:
             return self._directory.snapshots.find(metadata)
         except CorruptionError as error:
-            what = f"drops a damaged snapshot: {error.path}: {error.detail}"
-            self._events.say("snapshot", what, logging.WARNING)
+            message = f"drops a damaged snapshot: {error.path}: {error.detail}"
+            self._events.emit("snapshot", message, logging.WARNING)
             self._directory.snapshots.discard(metadata)
             return None
 
@@ -146,48 +146,48 @@ class Snapshots:
         """Remove a damaged snapshot."""
         self._exclusively(lambda: self._directory.snapshots.discard(metadata))
 
-    def alone(self, call: Callable[[], None]) -> None:
+    def run_exclusive(self, call: Callable[[], None]) -> None:
         """Make a blocking call while nothing else here works on the files. Blocks this greenlet."""
         self._exclusively(call)
 
     def reopen_state(self) -> bool:
         """Open the state anew, which takes the whole node some ms; False if somebody reads it."""
         with self._lock:
-            if self._under_way is not None:
-                self._under_way.wait()
+            if self._thread_job is not None:
+                self._thread_job.wait()
             if self._stopped or self._directory.state.views:
                 return False
-            self._scrubbing.close()
+            self._scrubber.close()
             self._directory.state.reopen()
-            self._scrubbing = self._directory.scrub()
-        self._events.say("disk", "opened the state anew: a compaction had run out of room")
+            self._scrubber = self._directory.scrub()
+        self._events.emit("disk", "opened the state anew: a compaction had run out of room")
         return True
 
     def expect_demand(self) -> None:
         """The core will ask for the newest at one of its next heartbeats: it has to stay."""
-        self._asked_for_until = time.monotonic() + DEMAND_SECONDS
+        self._demand_until = time.monotonic() + DEMAND_SECONDS
 
-    def keep_log(self, member_id: str, index: int) -> None:
+    def retain_log(self, member_id: str, index: int) -> None:
         """Drop no entry after ``index``: the member will need it."""
-        self._log_needed[member_id] = index
+        self._retained_after[member_id] = index
 
-    def keep_log_no_more(self, member_id: str) -> None:
+    def release_log(self, member_id: str) -> None:
         """The member has what it needs, or will never have it."""
-        self._log_needed.pop(member_id, None)
+        self._retained_after.pop(member_id, None)
 
-    def limit_kept_log(self, member_id: str, state_bytes: int) -> None:
+    def limit_retained_log(self, member_id: str, state_bytes: int) -> None:
         """Keep no more log for a member than the state has bytes: that would get there sooner.
 
         What a slow link cannot carry must not fill this disk.
         """
-        index = self._log_needed.get(member_id)
+        index = self._retained_after.get(member_id)
         limit = max(state_bytes, self._thresholds.size_bytes)
         if index is not None and self._directory.log.sizes.bytes_after(index) > limit:
-            self.keep_log_no_more(member_id)
+            self.release_log(member_id)
 
     @property
     def _thresholds(self) -> Thresholds:
-        return self._wanted_thresholds.within(self._directory.spare_bytes())
+        return self._configured_thresholds.within(self._directory.spare_bytes())
 
     @property
     def newest(self) -> SnapshotMetadata | None:
@@ -226,7 +226,7 @@ class Snapshots:
         while not self._stopped:
             gevent.sleep(aligned_timers.until(CHECK_SECONDS))
             try:
-                self.make_way()
+                self.free_space()
                 if self._is_due():
                     self._compact()
                 self._drop_prefix(at_least=self._thresholds.tail_entries // 2 + 1)
@@ -239,8 +239,8 @@ class Snapshots:
         newest = self.newest
         snapshot_index = newest.last_included_index if newest else 0
         size_bytes = self._applied_bytes_after(snapshot_index)
-        return self._may_begin(size_bytes) and self._thresholds.are_passed(
-            place_among(self._raft.id, self._raft.configuration),
+        return self._may_begin(size_bytes) and self._thresholds.are_exceeded(
+            stagger_of(self._raft.id, self._raft.configuration),
             snapshot_index,
             self._raft.last_applied,
             size_bytes,
@@ -250,22 +250,22 @@ class Snapshots:
         """Whether the files have rested, or a log of this size leaves no room to wait for that."""
         if time.monotonic() >= self._rest_until:
             return True
-        most_bytes = 2 * share_bytes(self._directory.spare_bytes())
-        return size_bytes > most_bytes and not self._disk_was_full
+        max_bytes = 2 * max_log_bytes(self._directory.spare_bytes())
+        return size_bytes > max_bytes and not self._disk_was_full
 
     def _compact(self) -> None:
-        began = time.monotonic()
-        is_kept = self._is_asked_for() or not self._directory.is_short_of_space()
+        started_at = time.monotonic()
+        is_kept = self._is_in_demand() or not self._directory.is_short_of_space()
         metadata = self._take_one() if is_kept else self._flush()
         self._drop_prefix(at_least=1)
-        took = time.monotonic() - began
-        self._rest_until = time.monotonic() + rest_seconds(took)
+        elapsed = time.monotonic() - started_at
+        self._rest_until = time.monotonic() + rest_seconds(elapsed)
         self._disk_was_full = False
         index, first_index = metadata.last_included_index, self._directory.log.first_index()
-        self._events.say(
+        self._events.emit(
             "snapshot",
             f"{'took a snapshot of' if is_kept else 'the state is durable up to'} entry {index} "
-            f"in {took:.3f} s; the log starts at {first_index}",
+            f"in {elapsed:.3f} s; the log starts at {first_index}",
             logging.DEBUG,
             last_included_index=index,
         )
@@ -302,7 +302,7 @@ class Snapshots:
         """
         if self._raft.is_removed:
             return
-        if self._is_asked_for():
+        if self._is_in_demand():
             self._take_one()
         else:
             self._flush()
@@ -316,12 +316,12 @@ class Snapshots:
             return
         end, tail_bytes = newest.last_included_index, min(thresholds.tail_bytes, max_tail_bytes)
         last_dropped = max(end - thresholds.tail_entries, log.sizes.first_after(tail_bytes, end))
-        last_dropped = min(last_dropped, end, *self._log_needed.values())
+        last_dropped = min(last_dropped, end, *self._retained_after.values())
         if last_dropped - log.first_index() + 1 >= at_least:
             log.drop_prefix(last_dropped)
             self._exclusively(log.reclaim)
 
-    def make_way(self) -> None:
+    def free_space(self) -> None:
         """Where space is short, keep no snapshot unless a member is about to get it.
 
         Blocks this greenlet, but not for what else works on the files: whoever writes may wait for
@@ -333,12 +333,12 @@ class Snapshots:
     def remove_unneeded(self) -> None:
         """Remove the snapshots that no member is getting or about to get. Blocks this greenlet."""
         directory, newest = self._directory, self.newest
-        if newest is not None and not self._is_asked_for():
+        if newest is not None and not self._is_in_demand():
             for path in directory.snapshots.set_aside(newest):
                 gevent.get_hub().threadpool.apply(shutil.rmtree, (path,), {"ignore_errors": True})
 
-    def _is_asked_for(self) -> bool:
-        return bool(self._log_needed) or time.monotonic() < self._asked_for_until
+    def _is_in_demand(self) -> bool:
+        return bool(self._retained_after) or time.monotonic() < self._demand_until
 
     def _check_space(self) -> None:
         """Raise DiskFullError if there is no room for the flush that a snapshot begins with."""
@@ -347,8 +347,8 @@ class Snapshots:
 
     def _wait_for_space(self, error: DiskFullError) -> None:
         if not self._disk_was_full:
-            what = f"cannot take a snapshot, so the log grows: {error}"
-            self._events.say("snapshot", what, logging.WARNING)
+            message = f"cannot take a snapshot, so the log grows: {error}"
+            self._events.emit("snapshot", message, logging.WARNING)
         self._disk_was_full = True
         self._rest_until = time.monotonic() + DISK_FULL_SECONDS
 
@@ -359,19 +359,19 @@ class Snapshots:
 
     # ----------------------------------------------------------------- another state
 
-    def switched(self, number: int) -> None:
+    def on_installed(self, number: int) -> None:
         """The Ready of this number has put another state in the place of this node's."""
-        self._switched_by = number
+        self._installed_by = number
         self.taken_at = time.time()
 
-    def synced(self, number: int) -> None:
+    def on_synced(self, number: int) -> None:
         """All up to the Ready of this number is durable."""
-        if self._switched_by is not None and number >= self._switched_by:
-            self._switched_by = None
+        if self._installed_by is not None and number >= self._installed_by:
+            self._installed_by = None
             self._directory.switch_is_durable()
-            gevent.spawn(self._clear_up)
+            gevent.spawn(self._clean_up)
 
-    def _clear_up(self) -> None:
+    def _clean_up(self) -> None:
         try:
             self._exclusively(self._retire)
         except Stopping:
@@ -380,9 +380,9 @@ class Snapshots:
             self._die(error)
 
     def _retire(self) -> None:
-        self._scrubbing.close()
+        self._scrubber.close()
         self._directory.retire()
-        self._scrubbing = self._directory.scrub()
+        self._scrubber = self._directory.scrub()
         # A member that only ever gets snapshots makes none, and that is when the old ones go.
         self._directory.snapshots.remove_old()
         self._directory.log.reclaim()
@@ -397,7 +397,7 @@ class Snapshots:
         return self._exclusively(self._scrub_slice)
 
     def _scrub_slice(self) -> bool:
-        return self._scrubbing.step()
+        return self._scrubber.step()
 
     def halt(self) -> None:
         """Begin nothing any more."""
@@ -406,11 +406,11 @@ class Snapshots:
     def stop(self, timeout_seconds: float) -> bool:
         """Let go of the directory; False if something still works on it. Kill ``run`` first."""
         self.halt()
-        if self._under_way is not None and not self._under_way.ready():
-            self._under_way.wait(timeout_seconds)
-            if not self._under_way.ready():
+        if self._thread_job is not None and not self._thread_job.ready():
+            self._thread_job.wait(timeout_seconds)
+            if not self._thread_job.ready():
                 return False
-        self._scrubbing.close()
+        self._scrubber.close()
         return True
 
     def _exclusively(self, call: Callable[[], _T]) -> _T:
@@ -419,10 +419,10 @@ class Snapshots:
 
     def _in_thread(self, call: Callable[[], _T]) -> _T:
         # Whoever waited for the last thing may have been killed, and it goes on.
-        if self._under_way is not None:
-            self._under_way.wait()
+        if self._thread_job is not None:
+            self._thread_job.wait()
         if self._stopped:
             raise Stopping("the node is stopping")
-        self._under_way = gevent.get_hub().threadpool.spawn(call)
-        result: _T = self._under_way.get()
+        self._thread_job = gevent.get_hub().threadpool.spawn(call)
+        result: _T = self._thread_job.get()
         return result

@@ -37,28 +37,28 @@ PROGRESS_SECONDS = 5.0
 
 SENDING_SECONDS = 0.002  # in one turn: a thousand may follow a large value
 
-CAUGHT_UP_BYTES = 64 << 10  # so much of the history is read in one turn, or
-CAUGHT_UP_SECONDS = 0.001
+CATCH_UP_BYTES = 64 << 10  # so much of the history is read in one turn, or
+CATCH_UP_SECONDS = 0.001
 
 _STEP_CHANGES, _STEP_BYTES = 64, 128 << 10  # are encoded without a pause
 _MERGED_BYTES = 32 << 10
 _CHANGE_BYTES = 50  # the approximate size of an encoded change without its values
 
 
-class Scope(NamedTuple):
+class WatchScope(NamedTuple):
     """What is followed: one key, or all that begin like this."""
 
     stored_key: bytes
     is_prefix: bool = False
 
-    def has(self, stored_key: bytes) -> bool:
+    def contains(self, stored_key: bytes) -> bool:
         """Whether a key is among them."""
         if self.is_prefix:
             return stored_key.startswith(self.stored_key)
         return stored_key == self.stored_key
 
 
-class Format(Protocol):
+class WatchFormat(Protocol):
     """How followers are told. Two that are equal make the same bytes."""
 
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
@@ -67,7 +67,7 @@ class Format(Protocol):
         An empty piece marks a point at which the caller may pause; see :func:`in_steps`.
         """
 
-    def reached(self, revision: int) -> bytes:
+    def progress(self, revision: int) -> bytes:
         """Say that all changes up to there have been told."""
 
 
@@ -85,33 +85,33 @@ def _size_of(change: Change) -> int:
     return _CHANGE_BYTES + len(change[2] or b"") + len(change[3] or b"")
 
 
-class Follower(Protocol):
+class Subscriber(Protocol):
     """Somebody who is told."""
 
-    def take(self, payload: bytes, revision: int) -> bool:
+    def deliver(self, payload: bytes, revision: int) -> bool:
         """Take it now, after which all up to ``revision`` are told; False: tell no more."""
 
     def fall_behind(self, revision: int) -> None:
         """No more is told: read on from there."""
 
-    def end(self, why: NodeError) -> None:
+    def cancel(self, error: NodeError) -> None:
         """No more is told, here."""
 
 
 class _Group:
     """All who follow the same keys in the same format."""
 
-    __slots__ = ("followers", "form", "mergeable", "scope", "told_at")
+    __slots__ = ("encoder", "mergeable", "queued_at", "scope", "watchers")
 
-    def __init__(self, scope: Scope, form: Format, now: float) -> None:
+    def __init__(self, scope: WatchScope, encoder: WatchFormat, now: float) -> None:
         self.scope = scope
-        self.form = form
-        self.followers: dict[Follower, int] = {}  # and the revision up to which they are told
-        self.mergeable: _Sending | None = None  # has not begun, and suits all followers
-        self.told_at = now
+        self.encoder = encoder
+        self.watchers: dict[Subscriber, int] = {}  # and the revision up to which they are told
+        self.mergeable: _Delivery | None = None  # has not begun, and suits all followers
+        self.queued_at = now
 
 
-class _Sending:
+class _Delivery:
     """What is on its way to a group, after which its followers know all up to ``revision``.
 
     It has the changes after ``after``, or reports progress if there are none.
@@ -126,72 +126,74 @@ class _Sending:
         self.size = 0
 
 
-class Watches:
+class WatchHub:
     """All who follow the changes of one node."""
 
-    judges = False  # whether some may not follow all
+    checks_permissions = False  # whether some may not follow all
 
     def __init__(self, machine: StateMachine, clock: Callable[[], float] = time.monotonic) -> None:
         self._machine = machine
         self._clock = clock
         self.revision = machine.revision  # up to which those who keep up have been told
-        self._groups: dict[tuple[Scope, Format], _Group] = {}
+        self._groups: dict[tuple[WatchScope, WatchFormat], _Group] = {}
         self._by_key: dict[bytes, list[_Group]] = {}
         self._by_prefix: dict[bytes, list[_Group]] = {}
         self._prefix_sizes: Counter[int] = Counter()
         self._awaited: list[tuple[int, int, Callable[[], None]]] = []  # a heap, by revision
-        self._calls: dict[Callable[[], None], int] = {}  # those of them that somebody waits for
-        self._last_call = 0
-        self._sendings: deque[_Sending] = deque()
+        self._callbacks: dict[Callable[[], None], int] = {}  # those of them that somebody waits for
+        self._last_callback_id = 0
+        self._deliveries: deque[_Delivery] = deque()
         self._steps: Iterator[None] | None = None  # of the first sending, once it has begun
         self._is_sending_later = False
-        self._is_told = False
-        self._ended: NodeError | None = None
+        self._is_dispatch_scheduled = False
+        self._cancel_error: NodeError | None = None
         self.count = 0  # of followers that keep up
 
     @property
-    def is_any_here(self) -> bool:
+    def has_subscribers(self) -> bool:
         """Whether anybody wants to know of changes at once."""
-        return self.count > 0 or bool(self._calls)
+        return self.count > 0 or bool(self._callbacks)
 
     @property
-    def is_telling(self) -> bool:
+    def is_delivering(self) -> bool:
         """Whether some who keep up have not been told yet what others have."""
-        return bool(self._sendings)
+        return bool(self._deliveries)
 
     @property
     def _delivered(self) -> int:
         """The revision up to which every follower has been told."""
-        return self._sendings[0].after if self._sendings else self.revision
+        return self._deliveries[0].after if self._deliveries else self.revision
 
     # ----------------------------------------------------------------- following
 
-    def follow(self, follower: Follower, scope: Scope, form: Format, revision: int) -> bool:
+    def subscribe(
+        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int
+    ) -> bool:
         """Tell it of all later changes from now on; False if it has to read on first.
 
         ``revision``: up to where it knows them all. Raises a NodeError if the node ends them.
         """
         self.check()
-        self.tell()
+        self.dispatch()
         if revision != self.revision:
             return False
-        group = self._groups.get((scope, form)) or self._begin(scope, form)
-        group.followers[follower], group.mergeable = revision, None
-        self._machine.recent.told = self._delivered
+        group = self._groups.get((scope, encoder)) or self._add_group(scope, encoder)
+        group.watchers[watcher], group.mergeable = revision, None
+        self._machine.recent.delivered_revision = self._delivered
         self.count += 1
         return True
 
-    def check_may_follow(self, scope: Scope, form: Format) -> None:
+    def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None:
         """Raise a NodeError if who asks may not be told this: here, anybody may."""
 
-    def leave(self, follower: Follower, scope: Scope, form: Format) -> None:
+    def unsubscribe(self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat) -> None:
         """Tell it no more; nothing if it is not told anyway."""
-        group = self._groups.get((scope, form))
-        if group is not None and follower in group.followers:
-            self._drop(group, follower)
+        group = self._groups.get((scope, encoder))
+        if group is not None and watcher in group.watchers:
+            self._drop(group, watcher)
 
-    def _begin(self, scope: Scope, form: Format) -> _Group:
-        group = self._groups[scope, form] = _Group(scope, form, self._clock())
+    def _add_group(self, scope: WatchScope, encoder: WatchFormat) -> _Group:
+        group = self._groups[scope, encoder] = _Group(scope, encoder, self._clock())
         if scope.is_prefix:
             self._by_prefix.setdefault(scope.stored_key, []).append(group)
             self._prefix_sizes[len(scope.stored_key)] += 1
@@ -199,13 +201,13 @@ class Watches:
             self._by_key.setdefault(scope.stored_key, []).append(group)
         return group
 
-    def _drop(self, group: _Group, follower: Follower) -> None:
-        del group.followers[follower]
+    def _drop(self, group: _Group, watcher: Subscriber) -> None:
+        del group.watchers[watcher]
         self.count -= 1
-        if group.followers:
+        if group.watchers:
             return
         scope = group.scope
-        del self._groups[scope, group.form]
+        del self._groups[scope, group.encoder]
         groups = self._by_prefix if scope.is_prefix else self._by_key
         groups[scope.stored_key].remove(group)
         if not groups[scope.stored_key]:
@@ -216,63 +218,65 @@ class Watches:
             if not self._prefix_sizes[size]:
                 del self._prefix_sizes[size]
 
-    def tells_after(self, revision: int) -> bool:
+    def has_changes_after(self, revision: int) -> bool:
         """Whether who knows all up to there can be told what came then."""
-        return self._machine.tells_after(revision)
+        return self._machine.has_changes_after(revision)
 
-    def changes_after(self, revision: int, scope: Scope) -> tuple[list[Change], int]:
+    def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]:
         """Read some of the changes after one, and up to which revision they are all.
 
         For who is behind. Some ms at most; raises Compacted.
         """
         machine = self._machine
-        if not machine.tells_after(revision):
+        if not machine.has_changes_after(revision):
             raise Compacted(machine.compacted)
-        found: list[Change] = []
-        size_bytes, deadline = 0, self._clock() + CAUGHT_UP_SECONDS
-        for last, changes in machine.changes_after(revision, scope.has):
-            found += changes
+        collected: list[Change] = []
+        size_bytes, deadline = 0, self._clock() + CATCH_UP_SECONDS
+        for last, changes in machine.changes_after(revision, scope.contains):
+            collected += changes
             revision = last
             size_bytes += sum([len(each[2] or b"") + len(each[3] or b"") for each in changes])
-            if size_bytes > CAUGHT_UP_BYTES or self._clock() > deadline:
-                return found, revision
-        return found, machine.revision
+            if size_bytes > CATCH_UP_BYTES or self._clock() > deadline:
+                return collected, revision
+        return collected, machine.revision
 
-    def call_at(self, revision: int, call: Callable[[], None]) -> None:
+    def call_at(self, revision: int, callback: Callable[[], None]) -> None:
         """Call this once that revision is applied here; ``forget`` it if nobody cares any more."""
-        self._last_call += 1
-        self._calls[call] = self._last_call
-        heapq.heappush(self._awaited, (revision, self._last_call, call))
+        self._last_callback_id += 1
+        self._callbacks[callback] = self._last_callback_id
+        heapq.heappush(self._awaited, (revision, self._last_callback_id, callback))
 
-    def forget(self, call: Callable[[], None]) -> None:
+    def cancel_call(self, callback: Callable[[], None]) -> None:
         """Do not call this."""
-        self._calls.pop(call, None)
+        self._callbacks.pop(callback, None)
         # Thousands may hang up at once: to look for each of them took seconds.
-        if len(self._awaited) > 2 * len(self._calls):
-            self._awaited = [each for each in self._awaited if self._calls.get(each[2]) == each[1]]
+        if len(self._awaited) > 2 * len(self._callbacks):
+            self._awaited = [
+                each for each in self._awaited if self._callbacks.get(each[2]) == each[1]
+            ]
             heapq.heapify(self._awaited)
 
     def _call_awaited(self, revision: float) -> None:
         """Call all who wait for a revision up to this one."""
         while self._awaited and self._awaited[0][0] <= revision:
-            _, number, call = heapq.heappop(self._awaited)
-            if self._calls.get(call) == number:
-                del self._calls[call]
-                call()
+            _, number, callback = heapq.heappop(self._awaited)
+            if self._callbacks.get(callback) == number:
+                del self._callbacks[callback]
+                callback()
 
     # ----------------------------------------------------------------- what the node calls
 
     def changed(self) -> None:
         """Tell them at the end of this turn of the hub: first writers get their answers."""
-        if not self.is_any_here:
-            self.revision, self._machine.recent.told = self._machine.revision, None
-        elif not self._is_told:
-            self._is_told = True
-            get_hub().loop.run_callback(self.tell)
+        if not self.has_subscribers:
+            self.revision, self._machine.recent.delivered_revision = self._machine.revision, None
+        elif not self._is_dispatch_scheduled:
+            self._is_dispatch_scheduled = True
+            get_hub().loop.run_callback(self.dispatch)
 
-    def tell(self) -> None:
+    def dispatch(self) -> None:
         """Tell all who keep up what happened since they were told last."""
-        self._is_told = False
+        self._is_dispatch_scheduled = False
         machine, before = self._machine, self.revision
         if machine.revision == before:
             return
@@ -281,7 +285,7 @@ class Watches:
         if self.count:
             # A snapshot took the state's place, a store leapt, or deliveries are far behind.
             if delivered < machine.recent.since:
-                self._leave_all_behind(delivered)
+                self._unsync_all(delivered)
             else:
                 self._queue_changes(before)
         self._call_awaited(self.revision)
@@ -289,45 +293,45 @@ class Watches:
 
     def _queue_changes(self, before: int) -> None:
         """Queue the changes after this revision for the groups that follow their keys."""
-        of_keys: dict[bytes, list[Change]] = {}
-        of_prefixes: dict[bytes, list[Change]] = {}
+        key_changes: dict[bytes, list[Change]] = {}
+        prefix_changes: dict[bytes, list[Change]] = {}
         for changes in reversed(list(self._machine.recent.after(before))):
             for change in changes:
                 key = change[1]
                 if key in self._by_key:
-                    of_keys.setdefault(key, []).append(change)
+                    key_changes.setdefault(key, []).append(change)
                 for size in self._prefix_sizes:
                     if size <= len(key) and key[:size] in self._by_prefix:
-                        of_prefixes.setdefault(key[:size], []).append(change)
-        for found, groups in ((of_keys, self._by_key), (of_prefixes, self._by_prefix)):
-            for key, batch in found.items():
+                        prefix_changes.setdefault(key[:size], []).append(change)
+        for batches, groups in ((key_changes, self._by_key), (prefix_changes, self._by_prefix)):
+            for key, batch in batches.items():
                 size = sum(map(_size_of, batch))
                 for group in groups[key]:
-                    sending = group.mergeable
-                    if sending is None or sending.size + size > _MERGED_BYTES:
-                        sending = group.mergeable = self._queue(group, before)
-                    sending.batches.append(batch)
-                    sending.size += size
-                    sending.revision = self.revision
+                    delivery = group.mergeable
+                    if delivery is None or delivery.size + size > _MERGED_BYTES:
+                        delivery = group.mergeable = self._queue(group, before)
+                    delivery.batches.append(batch)
+                    delivery.size += size
+                    delivery.revision = self.revision
 
-    def _queue(self, group: _Group, after: int) -> _Sending:
-        group.told_at, group.mergeable = self._clock(), None
-        self._sendings.append(_Sending(group, after))
-        return self._sendings[-1]
+    def _queue(self, group: _Group, after: int) -> _Delivery:
+        group.queued_at, group.mergeable = self._clock(), None
+        self._deliveries.append(_Delivery(group, after))
+        return self._deliveries[-1]
 
     def _send(self) -> None:
         """Encode and deliver in order for ``SENDING_SECONDS``, and continue after the next poll."""
         deadline = self._clock() + SENDING_SECONDS
-        while self._sendings:
-            self._steps = self._steps or self._deliver(self._sendings[0])
+        while self._deliveries:
+            self._steps = self._steps or self._deliver(self._deliveries[0])
             for _ in self._steps:
                 if self._clock() > deadline:
                     self._send_later()
-                    self._machine.recent.told = self._delivered
+                    self._machine.recent.delivered_revision = self._delivered
                     return
-            self._sendings.popleft()
+            self._deliveries.popleft()
             self._steps = None
-        self._machine.recent.told = self.revision
+        self._machine.recent.delivered_revision = self.revision
 
     def _send_later(self) -> None:
         """Use a timer: gevent runs dozens of callbacks in a row before it polls the sockets."""
@@ -342,73 +346,75 @@ class Watches:
             timer = get_hub().loop.timer(SHORTEST_SECONDS)
             timer.start(resume)
 
-    def _deliver(self, sending: _Sending) -> Iterator[None]:
+    def _deliver(self, delivery: _Delivery) -> Iterator[None]:
         """Encode one payload and give it to the group's followers. Yields after each step."""
-        group, revision = sending.group, sending.revision
-        if group.mergeable is sending:
+        group, revision = delivery.group, delivery.revision
+        if group.mergeable is delivery:
             group.mergeable = None
-        if not group.followers:
+        if not group.watchers:
             return
-        pieces = [] if sending.batches else [group.form.reached(revision)]
-        if sending.batches:
-            for piece in group.form.changes(list(chain.from_iterable(sending.batches))):
+        pieces = [] if delivery.batches else [group.encoder.progress(revision)]
+        if delivery.batches:
+            for piece in group.encoder.changes(list(chain.from_iterable(delivery.batches))):
                 if piece:
                     pieces.append(piece)
                 else:
                     yield
         payload = b"".join(pieces)
         del pieces
-        for follower in list(group.followers):
+        for watcher in list(group.watchers):
             # A follower that joined later has read these changes from the history.
-            if group.followers.get(follower, math.inf) > sending.after:
+            if group.watchers.get(watcher, math.inf) > delivery.after:
                 continue
-            group.followers[follower] = revision
-            if not follower.take(payload, revision):
-                self._drop(group, follower)
+            group.watchers[watcher] = revision
+            if not watcher.deliver(payload, revision):
+                self._drop(group, watcher)
             yield
 
-    def _drop_sendings(self) -> None:
-        self._sendings.clear()
+    def _drop_deliveries(self) -> None:
+        self._deliveries.clear()
         self._steps = None
 
-    def _leave_all_behind(self, delivered: int) -> None:
-        self._drop_sendings()
+    def _unsync_all(self, delivered: int) -> None:
+        self._drop_deliveries()
         for group in list(self._groups.values()):
-            for follower, revision in list(group.followers.items()):
-                self._drop(group, follower)
-                follower.fall_behind(max(revision, delivered))
+            for watcher, revision in list(group.watchers.items()):
+                self._drop(group, watcher)
+                watcher.fall_behind(max(revision, delivered))
 
     def sweep(self) -> None:
         """Tell those who heard nothing for long that there was nothing. Now and then."""
-        self.tell()
+        self.dispatch()
         now = self._clock()
-        for group in [g for g in self._groups.values() if now - g.told_at >= PROGRESS_SECONDS]:
+        for group in [g for g in self._groups.values() if now - g.queued_at >= PROGRESS_SECONDS]:
             self._queue(group, self.revision)
         self._send()
 
-    def end_one(self, follower: Follower, scope: Scope, form: Format, why: NodeError) -> None:
+    def cancel_one(
+        self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, error: NodeError
+    ) -> None:
         """End one of them; nothing if it is not told anyway."""
-        group = self._groups.get((scope, form))
-        if group is not None and follower in group.followers:
-            self._drop(group, follower)
-            follower.end(why)
+        group = self._groups.get((scope, encoder))
+        if group is not None and watcher in group.watchers:
+            self._drop(group, watcher)
+            watcher.cancel(error)
 
-    def end(self, why: NodeError) -> None:
+    def cancel_all(self, error: NodeError) -> None:
         """End all of them, and take no more until ``resume``."""
-        self._ended = why
-        self._drop_sendings()
+        self._cancel_error = error
+        self._drop_deliveries()
         for group in list(self._groups.values()):
-            for follower in list(group.followers):
-                self._drop(group, follower)
-                follower.end(why)
+            for watcher in list(group.watchers):
+                self._drop(group, watcher)
+                watcher.cancel(error)
         self._call_awaited(math.inf)
 
     def check(self) -> None:
         """Raise a NodeError if nobody is told anything here."""
-        if self._ended is not None:
-            raise self._ended
+        if self._cancel_error is not None:
+            raise self._cancel_error
 
     def resume(self) -> None:
         """Take followers again."""
-        if not isinstance(self._ended, Stopping):
-            self._ended = None
+        if not isinstance(self._cancel_error, Stopping):
+            self._cancel_error = None

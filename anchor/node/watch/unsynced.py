@@ -23,38 +23,38 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from anchor.fsm import Change
-    from anchor.node.watch.fan_out import Format, Scope
+    from anchor.node.watch.fan_out import WatchFormat, WatchScope
 
-KEPT_BYTES = 16 << 20
+MAX_CACHE_BYTES = 16 << 20
 _OVERHEAD_BYTES = 500
-_MIN_KEPT_PARTS = 3  # however large they are: encoding a large transaction again is expensive
+_MIN_CACHED_CHUNKS = 3  # however large they are: encoding a large transaction again is expensive
 
-_Place: TypeAlias = "tuple[Scope, Format, int]"
+_Cursor: TypeAlias = "tuple[WatchScope, WatchFormat, int]"
 
 
-class Part(NamedTuple):
+class HistoryChunk(NamedTuple):
     """All that is told, behind a place, up to a revision."""
 
     payload: bytes
     revision: int
 
 
-class Past(Protocol):
+class HistorySource(Protocol):
     """What :class:`anchor.node.watch.fan_out.Watches` knows of it."""
 
-    def changes_after(self, revision: int, scope: Scope) -> tuple[list[Change], int]: ...
+    def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]: ...
 
 
-class Parts:
+class ChunkCache:
     """Gives the parts of the past. Use ``with`` while behind: then the latest are kept."""
 
-    def __init__(self, watches: Past) -> None:
+    def __init__(self, watches: HistorySource) -> None:
         self._watches = watches
         self.sending_time = TimeSlice()  # shared by the clients that are sent large parts
-        self._kept: OrderedDict[tuple[_Place, int], Part] = OrderedDict()
-        self._newest: dict[_Place, int] = {}  # the revision of the part that was kept last
-        self._kept_bytes = 0
-        self._turn = BoundedSemaphore(1)
+        self._cache: OrderedDict[tuple[_Cursor, int], HistoryChunk] = OrderedDict()
+        self._newest: dict[_Cursor, int] = {}  # the revision of the part that was kept last
+        self._cached_bytes = 0
+        self._lock = BoundedSemaphore(1)
         self._users = 0
 
     def __enter__(self) -> None:
@@ -68,74 +68,74 @@ class Parts:
     ) -> None:
         self._users -= 1
         if not self._users:
-            self._kept.clear()
+            self._cache.clear()
             self._newest.clear()
-            self._kept_bytes = 0
+            self._cached_bytes = 0
 
-    def take_turn(self) -> None:
+    def yield_serially(self) -> None:
         """Let everybody else have a turn, and those who are behind only one after the other."""
-        with self._turn:
+        with self._lock:
             give_way()
 
-    def after(self, place: _Place, revision: int | None = None) -> Part:
+    def after(self, cursor: _Cursor, revision: int | None = None) -> HistoryChunk:
         """Give what is told next there, up to a certain revision if one is given.
 
         Raises Compacted.
         """
-        found = self._find(place, revision)
-        if found is not None:
-            return found
-        with self._turn:
-            found = self._find(place, revision)  # another may have made it meanwhile
-            if found is None:
-                found = self._make(place, revision)
-                self.keep(place, found)
+        chunk = self._find(cursor, revision)
+        if chunk is not None:
+            return chunk
+        with self._lock:
+            chunk = self._find(cursor, revision)  # another may have made it meanwhile
+            if chunk is None:
+                chunk = self._encode(cursor, revision)
+                self.put(cursor, chunk)
                 give_way()
-        return found
+        return chunk
 
-    def has(self, place: _Place, revision: int) -> bool:
+    def has(self, cursor: _Cursor, revision: int) -> bool:
         """Return whether this part is in the cache."""
-        return (place, revision) in self._kept
+        return (cursor, revision) in self._cache
 
-    def keep(self, place: _Place, part: Part) -> None:
+    def put(self, cursor: _Cursor, chunk: HistoryChunk) -> None:
         """Have a part here for whoever needs it next."""
-        self._newest[place] = part.revision
-        if self._find(place, part.revision) is not None:
+        self._newest[cursor] = chunk.revision
+        if self._find(cursor, chunk.revision) is not None:
             return
-        self._kept[place, part.revision] = part
-        self._kept_bytes += _weight_of(part)
-        while self._kept_bytes > KEPT_BYTES and len(self._kept) > 1:
-            (oldest, revision), dropped = self._kept.popitem(last=False)
-            self._kept_bytes -= _weight_of(dropped)
+        self._cache[cursor, chunk.revision] = chunk
+        self._cached_bytes += _weight_of(chunk)
+        while self._cached_bytes > MAX_CACHE_BYTES and len(self._cache) > 1:
+            (oldest, revision), dropped = self._cache.popitem(last=False)
+            self._cached_bytes -= _weight_of(dropped)
             if self._newest.get(oldest) == revision:
                 del self._newest[oldest]
 
-    def _find(self, place: _Place, revision: int | None) -> Part | None:
-        key = place, self._newest.get(place, -1) if revision is None else revision
-        part = self._kept.get(key)
-        if part is not None:
-            self._kept.move_to_end(key)
-        return part
+    def _find(self, cursor: _Cursor, revision: int | None) -> HistoryChunk | None:
+        key = cursor, self._newest.get(cursor, -1) if revision is None else revision
+        chunk = self._cache.get(key)
+        if chunk is not None:
+            self._cache.move_to_end(key)
+        return chunk
 
-    def _make(self, place: _Place, revision: int | None) -> Part:
-        scope, form, after = place
-        turns = Turns()
+    def _encode(self, cursor: _Cursor, revision: int | None) -> HistoryChunk:
+        scope, encoder, after = cursor
+        yielder = Turns()
         changes, reached = self._watches.changes_after(after, scope)
         if revision is not None:
             while reached < revision:
-                turns.take_turns()
+                yielder.take_turns()
                 more, reached = self._watches.changes_after(reached, scope)
                 changes += more
             changes = [change for change in changes if change[0] <= revision]
             reached = revision
         pieces = []
-        for piece in form.changes(changes):
+        for piece in encoder.changes(changes):
             if piece:
                 pieces.append(piece)
             else:
-                turns.take_turns()
-        return Part(b"".join(pieces), reached)
+                yielder.take_turns()
+        return HistoryChunk(b"".join(pieces), reached)
 
 
-def _weight_of(part: Part) -> int:
-    return min(len(part.payload), KEPT_BYTES // (_MIN_KEPT_PARTS + 1)) + _OVERHEAD_BYTES
+def _weight_of(chunk: HistoryChunk) -> int:
+    return min(len(chunk.payload), MAX_CACHE_BYTES // (_MIN_CACHED_CHUNKS + 1)) + _OVERHEAD_BYTES

@@ -14,9 +14,9 @@ from google.protobuf.message import DecodeError
 
 from anchor.transport import raft_pb2
 from anchor.transport.admin_requests import (
+    AdminRequest,
+    AdminResponse,
     Move,
-    OrderRequest,
-    OrderResponse,
     Promote,
     Replace,
     TargetMember,
@@ -25,16 +25,16 @@ from anchor.transport.admin_requests import (
 from anchor.transport.codec.header import Header, Malformed
 
 if TYPE_CHECKING:
-    from anchor.transport.admin_requests import Order
+    from anchor.transport.admin_requests import AdminOperation
 
-_FIELDS = {"id": str, "address": str, "http_address": str, "voter": bool}
+_TARGET_FIELD_TYPES = {"id": str, "address": str, "http_address": str, "voter": bool}
 _Wire = raft_pb2.OrderRequest
 
 
-def encode_order(header: Header, request: OrderRequest) -> bytes:
+def encode_admin_request(header: Header, request: AdminRequest) -> bytes:
     """Encode an admin request."""
     wire = _Wire(header=header, forwarded=request.forwarded)
-    match request.order:
+    match request.operation:
         case Promote(member_id):
             wire.promote.CopyFrom(_Wire.Promote(id=member_id))
         case Transfer(member_id):
@@ -54,16 +54,16 @@ def encode_order(header: Header, request: OrderRequest) -> bytes:
     return wire.SerializeToString()
 
 
-def decode_order(wire: bytes) -> tuple[Header, OrderRequest]:
+def decode_admin_request(wire: bytes) -> tuple[Header, AdminRequest]:
     """Decode an admin request. Raises Malformed."""
     try:
         request = _Wire.FromString(wire)
     except DecodeError:
         raise Malformed("not an OrderRequest") from None
-    return request.header, OrderRequest(_order_in(request), request.forwarded)
+    return request.header, AdminRequest(_decode_operation(request), request.forwarded)
 
 
-def _order_in(request: raft_pb2.OrderRequest) -> Order:
+def _decode_operation(request: raft_pb2.OrderRequest) -> AdminOperation:
     match request.WhichOneof("order"):
         case "promote":
             return Promote(request.promote.id)
@@ -79,34 +79,34 @@ def _order_in(request: raft_pb2.OrderRequest) -> Order:
     raise Malformed("unknown admin operation")
 
 
-def encode_order_response(response: OrderResponse) -> bytes:
+def encode_admin_response(response: AdminResponse) -> bytes:
     """Encode the response to an admin request."""
     return raft_pb2.OrderResponse(
         error_code=response.error_code, error_detail=response.error_detail
     ).SerializeToString()
 
 
-def decode_order_response(wire: bytes) -> OrderResponse:
+def decode_admin_response(wire: bytes) -> AdminResponse:
     """Decode an ``OrderResponse`` or the error fields of a ``JoinResponse``. Raises Malformed."""
     try:
         response = raft_pb2.OrderResponse.FromString(wire)
     except DecodeError:
         raise Malformed("not an OrderResponse") from None
-    return OrderResponse(response.error_code, response.error_detail)
+    return AdminResponse(response.error_code, response.error_detail)
 
 
 # --- Legacy format of the first releases ---
 
 
-def encode_order_as_join(header: Header, request: OrderRequest) -> bytes:
+def encode_admin_request_as_join(header: Header, request: AdminRequest) -> bytes:
     """Encode an admin request as JSON in a ``JoinRequest``."""
-    order = {"order": type(request.order).__name__, **asdict(request.order)}
+    operation = {"order": type(request.operation).__name__, **asdict(request.operation)}
     return raft_pb2.JoinRequest(
-        header=header, forwarded=request.forwarded, order=json.dumps(order).encode()
+        header=header, forwarded=request.forwarded, order=json.dumps(operation).encode()
     ).SerializeToString()
 
 
-def order_of_json(encoded: bytes) -> Order:
+def decode_json_operation(encoded: bytes) -> AdminOperation:
     """Decode the JSON operation of a legacy ``JoinRequest``. Raises Malformed."""
     try:
         content = json.loads(encoded)
@@ -114,24 +114,27 @@ def order_of_json(encoded: bytes) -> Order:
         json.dumps(content, ensure_ascii=False).encode()
         match content["order"]:
             case "Promote":
-                return Promote(_text(content["member_id"]))
+                return Promote(_require_string(content["member_id"]))
             case "Transfer":
-                return Transfer(_text(content["member_id"]))
+                return Transfer(_require_string(content["member_id"]))
             case "Replace":
-                targets = tuple(_target(each) for each in content["targets"])
+                targets = tuple(_decode_target(each) for each in content["targets"])
                 return Replace(targets, force=content["force"] is True)
     except (KeyError, TypeError, ValueError, RecursionError) as error:
         raise Malformed(f"invalid admin operation: {error}") from None
     raise Malformed("unknown admin operation")
 
 
-def _target(fields: object) -> TargetMember:
-    if not isinstance(fields, dict) or {i: type(value) for i, value in fields.items()} != _FIELDS:
+def _decode_target(fields: object) -> TargetMember:
+    if (
+        not isinstance(fields, dict)
+        or {i: type(value) for i, value in fields.items()} != _TARGET_FIELD_TYPES
+    ):
         raise TypeError("not a member")
     return TargetMember(**fields)
 
 
-def _text(value: object) -> str:
+def _require_string(value: object) -> str:
     if not isinstance(value, str):
         raise TypeError("not a string")
     return value

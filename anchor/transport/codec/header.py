@@ -10,7 +10,7 @@ from anchor.transport import raft_pb2
 # Headers carry the oldest protocol version. Fields of newer versions are either safe to ignore or
 # omitted until the whole cluster supports them (anchor.node.membership.protocol_version).
 PROTOCOL_VERSION = OLDEST_PROTOCOL
-LIMIT = 1 << 63  # exclusive upper bound of terms and indexes
+INDEX_LIMIT = 1 << 63  # exclusive upper bound of terms and indexes
 
 Header = raft_pb2.Header
 
@@ -62,12 +62,12 @@ def envelope(header: Header) -> Envelope:
 
 def check_term(term: int) -> None:
     """Raise Malformed if the term is out of range."""
-    if not 0 < term < LIMIT:
+    if not 0 < term < INDEX_LIMIT:
         raise Malformed(f"term {term} is out of range")
 
 
 def check_indexes(**indexes: int) -> None:
     """Raise Malformed if any of the indexes is out of range."""
     for name, index in indexes.items():
-        if index >= LIMIT:
+        if index >= INDEX_LIMIT:
             raise Malformed(f"{name} {index} is out of range")

@@ -8,14 +8,14 @@ from anchor.raft.entry import Entry
 from anchor.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
+    FreeSpace,
     RequestVote,
     RequestVoteResponse,
-    Room,
     TimeoutNow,
 )
 from anchor.transport import raft_pb2
 from anchor.transport.codec.header import (
-    LIMIT,
+    INDEX_LIMIT,
     Header,
     Malformed,
     check_indexes,
@@ -118,9 +118,9 @@ def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
     except DecodeError:
         raise Malformed("not an AppendEntries") from None
     term, prev_log_index = request.term, request.prev_log_index
-    if not 0 < term < LIMIT:
+    if not 0 < term < INDEX_LIMIT:
         check_term(term)
-    if prev_log_index >= LIMIT - len(request.entries) or request.commit_index >= LIMIT:
+    if prev_log_index >= INDEX_LIMIT - len(request.entries) or request.commit_index >= INDEX_LIMIT:
         raise Malformed(f"index {max(prev_log_index, request.commit_index)} is out of range")
     if request.prev_log_term > term:
         raise Malformed(f"prev_log_term {request.prev_log_term} is above term {term}")
@@ -130,14 +130,14 @@ def decode_append(wire: bytes) -> tuple[Header, AppendEntries]:
         request.header.recipient,
         prev_log_index,
         request.prev_log_term,
-        _entries(request),
+        _decode_entries(request),
         request.commit_index,
         request.read_round,
         request.session,
     )
 
 
-def _entries(request: raft_pb2.AppendEntriesRequest) -> tuple[Entry, ...]:
+def _decode_entries(request: raft_pb2.AppendEntriesRequest) -> tuple[Entry, ...]:
     """Decode the entries. Their terms must not decrease or exceed the message's term."""
     entries: list[Entry] = []
     newest_term = request.prev_log_term or 1
@@ -165,14 +165,14 @@ def encode_append_response(header: Header, message: AppendEntriesResponse) -> by
         conflict_term=message.conflict_term,
         read_round=message.read_round,
         session=message.epoch,
-        no_room=message.room <= Room.VOTES,
-        little_room=message.room is Room.LITTLE,
+        no_room=message.free_space <= FreeSpace.VOTES_ONLY,
+        little_room=message.free_space is FreeSpace.LOW,
         eager=message.eager,
     ).SerializeToString()
 
 
-def _scarce_room(response: raft_pb2.AppendEntriesResponse) -> Room:
-    return Room.VOTES if response.no_room else Room.LITTLE
+def _low_disk_level(response: raft_pb2.AppendEntriesResponse) -> FreeSpace:
+    return FreeSpace.VOTES_ONLY if response.no_room else FreeSpace.LOW
 
 
 def decode_append_response(wire: bytes) -> tuple[Header, AppendEntriesResponse]:
@@ -184,10 +184,10 @@ def decode_append_response(wire: bytes) -> tuple[Header, AppendEntriesResponse]:
     term, match_index = response.term, response.match_index
     rejected_index, conflict_index = response.rejected_index, response.conflict_index
     conflict_term = response.conflict_term
-    if not 0 < term < LIMIT:
+    if not 0 < term < INDEX_LIMIT:
         check_term(term)
     # The limit is a power of two, so one comparison of the bitwise OR checks all four.
-    if match_index | rejected_index | conflict_index | conflict_term >= LIMIT:
+    if match_index | rejected_index | conflict_index | conflict_term >= INDEX_LIMIT:
         raise Malformed("an index or a term is out of range")
     return response.header, AppendEntriesResponse(
         term,
@@ -200,6 +200,6 @@ def decode_append_response(wire: bytes) -> tuple[Header, AppendEntriesResponse]:
         conflict_term,
         response.read_round,
         response.session,
-        _scarce_room(response) if response.no_room or response.little_room else Room.PLENTY,
+        _low_disk_level(response) if response.no_room or response.little_room else FreeSpace.PLENTY,
         response.eager,
     )

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 
 from google.protobuf.message import DecodeError
 
-from anchor.raft.peer_acks import Remembered
+from anchor.raft.peer_acks import AckedState
 from anchor.settings import NEWEST_PROTOCOL, OLDEST_PROTOCOL
 from anchor.transport import forward_pb2, raft_pb2
-from anchor.transport.admin_requests import OrderRequest
-from anchor.transport.codec.admin_requests import order_of_json
+from anchor.transport.admin_requests import AdminRequest
+from anchor.transport.codec.admin_requests import decode_json_operation
 from anchor.transport.codec.header import (
     PROTOCOL_VERSION,
     Envelope,
@@ -35,27 +35,27 @@ from anchor.transport.requests import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_Heard = raft_pb2.IdentifyResponse.Heard
+_LastContact = raft_pb2.IdentifyResponse.Heard
 
 
 def encode_proposal(
     header: Header,
-    number: int,
+    request_id: int,
     batches: Sequence[bytes],
-    judged_by: int = 0,
+    auth_version: int = 0,
     *,
     renewals: bool = False,
 ) -> bytes:
     """Encode a forwarded proposal of these batches."""
-    proposal = forward_pb2.Proposal(batches=batches, judged_by=judged_by, renewals=renewals)
-    request = forward_pb2.ForwardRequest(header=header, number=number, proposal=proposal)
+    proposal = forward_pb2.Proposal(batches=batches, judged_by=auth_version, renewals=renewals)
+    request = forward_pb2.ForwardRequest(header=header, number=request_id, proposal=proposal)
     return request.SerializeToString()
 
 
-def encode_read_index(header: Header, number: int, *, lease: bool) -> bytes:
+def encode_read_index(header: Header, request_id: int, *, lease: bool) -> bytes:
     """Encode a forwarded ReadIndex request."""
-    question = forward_pb2.ReadIndex(lease=lease)
-    request = forward_pb2.ForwardRequest(header=header, number=number, read_index=question)
+    read_index = forward_pb2.ReadIndex(lease=lease)
+    request = forward_pb2.ForwardRequest(header=header, number=request_id, read_index=read_index)
     return request.SerializeToString()
 
 
@@ -65,15 +65,15 @@ def decode_forward(wire: bytes) -> tuple[Header, ForwardRequest]:
         request = forward_pb2.ForwardRequest.FromString(wire)
     except DecodeError:
         raise Malformed("not a ForwardRequest") from None
-    question = request.WhichOneof("question")
-    if question is None:
+    kind = request.WhichOneof("question")
+    if kind is None:
         raise Malformed("an empty ForwardRequest")
     return request.header, ForwardRequest(
         request.header.sender,
         request.number,
         tuple(request.proposal.batches),
         request.proposal.judged_by,
-        question == "read_index",
+        kind == "read_index",
         request.read_index.lease,
         request.proposal.renewals,
     )
@@ -83,7 +83,7 @@ def encode_forward_response(header: Header, response: ForwardResponse) -> bytes:
     """Encode the response to a forwarded request."""
     return forward_pb2.ForwardResponse(
         header=header,
-        number=response.number,
+        number=response.request_id,
         error_code=response.error_code,
         leader_id=response.leader_id,
         term=response.term,
@@ -124,15 +124,15 @@ def encode_join(header: Header, request: JoinRequest) -> bytes:
     ).SerializeToString()
 
 
-def decode_join(wire: bytes) -> tuple[Header, JoinRequest | OrderRequest]:
+def decode_join(wire: bytes) -> tuple[Header, JoinRequest | AdminRequest]:
     """Decode a JoinRequest, or the admin request that an older version sends as one."""
     try:
         request = raft_pb2.JoinRequest.FromString(wire)
     except DecodeError:
         raise Malformed("not a JoinRequest") from None
     if request.order:
-        order = order_of_json(request.order)
-        return request.header, OrderRequest(order, request.forwarded)
+        operation = decode_json_operation(request.order)
+        return request.header, AdminRequest(operation, request.forwarded)
     return request.header, JoinRequest(
         request.id,
         request.address,
@@ -246,12 +246,12 @@ def encode_identification(identification: Identification) -> bytes:
         configuration=identification.configuration,
         configuration_index=identification.configuration_index,
         configuration_committed=identification.configuration_committed,
-        founders=identification.founders,
+        founders=identification.bootstrap_members,
         remembered_term=identification.remembered.term,
         remembered_match_index=identification.remembered.match_index,
         remembered_committed_index=identification.remembered.committed_index,
         election_timeout_ms=identification.election_timeout_ms,
-        heard=[_Heard(id=i, ago_ms=ago_ms) for i, ago_ms in identification.heard],
+        heard=[_LastContact(id=i, ago_ms=ago_ms) for i, ago_ms in identification.last_contacts],
     ).SerializeToString()
 
 
@@ -263,7 +263,7 @@ def decode_identification(wire: bytes) -> Identification:
         raise Malformed("not an IdentifyResponse") from None
     if not OLDEST_PROTOCOL <= response.protocol_version <= NEWEST_PROTOCOL:
         raise Malformed(f"unsupported protocol version {response.protocol_version}")
-    remembered = Remembered(
+    remembered = AckedState(
         response.remembered_term,
         response.remembered_match_index,
         response.remembered_committed_index,

@@ -31,7 +31,7 @@ _PLAIN_NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9._-]{0,254}")
 _MAX_FILES = 100_000
 
 
-class SnapshotAnswer(NamedTuple):
+class SnapshotResult(NamedTuple):
     """The receiver's Raft response, or None and the position at which to resume."""
 
     response: InstallSnapshotResponse | None
@@ -95,10 +95,14 @@ def decode_snapshot_manifest(wire: bytes) -> tuple[Header, InstallSnapshot, Snap
         ),
         request.session,
     )
-    return request.header, message, SnapshotManifest(manifest.format_version, _files(manifest))
+    return (
+        request.header,
+        message,
+        SnapshotManifest(manifest.format_version, _decode_files(manifest)),
+    )
 
 
-def _files(manifest: raft_pb2.SnapshotManifest) -> tuple[SnapshotFile, ...]:
+def _decode_files(manifest: raft_pb2.SnapshotManifest) -> tuple[SnapshotFile, ...]:
     if len(manifest.files) > _MAX_FILES:
         raise Malformed(f"a snapshot of {len(manifest.files)} files")
     files = tuple(SnapshotFile(f.name, f.size_bytes, f.sha256) for f in manifest.files)
@@ -131,14 +135,14 @@ def decode_snapshot_chunk(wire: bytes) -> tuple[SnapshotPosition, bytes]:
     return SnapshotPosition(chunk.file, chunk.offset), chunk.content
 
 
-def encode_snapshot_answer(header: Header, answer: SnapshotAnswer) -> bytes:
+def encode_snapshot_result(header: Header, result: SnapshotResult) -> bytes:
     """Encode the Raft response or the resume position."""
-    response = answer.response
+    response = result.response
     wire = raft_pb2.InstallSnapshotResponse(
         header=header,
         incomplete=response is None,
-        resume_file=answer.position.file,
-        resume_offset=answer.position.offset,
+        resume_file=result.position.file,
+        resume_offset=result.position.offset,
     )
     if response is not None:
         wire.term = response.term
@@ -148,23 +152,23 @@ def encode_snapshot_answer(header: Header, answer: SnapshotAnswer) -> bytes:
     return wire.SerializeToString()
 
 
-def decode_snapshot_answer(wire: bytes) -> tuple[Header, SnapshotAnswer]:
+def decode_snapshot_result(wire: bytes) -> tuple[Header, SnapshotResult]:
     """Decode the Raft response or the resume position."""
     try:
-        answer = raft_pb2.InstallSnapshotResponse.FromString(wire)
+        result = raft_pb2.InstallSnapshotResponse.FromString(wire)
     except DecodeError:
         raise Malformed("not an InstallSnapshotResponse") from None
-    position = SnapshotPosition(answer.resume_file, answer.resume_offset)
-    if answer.incomplete:
-        return answer.header, SnapshotAnswer(None, position)
-    check_term(answer.term)
-    check_indexes(match_index=answer.match_index)
+    position = SnapshotPosition(result.resume_file, result.resume_offset)
+    if result.incomplete:
+        return result.header, SnapshotResult(None, position)
+    check_term(result.term)
+    check_indexes(match_index=result.match_index)
     response = InstallSnapshotResponse(
-        answer.term,
-        answer.header.sender,
-        answer.header.recipient,
-        answer.success,
-        answer.match_index,
-        answer.session,
+        result.term,
+        result.header.sender,
+        result.header.recipient,
+        result.success,
+        result.match_index,
+        result.session,
     )
-    return answer.header, SnapshotAnswer(response, position)
+    return result.header, SnapshotResult(response, position)

@@ -33,18 +33,18 @@ Left out, since no member asks for it: compression, metadata. Encryption is the 
 
 from __future__ import annotations
 
-from anchor.transport.rpc.client import ClientCall, Connection
-from anchor.transport.rpc.sending import Sending
+from anchor.transport.rpc.client import ClientCall, Connector
+from anchor.transport.rpc.sending import OutboxSender
 from anchor.transport.rpc.server import Method, RpcServer, ServerCall
 from anchor.transport.rpc.status import CallFailed, Status
 
 __all__ = [
     "CallFailed",
     "ClientCall",
-    "Connection",
+    "Connector",
     "Method",
+    "OutboxSender",
     "RpcServer",
-    "Sending",
     "ServerCall",
     "Status",
 ]

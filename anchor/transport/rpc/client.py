@@ -7,22 +7,22 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.settings import split_address
-from anchor.transport.rpc.call import Call, meaning_of_reset
+from anchor.transport.rpc.call import Call, reset_error
 from anchor.transport.rpc.connecting import connect
-from anchor.transport.rpc.framing import outcome, request
+from anchor.transport.rpc.framing import parse_trailers, request_headers
 from anchor.transport.rpc.http2 import CANCEL, NO_ERROR
-from anchor.transport.rpc.status import CallFailed, Status, closed
-from anchor.transport.rpc.wire import Wire, why
+from anchor.transport.rpc.status import CallFailed, Status, channel_closed
+from anchor.transport.rpc.wire import RpcConnection, describe_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.transport.mtls import Encryption
+    from anchor.transport.mtls import PeerTls
     from anchor.transport.rpc.framing import Headers
     from anchor.transport.rpc.http2 import Http2
 
 
-class Connection:
+class Connector:
     """Provides a connection to one address, dialing on demand and again after a failure.
 
     After a GOAWAY, calls in progress continue and new calls get a new connection. With ``tls``, the
@@ -34,89 +34,89 @@ class Connection:
         self,
         address: str,
         max_message_bytes: int,
-        encryption: Encryption | None = None,
-        expected: str = "",
-        met_at: Callable[[], str] = str,
+        tls: PeerTls | None = None,
+        expected_id: str = "",
+        last_seen_host: Callable[[], str] = str,
     ) -> None:
         self.address = address
-        self._encryption = encryption
-        self._expected = expected
-        self._met_at = met_at
+        self._tls = tls
+        self._expected_id = expected_id
+        self._last_seen_host = last_seen_host
         self.max_message_bytes = max_message_bytes
-        self._where = split_address(address)
-        self._wire: Wire | None = None  # the newest
-        self._wires: set[Wire] = set()  # all that are open
-        self._waiting: list[Callable[[Wire | None, CallFailed], None]] = []
+        self._host_and_port = split_address(address)
+        self._connection: RpcConnection | None = None  # the newest
+        self._connections: set[RpcConnection] = set()  # all that are open
+        self._waiting: list[Callable[[RpcConnection | None, CallFailed], None]] = []
         self._closed = False
 
-    def get(self, begin: Callable[[Wire | None, CallFailed], None]) -> None:
+    def get(self, callback: Callable[[RpcConnection | None, CallFailed], None]) -> None:
         """Call ``callback`` with a connection, or with None and the error.
 
         The callback runs immediately if a connection is open. Raises CallFailed once closed.
         """
         if self._closed:
-            raise closed()
-        if self._wire is not None and self._wire.takes_calls:
-            begin(self._wire, closed())
+            raise channel_closed()
+        if self._connection is not None and self._connection.accepts_calls:
+            callback(self._connection, channel_closed())
             return
-        self._waiting.append(begin)
+        self._waiting.append(callback)
         if len(self._waiting) == 1:
             gevent.spawn(self._connect)
 
-    def last_sign_of_life(self, now: float) -> float:
+    def last_activity(self, now: float) -> float:
         """Return when any of the connections last showed activity."""
-        return max((wire.last_sign_of_life(now) for wire in self._wires), default=0.0)
+        return max((wire.last_activity(now) for wire in self._connections), default=0.0)
 
     @property
     def is_idle(self) -> bool:
         """Whether no call is in progress."""
-        return not self._waiting and not any(wire.http.streams for wire in self._wires)
+        return not self._waiting and not any(wire.http.streams for wire in self._connections)
 
     def close(self) -> None:
         """Close all connections and fail their calls."""
         self._closed = True
-        for wire in self._wires:
-            wire.close(closed())
+        for wire in self._connections:
+            wire.close(channel_closed())
 
     def _connect(self) -> None:
-        wire, failure = None, closed()
+        wire, failure = None, channel_closed()
         try:
             wire = self._open()
-            self._wires.add(wire)
+            self._connections.add(wire)
         except CallFailed as error:
             failure = error
         except OSError as error:
-            failure = CallFailed(Status.UNAVAILABLE, why(error))
-        self._wire = wire
+            failure = CallFailed(Status.UNAVAILABLE, describe_error(error))
+        self._connection = wire
         waiting, self._waiting = self._waiting, []
         if wire is not None and self._closed:
-            wire.close(closed())
-        for begin in waiting:
-            begin(wire, failure)
+            wire.close(channel_closed())
+        for callback in waiting:
+            callback(wire, failure)
         if wire is not None:
             try:
                 wire.read()
             finally:
-                self._wires.discard(wire)
+                self._connections.discard(wire)
 
-    def _open(self) -> Wire:
+    def _open(self) -> RpcConnection:
         """Dial the address. Raises OSError or CallFailed."""
-        sock = connect(self._where, self._met_at())
-        encryption = self._encryption
-        if encryption is None or encryption.is_plain(self._where):
-            return Wire(sock, self.address)
+        sock = connect(self._host_and_port, self._last_seen_host())
+        tls = self._tls
+        if tls is None or tls.use_plaintext(self._host_and_port):
+            return RpcConnection(sock, self.address)
         try:
-            met = encryption.meet(sock, self._where, self._expected)
+            handshake = tls.connect(sock, self._host_and_port, self._expected_id)
         except BaseException:
             sock.close()
             raise
-        if met is None:
+        if handshake is None:
             sock.close()
-            return Wire(connect(self._where, self._met_at()), self.address)
-        wire = Wire(sock, self.address, met=met)
-        if met.refusal:
+            return RpcConnection(connect(self._host_and_port, self._last_seen_host()), self.address)
+        wire = RpcConnection(sock, self.address, handshake=handshake)
+        if handshake.rejection:
             wire.read()  # the connection is already closing; this releases its socket
-            raise CallFailed(Status.UNAVAILABLE, met.refusal)
+            raise CallFailed(Status.UNAVAILABLE, handshake.rejection)
         return wire
 
 
@@ -129,23 +129,23 @@ class ClientCall(Call):
 
     def __init__(
         self,
-        connection: Connection,
+        connector: Connector,
         path: str,
         on_message: Callable[[bytes], None],
         on_end: Callable[[CallFailed | None], None],
         timeout_seconds: float | None = None,
     ) -> None:
-        super().__init__(connection.max_message_bytes)
+        super().__init__(connector.max_message_bytes)
         self._on_message = on_message
         self._on_end = on_end
-        self._headers = request(path, connection.address, timeout_seconds)
+        self._headers = request_headers(path, connector.address, timeout_seconds)
         self._trailers: Headers = []
         self._timer: gevent.Greenlet[..., None] | None = None
-        self.receive(self._hear)
-        connection.get(self._connected)
-        if timeout_seconds is not None and not self.over:
-            late = CallFailed(Status.DEADLINE_EXCEEDED)
-            self._timer = gevent.spawn_later(timeout_seconds, self._cut, late)
+        self.receive(self._on_received)
+        connector.get(self._on_connected)
+        if timeout_seconds is not None and not self.is_closed:
+            timeout_error = CallFailed(Status.DEADLINE_EXCEEDED)
+            self._timer = gevent.spawn_later(timeout_seconds, self._abort, timeout_error)
 
     def close_sending(self) -> None:
         """Half-close the stream: no more messages will be sent."""
@@ -153,11 +153,11 @@ class ClientCall(Call):
 
     def cancel(self) -> None:
         """Cancel the call, which calls ``on_end``. This is idempotent."""
-        if not self.over:
-            self._cut(CallFailed(Status.CANCELLED, "cancelled locally"))
+        if not self.is_closed:
+            self._abort(CallFailed(Status.CANCELLED, "cancelled locally"))
 
-    def _connected(self, wire: Wire | None, failure: CallFailed) -> None:
-        if self.over:
+    def _on_connected(self, wire: RpcConnection | None, failure: CallFailed) -> None:
+        if self.is_closed:
             return
         if wire is None:
             self._end(failure)
@@ -167,71 +167,71 @@ class ClientCall(Call):
         except ValueError as error:
             self._end(CallFailed(Status.UNAVAILABLE, str(error)))
             return
-        self._wire = wire
-        self._push()
-        self.go_on()
+        self._connection = wire
+        self._send_buffered()
+        self.resume_sending()
 
-    def _cut(self, failure: CallFailed) -> None:
-        if not self.over:
+    def _abort(self, failure: CallFailed) -> None:
+        if not self.is_closed:
             self._reset(CANCEL)
             self._end(failure)
 
-    def _say_last(self, connection: Http2, _headers: Headers) -> None:
+    def _send_end(self, connection: Http2, _headers: Headers) -> None:
         connection.end(self)
 
-    def _hear(self, message: bytes | None) -> None:
+    def _on_received(self, message: bytes | None) -> None:
         if message is None:
             self._finish()
-        elif not self.over:  # the handler of an earlier message may have cancelled the call
-            self.receive(self._hear)
+        elif not self.is_closed:  # the handler of an earlier message may have cancelled the call
+            self.receive(self._on_received)
             self._on_message(message)
 
-    def heard_headers(self, headers: Headers) -> None:
+    def on_headers(self, headers: Headers) -> None:
         """Keep the last header block, which has the status."""
         self._trailers = headers
 
     def _finish(self) -> None:
-        if not self.over:
-            if not self._said_all:
+        if not self.is_closed:
+            if not self._local_ended:
                 self._reset(NO_ERROR)
-            self._end(outcome(self._trailers))
+            self._end(parse_trailers(self._trailers))
 
-    def was_reset(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         """Fail the call, unless it has already ended."""
-        if not self.over:
-            self._end(meaning_of_reset(code))
+        if not self.is_closed:
+            self._end(reset_error(code))
 
-    def lost(self, failure: CallFailed) -> None:
-        if not self.over:
+    def on_connection_lost(self, failure: CallFailed) -> None:
+        if not self.is_closed:
             self._end(failure)
 
-    def _refuse(self, failure: CallFailed) -> None:
-        self._cut(failure)
+    def _reject(self, failure: CallFailed) -> None:
+        self._abort(failure)
 
     def _end(self, failure: CallFailed | None) -> None:
-        self._let_go()
+        self._detach()
         if self._timer is not None:
             self._timer.kill(block=False)
         self._on_end(failure)
 
 
-def ask(
-    connection: Connection,
+def call_unary(
+    connector: Connector,
     path: str,
     message: bytes,
     timeout_seconds: float,
-    done: Callable[[bytes | CallFailed], None],
+    callback: Callable[[bytes | CallFailed], None],
 ) -> None:
     """Start a unary call. ``callback`` gets the response or the error.
 
     Raises CallFailed if the connector is closed.
     """
-    answers: list[bytes] = []
+    responses: list[bytes] = []
 
-    def end(failure: CallFailed | None) -> None:
-        none = CallFailed(Status.UNKNOWN, "the call ended without a response")
-        done(failure or (answers[0] if answers else none))
+    def on_end(failure: CallFailed | None) -> None:
+        no_response = CallFailed(Status.UNKNOWN, "the call ended without a response")
+        callback(failure or (responses[0] if responses else no_response))
 
-    call = ClientCall(connection, path, answers.append, end, timeout_seconds)
+    call = ClientCall(connector, path, responses.append, on_end, timeout_seconds)
     call.send(message)
     call.close_sending()

@@ -25,50 +25,50 @@ from gevent.socket import socket as Socket  # noqa: N812 - a class
 from anchor.transport.rpc.status import CallFailed, Status
 
 if TYPE_CHECKING:
-    Found = list[tuple[Any, ...]]  # results of getaddrinfo
+    AddressInfos = list[tuple[Any, ...]]  # results of getaddrinfo
 
 _CONNECT_SECONDS = 1.0  # a new attempt is faster than TCP's SYN retries after 1 s and 2 s
 _ROUNDS = 3  # attempts per address, ``_CONNECT_SECONDS`` apart
 _LOOKUP_SECONDS = 0.25  # the DNS timeout if there is an alternative host
-_MAPPED = "::ffff:"  # prefix of IPv4 addresses on an IPv6 socket
+_IPV4_MAPPED_PREFIX = "::ffff:"  # prefix of IPv4 addresses on an IPv6 socket
 
-_lookups: dict[tuple[str, int], gevent.Greenlet[..., Found]] = {}
+_lookups: dict[tuple[str, int], gevent.Greenlet[..., AddressInfos]] = {}
 
 
-def connect(where: tuple[str, int], met_at: str = "") -> socket.socket:
+def connect(target: tuple[str, int], last_seen_host: str = "") -> socket.socket:
     """Connect to a host and port. Raises OSError, or CallFailed if the DNS lookup fails.
 
     ``last_seen_host`` is another IP address at which to try the same port.
     """
-    race = _Race(_ways_to(where, met_at))
+    race = _Race(_candidate_addresses(target, last_seen_host))
     try:
         return race.run()
     finally:
-        race.end()
+        race.close()
 
 
 class _Race:
     """Overlapping connection attempts to several addresses, any of which may be unreachable."""
 
-    def __init__(self, found: Found) -> None:
-        self._found = found
+    def __init__(self, addresses: AddressInfos) -> None:
+        self._addresses = addresses
         self._attempts: list[gevent.Greenlet[..., None]] = []
-        self._outcomes: Queue[socket.socket | OSError] = Queue()
-        self._is_over = False
+        self._results: Queue[socket.socket | OSError] = Queue()
+        self._is_done = False
 
     def run(self) -> socket.socket:
         """Return the first socket that connects. Raises OSError."""
         failure: OSError = TimeoutError()
         failures = 0
-        for number in range(_ROUNDS * len(self._found)):
-            address = self._found[number % len(self._found)]
+        for attempt in range(_ROUNDS * len(self._addresses)):
+            address = self._addresses[attempt % len(self._addresses)]
             self._attempts.append(gevent.spawn(self._attempt, *address))
             with suppress(Empty):
-                outcome = self._outcomes.get(timeout=_CONNECT_SECONDS / len(self._found))
-                if not isinstance(outcome, OSError):
-                    return outcome
-                failure, failures = outcome, failures + 1
-                if failures == len(self._attempts) >= len(self._found):
+                result = self._results.get(timeout=_CONNECT_SECONDS / len(self._addresses))
+                if not isinstance(result, OSError):
+                    return result
+                failure, failures = result, failures + 1
+                if failures == len(self._attempts) >= len(self._addresses):
                     break  # every address has failed, and no attempt is pending
         raise failure
 
@@ -78,50 +78,52 @@ class _Race:
             sock.connect(address)
         except OSError as error:
             sock.close()
-            self._outcomes.put(error)
+            self._results.put(error)
         except gevent.GreenletExit:
             sock.close()
         else:
-            if self._is_over:
+            if self._is_done:
                 sock.close()
             else:
-                self._is_over = True
-                self._outcomes.put(sock)
+                self._is_done = True
+                self._results.put(sock)
 
-    def end(self) -> None:
+    def close(self) -> None:
         """Cancel pending attempts, and close sockets that connected too late."""
-        self._is_over = True
+        self._is_done = True
         gevent.killall(self._attempts, block=False)
-        while not self._outcomes.empty():
-            outcome = self._outcomes.get()
-            if not isinstance(outcome, OSError):
-                outcome.close()
+        while not self._results.empty():
+            result = self._results.get()
+            if not isinstance(result, OSError):
+                result.close()
 
 
-def _ways_to(where: tuple[str, int], met_at: str) -> Found:
+def _candidate_addresses(target: tuple[str, int], last_seen_host: str) -> AddressInfos:
     """Return the resolved addresses, followed by ``last_seen_host`` if it is not among them."""
-    if not met_at:
-        return _look_up(where, _CONNECT_SECONDS)
-    host = met_at.removeprefix(_MAPPED)
+    if not last_seen_host:
+        return _resolve(target, _CONNECT_SECONDS)
+    host = last_seen_host.removeprefix(_IPV4_MAPPED_PREFIX)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
-    met: Found = [(family, socket.SOCK_STREAM, 0, "", (host, where[1]))]
+    fallback: AddressInfos = [(family, socket.SOCK_STREAM, 0, "", (host, target[1]))]
     try:
-        found = _look_up(where, _LOOKUP_SECONDS)
+        addresses = _resolve(target, _LOOKUP_SECONDS)
     except CallFailed:
-        return met
-    return found if any(address[0] == host for *_, address in found) else found + met
+        return fallback
+    return (
+        addresses if any(address[0] == host for *_, address in addresses) else addresses + fallback
+    )
 
 
-def _look_up(where: tuple[str, int], seconds: float) -> Found:
-    lookup = _lookups.get(where)
+def _resolve(target: tuple[str, int], seconds: float) -> AddressInfos:
+    lookup = _lookups.get(target)
     if lookup is None:
-        lookup = _lookups[where] = gevent.spawn(getaddrinfo, *where, type=socket.SOCK_STREAM)
-        lookup.link(lambda _: _lookups.pop(where))
+        lookup = _lookups[target] = gevent.spawn(getaddrinfo, *target, type=socket.SOCK_STREAM)
+        lookup.link(lambda _: _lookups.pop(target))
     try:
         return lookup.get(timeout=seconds)
     except gevent.Timeout:
-        raise CallFailed(Status.UNAVAILABLE, f"DNS lookup of {where[0]!r} timed out") from None
+        raise CallFailed(Status.UNAVAILABLE, f"DNS lookup of {target[0]!r} timed out") from None
     except socket.gaierror as error:
         raise CallFailed(
-            Status.UNAVAILABLE, f"{where[0]!r} has no address: {error.strerror}"
+            Status.UNAVAILABLE, f"{target[0]!r} has no address: {error.strerror}"
         ) from None

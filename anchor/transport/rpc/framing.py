@@ -21,59 +21,59 @@ Headers = list[tuple[bytes, bytes]]
 _PREFIX = struct.Struct(">BI")  # the compressed flag and the message length
 _PREFIX_BYTES = _PREFIX.size
 _CONTENT_TYPE = (b"content-type", b"application/grpc")
-_PLAIN = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
+_UNESCAPED = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
 _MILLISECONDS = {b"H": 3_600_000, b"M": 60_000, b"S": 1_000, b"m": 1, b"u": 1e-3, b"n": 1e-6}
-_LONGEST_TIMEOUT_MS = 99_999_999  # the protocol allows eight digits
+_MAX_TIMEOUT_MS = 99_999_999  # the protocol allows eight digits
 
-RESPONSE: Headers = [(b":status", b"200"), _CONTENT_TYPE]
+RESPONSE_HEADERS: Headers = [(b":status", b"200"), _CONTENT_TYPE]
 
 
-def framed(wire: bytes) -> bytes:
+def with_prefix(wire: bytes) -> bytes:
     """Prepend the gRPC length prefix to a message."""
     return _PREFIX.pack(0, len(wire)) + wire
 
 
-class Messages:
+class MessageAssembler:
     """Reassembles the messages of one direction of a stream from DATA frames.
 
     ``feed`` raises CallFailed for a compressed or oversized message as soon as it has the prefix.
     """
 
-    __slots__ = ("_max_bytes", "_pieces")
+    __slots__ = ("_buffer", "_max_bytes")
 
     def __init__(self, max_bytes: int) -> None:
         self._max_bytes = max_bytes
-        self._pieces = bytearray()
+        self._buffer = bytearray()
 
     def __len__(self) -> int:
         """Return the number of buffered bytes of an incomplete message."""
-        return len(self._pieces)
+        return len(self._buffer)
 
     @property
     def missing_bytes(self) -> int:
         """The bytes still needed to complete the current message, or else its prefix."""
-        pieces = self._pieces
-        if len(pieces) < _PREFIX_BYTES:
-            return _PREFIX_BYTES - len(pieces) if pieces else 0
-        return _PREFIX_BYTES + self._length(pieces) - len(pieces)
+        buffer = self._buffer
+        if len(buffer) < _PREFIX_BYTES:
+            return _PREFIX_BYTES - len(buffer) if buffer else 0
+        return _PREFIX_BYTES + self._length(buffer) - len(buffer)
 
-    def feed(self, piece: bytes) -> list[bytes]:
+    def feed(self, data: bytes) -> list[bytes]:
         """Add received bytes and return the messages that are now complete."""
-        pieces, size_bytes = self._pieces, len(piece) - _PREFIX_BYTES
-        if not pieces and size_bytes >= 0 and self._length(piece) == size_bytes:
-            return [piece[_PREFIX_BYTES:]]  # the common case: exactly one message
-        pieces += piece
-        whole = []
-        while len(pieces) >= _PREFIX_BYTES:
-            end = _PREFIX_BYTES + self._length(pieces)
-            if len(pieces) < end:
+        buffer, size_bytes = self._buffer, len(data) - _PREFIX_BYTES
+        if not buffer and size_bytes >= 0 and self._length(data) == size_bytes:
+            return [data[_PREFIX_BYTES:]]  # the common case: exactly one message
+        buffer += data
+        messages = []
+        while len(buffer) >= _PREFIX_BYTES:
+            end = _PREFIX_BYTES + self._length(buffer)
+            if len(buffer) < end:
                 break
-            whole.append(bytes(memoryview(pieces)[_PREFIX_BYTES:end]))
-            del pieces[:end]
-        return whole
+            messages.append(bytes(memoryview(buffer)[_PREFIX_BYTES:end]))
+            del buffer[:end]
+        return messages
 
-    def _length(self, pieces: bytes | bytearray) -> int:
-        is_compressed, length = _PREFIX.unpack_from(pieces)
+    def _length(self, buffer: bytes | bytearray) -> int:
+        is_compressed, length = _PREFIX.unpack_from(buffer)
         if is_compressed:
             raise CallFailed(Status.UNIMPLEMENTED, "compressed messages are not supported")
         if length > self._max_bytes:
@@ -84,7 +84,7 @@ class Messages:
         return int(length)
 
 
-def request(path: str, authority: str, timeout_seconds: float | None) -> Headers:
+def request_headers(path: str, authority: str, timeout_seconds: float | None) -> Headers:
     """Return the request headers of a call."""
     headers = [
         (b":method", b"POST"),
@@ -95,15 +95,15 @@ def request(path: str, authority: str, timeout_seconds: float | None) -> Headers
         _CONTENT_TYPE,
     ]
     if timeout_seconds is not None:
-        milliseconds = min(_LONGEST_TIMEOUT_MS, math.ceil(timeout_seconds * 1000))
+        milliseconds = min(_MAX_TIMEOUT_MS, math.ceil(timeout_seconds * 1000))
         headers.append((b"grpc-timeout", b"%dm" % max(1, milliseconds)))
     return headers
 
 
 def timeout_seconds(headers: Iterable[tuple[bytes, bytes]]) -> float | None:
     """Return the ``grpc-timeout`` in seconds, or None if it is absent or invalid."""
-    given = dict(headers).get(b"grpc-timeout", b"")
-    digits, unit = given[:-1], given[-1:]
+    value = dict(headers).get(b"grpc-timeout", b"")
+    digits, unit = value[:-1], value[-1:]
     if unit not in _MILLISECONDS or not digits.isdigit() or len(digits) > 8:
         return None
     return int(digits) * _MILLISECONDS[unit] / 1000
@@ -111,21 +111,21 @@ def timeout_seconds(headers: Iterable[tuple[bytes, bytes]]) -> float | None:
 
 def trailers(status: Status, detail: str) -> Headers:
     """Return the trailers that end a call."""
-    ending = [(b"grpc-status", b"%d" % status)]
+    headers = [(b"grpc-status", b"%d" % status)]
     if detail:
-        ending.append((b"grpc-message", quote(detail, safe=_PLAIN).encode()))
-    return ending
+        headers.append((b"grpc-message", quote(detail, safe=_UNESCAPED).encode()))
+    return headers
 
 
-def outcome(headers: Iterable[tuple[bytes, bytes]]) -> CallFailed | None:
+def parse_trailers(headers: Iterable[tuple[bytes, bytes]]) -> CallFailed | None:
     """Return the error that the trailers report, or None for success."""
     fields = dict(headers)
-    number = fields.get(b"grpc-status", b"")
-    if not number.isdigit() or len(number) > 9:
+    code = fields.get(b"grpc-status", b"")
+    if not code.isdigit() or len(code) > 9:
         return CallFailed(
             Status.UNKNOWN, f"the peer responded with HTTP {fields.get(b':status', b'')!r}"
         )
-    if int(number) == Status.OK:
+    if int(code) == Status.OK:
         return None
-    status = Status(int(number)) if int(number) <= max(Status) else Status.UNKNOWN
+    status = Status(int(code)) if int(code) <= max(Status) else Status.UNKNOWN
     return CallFailed(status, unquote(fields.get(b"grpc-message", b"").decode("latin-1")))

@@ -78,26 +78,26 @@ class ProtocolError(Exception):
 class Stream(Protocol):
     """What a connection knows of a call."""
 
-    number: int
-    room: int  # so many bytes may be sent
-    allowed: int  # so many may come
+    stream_id: int
+    send_window: int  # so many bytes may be sent
+    receive_window: int  # so many may come
 
-    def heard(self, piece: bytes, size_bytes: int) -> None:
+    def on_data(self, data: bytes, size_bytes: int) -> None:
         """Data came, which counts for so much."""
 
-    def heard_headers(self, headers: Headers) -> None:
+    def on_headers(self, headers: Headers) -> None:
         """Headers came after those that began it."""
 
-    def heard_all(self) -> None:
+    def on_end_stream(self) -> None:
         """Nothing more will come."""
 
-    def was_reset(self, code: int) -> None:
+    def on_reset(self, code: int) -> None:
         """The other side ended it at once."""
 
-    def go_on(self) -> None:
+    def resume_sending(self) -> None:
         """There may be room to send."""
 
-    def lost(self, failure: CallFailed) -> None:
+    def on_connection_lost(self, failure: CallFailed) -> None:
         """The connection is over."""
 
 
@@ -163,45 +163,45 @@ class Http2:
         if len(self.streams) >= self._max_streams:
             raise ValueError("too many calls at once on one connection")
         self._newest += 2
-        stream.number = self._newest
+        stream.stream_id = self._newest
         self.adopt(stream)
         self.send_headers(stream, headers)
 
     def adopt(self, stream: Stream) -> None:
         """Tell it what happens on its number from now on."""
-        stream.room, stream.allowed = self._first_room, self.window_bytes
-        self.streams[stream.number] = stream
+        stream.send_window, stream.receive_window = self._first_room, self.window_bytes
+        self.streams[stream.stream_id] = stream
 
     def forget(self, stream: Stream) -> None:
         """Tell it nothing any more."""
-        self.streams.pop(stream.number, None)
+        self.streams.pop(stream.stream_id, None)
 
     def send_headers(self, stream: Stream, headers: Headers, *, ends: bool = False) -> None:
         """Say these headers, which fit into one frame."""
         flags = END_HEADERS | END_STREAM if ends else END_HEADERS
-        self._say(HEADERS, flags, stream.number, self._encoder.encode(headers))
+        self._say(HEADERS, flags, stream.stream_id, self._encoder.encode(headers))
 
-    def send_data(self, stream: Stream, piece: bytes | memoryview) -> None:
+    def send_data(self, stream: Stream, data: bytes | memoryview) -> None:
         """Say this, which has room in ``stream.room``, ``room`` and ``max_frame_bytes``."""
-        size_bytes = len(piece)
-        stream.room -= size_bytes
+        size_bytes = len(data)
+        stream.send_window -= size_bytes
         self.room -= size_bytes
-        self.said += _HEAD.pack(size_bytes >> 8, size_bytes & 0xFF, DATA, 0, stream.number)
-        self.said += piece
+        self.said += _HEAD.pack(size_bytes >> 8, size_bytes & 0xFF, DATA, 0, stream.stream_id)
+        self.said += data
 
     def end(self, stream: Stream) -> None:
         """Say that nothing more will come."""
-        self._say(DATA, END_STREAM, stream.number, b"")
+        self._say(DATA, END_STREAM, stream.stream_id, b"")
 
     def reset(self, stream: Stream, code: int) -> None:
         """End a stream at once, for both sides."""
-        self._say(RST_STREAM, 0, stream.number, _NUMBER.pack(code))
+        self._say(RST_STREAM, 0, stream.stream_id, _NUMBER.pack(code))
 
     def give_credit(self, stream: Stream, size_bytes: int, more_bytes: int) -> None:
         """Let more of a stream come, now that ``size_bytes`` of it have been dealt with."""
-        if stream.number in self.streams:
-            stream.allowed += more_bytes
-            self._say(WINDOW_UPDATE, 0, stream.number, _NUMBER.pack(more_bytes))
+        if stream.stream_id in self.streams:
+            stream.receive_window += more_bytes
+            self._say(WINDOW_UPDATE, 0, stream.stream_id, _NUMBER.pack(more_bytes))
         self._give_credit(size_bytes)
 
     def _give_credit(self, size_bytes: int) -> None:
@@ -254,12 +254,12 @@ class Http2:
                 raise ProtocolError(PROTOCOL_ERROR, f"data of stream {number}, which never began")
             self._give_credit(size_bytes)  # it was under way when the stream ended
             return
-        stream.allowed -= size_bytes
-        if stream.allowed < 0 or self._allowed < 0:
+        stream.receive_window -= size_bytes
+        if stream.receive_window < 0 or self._allowed < 0:
             raise ProtocolError(FLOW_CONTROL_ERROR, "more data than there was room for")
-        stream.heard(without_padding(flags, content) if flags else content, size_bytes)
+        stream.on_data(without_padding(flags, content) if flags else content, size_bytes)
         if flags & END_STREAM:
-            stream.heard_all()
+            stream.on_end_stream()
 
     def _hear_frame(self, kind: int, flags: int, number: int, content: bytes) -> None:
         if self._block and (kind != CONTINUATION or number != self._block_of[0]):
@@ -279,7 +279,7 @@ class Http2:
     def _hear_reset(self, _flags: int, number: int, content: bytes) -> None:
         code, stream = number_of(content), self.streams.get(number)
         if stream is not None:
-            stream.was_reset(code)
+            stream.on_reset(code)
 
     def _hear_goodbye(self, _flags: int, _number: int, content: bytes) -> None:
         """§6.8: it may say so several times, and of fewer streams each time."""
@@ -312,7 +312,7 @@ class Http2:
     def _set_first_room(self, wanted: int) -> None:
         """§6.9.2: it holds for streams that have begun, too, and may leave them less than none."""
         for stream in self.streams.values():
-            stream.room += wanted - self._first_room
+            stream.send_window += wanted - self._first_room
         self._first_room = wanted
 
     def _widen(self, _flags: int, number: int, content: bytes) -> None:
@@ -327,14 +327,14 @@ class Http2:
             return
         stream = self.streams.get(number)
         if stream is not None:
-            stream.room += size_bytes
-            if stream.room > _LARGEST_WINDOW:
+            stream.send_window += size_bytes
+            if stream.send_window > _LARGEST_WINDOW:
                 raise ProtocolError(FLOW_CONTROL_ERROR, "a window that is too large")
-            stream.go_on()
+            stream.resume_sending()
 
     def _go_on(self) -> None:
         for stream in list(self.streams.values()):
-            stream.go_on()
+            stream.resume_sending()
 
     # ----------------------------------------------------------------- headers
 
@@ -370,12 +370,12 @@ class Http2:
             ) from None
         stream = self.streams.get(number)
         if stream is not None:
-            stream.heard_headers(headers)
+            stream.on_headers(headers)
         elif number > self._newest:
             self._begin_theirs(number, headers)
             stream = self.streams.get(number)
         if stream is not None and flags & END_STREAM:
-            stream.heard_all()
+            stream.on_end_stream()
 
     def _begin_theirs(self, number: int, headers: Headers) -> None:
         if self._on_request is None or not number % 2:

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 
-class Sending(Generic[T]):
+class OutboxSender(Generic[T]):
     """Sends the items of an outbox, and calls ``finish`` once that is closed and empty.
 
     While the call is writable, the producer's greenlet sends each item itself. Otherwise items
@@ -32,21 +32,21 @@ class Sending(Generic[T]):
         self._encode = encode
         self._finish = finish
         self._finished = False
-        outbox.listener = call.on_clear = self.wake
-        outbox.send_at_once = self._send_at_once
+        outbox.listener = call.on_writable = self.drain
+        outbox.try_send = self._try_send
 
-    def _send_at_once(self, item: T) -> bool:
+    def _try_send(self, item: T) -> bool:
         """Send an item without queueing it. Return False if the call is not writable."""
         call = self._call
-        if not call.is_clear:
+        if not call.is_writable:
             return False
         call.send(self._encode(item))
         return True
 
-    def wake(self) -> None:
+    def drain(self) -> None:
         """Send queued items while the call is writable."""
         call, outbox = self._call, self._outbox
-        while call.is_clear:
+        while call.is_writable:
             item = outbox.pop()
             if item is None:
                 break

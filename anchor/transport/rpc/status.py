@@ -5,8 +5,8 @@ from __future__ import annotations
 from enum import IntEnum
 
 STOPPING = "stopping"  # the status detail of a server that is shutting down; peers compare it
-TOO_LATE = "timed out"  # for a call or a connection attempt
-_LONGEST_DETAIL = 300
+TIMED_OUT = "timed out"  # for a call or a connection attempt
+_MAX_DETAIL_LENGTH = 300
 
 
 class Status(IntEnum):
@@ -31,7 +31,12 @@ class Status(IntEnum):
     UNAUTHENTICATED = 16
 
 
-_BREAKDOWNS = {Status.UNAVAILABLE, Status.CANCELLED, Status.DEADLINE_EXCEEDED, Status.UNKNOWN}
+_CONNECTION_ERRORS = {
+    Status.UNAVAILABLE,
+    Status.CANCELLED,
+    Status.DEADLINE_EXCEEDED,
+    Status.UNKNOWN,
+}
 
 
 class CallFailed(Exception):  # noqa: N818 - reads as a condition
@@ -39,13 +44,13 @@ class CallFailed(Exception):  # noqa: N818 - reads as a condition
 
     def __init__(self, status: Status, detail: str = "") -> None:
         self.status = status
-        self.detail = detail[:_LONGEST_DETAIL]
+        self.detail = detail[:_MAX_DETAIL_LENGTH]
         super().__init__(self.detail or status.name.lower())
 
     @property
-    def is_breakdown(self) -> bool:
+    def is_connection_error(self) -> bool:
         """Whether the connection failed, as opposed to the peer rejecting the call."""
-        return self.status in _BREAKDOWNS
+        return self.status in _CONNECTION_ERRORS
 
     @property
     def is_cancelled(self) -> bool:
@@ -58,11 +63,11 @@ class CallFailed(Exception):  # noqa: N818 - reads as a condition
         return self.status is Status.DEADLINE_EXCEEDED
 
     @property
-    def why(self) -> str:
+    def reason(self) -> str:
         """A short description for log lines."""
-        return TOO_LATE if self.is_timeout else str(self)
+        return TIMED_OUT if self.is_timeout else str(self)
 
 
-def closed() -> CallFailed:
+def channel_closed() -> CallFailed:
     """Return the error for calls on a channel that was closed locally."""
     return CallFailed(Status.CANCELLED, "the channel was closed")

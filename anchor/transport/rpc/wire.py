@@ -28,8 +28,8 @@ from anchor.transport.rpc.http2 import (
     Http2,
     ProtocolError,
 )
-from anchor.transport.rpc.status import STOPPING, TOO_LATE, CallFailed, Status
-from anchor.transport.rpc.window import FIRST_BYTES
+from anchor.transport.rpc.status import STOPPING, TIMED_OUT, CallFailed, Status
+from anchor.transport.rpc.window import INITIAL_WINDOW_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -40,21 +40,21 @@ if TYPE_CHECKING:
 NativeSocket: type[socket.socket] = get_original("socket", "socket")
 _READ, _WRITE = 1, 2  # libev's events
 _RECEIVE_BYTES = 64 << 10
-_PATIENT_BYTES = 1 << 20  # the server stops reading from a client with this much backlog
+_PAUSE_READING_BYTES = 1 << 20  # the server stops reading from a client with this much backlog
 _MAX_BACKLOG_BYTES = 64 << 20
-_FULL_BYTES = 16 << 10  # with this much unacknowledged, the connection counts as congested
+_CONGESTED_BYTES = 16 << 10  # with this much unacknowledged, the connection counts as congested
 _NO_GRPC = "the peer does not use gRPC; is that an HTTP port? use the node's --port"
-NOT_ENCRYPTED = (
+PEER_WITHOUT_TLS = (
     "the peer does not use TLS; start it with --secure, or this node with --secure-mode permissive "
     "until all nodes use TLS"
 )
-FOR_CLIENTS = "This port is for cluster nodes; clients are served at the --http-port."
-_FOR_BROWSERS = (
+WRONG_PORT = "This port is for cluster nodes; clients are served at the --http-port."
+_WRONG_PORT_HTTP_RESPONSE = (
     b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n"
-    + FOR_CLIENTS.encode()
+    + WRONG_PORT.encode()
     + b"\n"
 )
-_OPTIONS = {
+_TCP_OPTIONS = {
     "TCP_NODELAY": 1,
     "TCP_NOTSENT_LOWAT": 128 << 10,  # bytes; heartbeats queue behind unsent data in the kernel
     "TCP_KEEPIDLE": 10,
@@ -62,24 +62,24 @@ _OPTIONS = {
     "TCP_KEEPCNT": 2,
     "TCP_USER_TIMEOUT": 20_000,  # ms
 }
-_WORDS: dict[type[OSError], str] = {
+_SOCKET_ERRORS: dict[type[OSError], str] = {
     ConnectionRefusedError: "connection refused",
     ConnectionResetError: "connection reset",
     BrokenPipeError: "connection reset",
-    TimeoutError: TOO_LATE,
+    TimeoutError: TIMED_OUT,
 }
 
 
-class Met(NamedTuple):
+class Handshake(NamedTuple):
     """The result of setting up a connection, with or without TLS."""
 
-    secured: Secured | None = None
+    tls_session: Secured | None = None
     """None for plaintext."""
-    heard: bytes = b""
+    received: bytes = b""
     """Bytes already read from a plaintext connection."""
     nodes: frozenset[str] | None = None
     """The node IDs that the peer's certificate covers; None without a certificate."""
-    refusal: str = ""
+    rejection: str = ""
     """The reason if the peer is rejected.
 
     A plaintext peer gets it as the status of each call, the only place where the released version
@@ -87,22 +87,22 @@ class Met(NamedTuple):
     """
 
 
-NOBODY = Met()
+PLAINTEXT = Handshake()
 
 
-class Wire:
+class RpcConnection:
     """A connection to ``host``. A server passes ``on_request`` to receive new streams."""
 
     def __init__(
         self,
         sock: socket.socket,
         host: str,
-        on_request: Callable[[Wire, int, Headers], None] | None = None,
-        met: Met = NOBODY,
+        on_request: Callable[[RpcConnection, int, Headers], None] | None = None,
+        handshake: Handshake = PLAINTEXT,
     ) -> None:
         self.host = host
-        self.nodes = met.nodes
-        self.refusal = met.refusal
+        self.nodes = handshake.nodes
+        self.rejection = handshake.rejection
         self.is_open = True
         # A native socket saves gevent's wrapper call; this class waits for readiness itself.
         self._socket = NativeSocket(fileno=sock.detach())
@@ -110,27 +110,27 @@ class Wire:
         self._is_new = True
         self._failure: CallFailed | None = None
         self.backlog = bytearray()  # bytes that the socket has not accepted yet
-        self._passed_bytes = 0  # accepted by the socket
-        self._receipts = 0
-        self._seen = (0, 0, False)  # the state at the last call of ``last_activity``
-        self._last_sign = 0.0
-        self._catching_up: gevent.Greenlet[[], None] | None = None
+        self._written_bytes = 0  # accepted by the socket
+        self._read_count = 0
+        self._last_sample = (0, 0, False)  # the state at the last call of ``last_activity``
+        self._last_activity = 0.0
+        self._backlog_writer: gevent.Greenlet[[], None] | None = None
         self._preface = b"" if on_request is None else PREFACE  # what of it has not come yet
-        self.http = Http2(FIRST_BYTES, on_request and partial(on_request, self))
+        self.http = Http2(INITIAL_WINDOW_BYTES, on_request and partial(on_request, self))
         self._socket.settimeout(0)
-        _tune(self._socket)
-        self._early = met.heard
-        if met.secured is not None:
-            self._encrypt(met.secured)
+        _set_socket_options(self._socket)
+        self._early_data = handshake.received
+        if handshake.tls_session is not None:
+            self._start_tls(handshake.tls_session)
         if on_request is None:  # a server first checks that the client uses HTTP/2
             self.flush()
-        if met.refusal and met.secured is not None:
-            self.close(CallFailed(Status.UNAVAILABLE, met.refusal), INADEQUATE_SECURITY)
+        if handshake.rejection and handshake.tls_session is not None:
+            self.close(CallFailed(Status.UNAVAILABLE, handshake.rejection), INADEQUATE_SECURITY)
 
-    def _encrypt(self, secured: Secured) -> None:
+    def _start_tls(self, tls_session: Secured) -> None:
         native = self._socket
         try:
-            stream, self._early = secured.over(native)
+            stream, self._early_data = tls_session.into_stream(native)
         except OSError:
             native.close()
             raise
@@ -140,29 +140,29 @@ class Wire:
 
     def flush(self) -> None:
         """Write the queued frames to the socket, and keep what it does not accept."""
-        said = self.http.said
-        if not said or not self.is_open:
+        data = self.http.said
+        if not data or not self.is_open:
             return
         self.http.said = bytearray()
         if self.backlog:
-            self.backlog += said
+            self.backlog += data
             if len(self.backlog) > _MAX_BACKLOG_BYTES:
                 self.close(CallFailed(Status.UNAVAILABLE, "the peer does not read responses"))
             return
         try:
-            sent = self._socket.send(said)
+            sent = self._socket.send(data)
         except BlockingIOError:
             sent = 0
         except OSError as error:
-            self.close(_broken(error))
+            self.close(_connection_error(error))
             return
-        self._passed_bytes += sent
-        if sent < len(said):
-            del said[:sent]
-            self.backlog = said
-            self._catching_up = gevent.spawn(self._catch_up)
+        self._written_bytes += sent
+        if sent < len(data):
+            del data[:sent]
+            self.backlog = data
+            self._backlog_writer = gevent.spawn(self._write_backlog)
 
-    def _catch_up(self) -> None:
+    def _write_backlog(self) -> None:
         """Write the backlog as the socket becomes writable."""
         hub = get_hub()
         writable = hub.loop.io(self._socket.fileno(), _WRITE)
@@ -172,55 +172,55 @@ class Wire:
                 with suppress(BlockingIOError):
                     sent = self._socket.send(self.backlog)
                     del self.backlog[:sent]
-                    self._passed_bytes += sent
+                    self._written_bytes += sent
         except OSError as error:
-            self.close(_broken(error))
+            self.close(_connection_error(error))
         finally:
             writable.stop()
             writable.close()
         for call in list(self.http.streams.values()):
-            call.go_on()
+            call.resume_sending()
 
     def close(self, failure: CallFailed, code: int = NO_ERROR) -> None:
         """Close the connection; the reader then fails the calls. Idempotent, and never yields."""
         if not self.is_open:
             return
         self._failure = failure
-        is_refusal = code == INADEQUATE_SECURITY
-        if not self._preface or is_refusal:  # GOAWAY means nothing to a client without HTTP/2
-            self.http.say_goodbye(code, failure.detail if is_refusal else "")
-            self._say_if_possible(self.http.said)
+        is_rejection = code == INADEQUATE_SECURITY
+        if not self._preface or is_rejection:  # GOAWAY means nothing to a client without HTTP/2
+            self.http.say_goodbye(code, failure.detail if is_rejection else "")
+            self._try_write(self.http.said)
         self.is_open = False
         with suppress(OSError):  # the peer may have closed it already
             self._socket.shutdown(socket.SHUT_RDWR)
 
-    def _say_if_possible(self, said: bytes | bytearray) -> None:
+    def _try_write(self, data: bytes | bytearray) -> None:
         """Make one attempt to write the bytes, without blocking."""
         if not self.backlog:
             with suppress(OSError):
-                self._socket.send(said)
+                self._socket.send(data)
 
     @property
-    def takes_calls(self) -> bool:
+    def accepts_calls(self) -> bool:
         """Whether the connection is open and has not received a GOAWAY."""
         return self.is_open and self.http.goodbye is None
 
     # --- Failure detection ---
 
-    def last_sign_of_life(self, now: float) -> float:
+    def last_activity(self, now: float) -> float:
         """Return when the peer last sent data or drained a congested connection; 0 if never.
 
         The time is sampled, so the caller must poll. TCP acknowledgements on an uncongested
         connection do not count, because the kernel also sends them for a paused process.
         """
-        receipts, taken_bytes, was_full = self._seen
+        read_count, previous_acked, was_congested = self._last_sample
         waiting_bytes = _unacknowledged_bytes(self._socket) if self.is_open else 0
-        taken = self._passed_bytes - waiting_bytes
-        is_full = waiting_bytes + len(self.backlog) >= _FULL_BYTES
-        self._seen = self._receipts, taken, is_full
-        if self._receipts != receipts or (was_full and taken > taken_bytes):
-            self._last_sign = now
-        return self._last_sign
+        acked_bytes = self._written_bytes - waiting_bytes
+        is_congested = waiting_bytes + len(self.backlog) >= _CONGESTED_BYTES
+        self._last_sample = self._read_count, acked_bytes, is_congested
+        if self._read_count != read_count or (was_congested and acked_bytes > previous_acked):
+            self._last_activity = now
+        return self._last_activity
 
     # --- Receiving ---
 
@@ -229,132 +229,130 @@ class Wire:
         hub = get_hub()
         readable = hub.loop.io(self._socket.fileno(), _READ)
         try:
-            if self._early:
-                self._hear(self._early)
+            if self._early_data:
+                self._on_received(self._early_data)
             while self.is_open:
                 hub.wait(readable)
                 try:
-                    heard = self._socket.recv(_RECEIVE_BYTES)
+                    data = self._socket.recv(_RECEIVE_BYTES)
                 except BlockingIOError:
                     continue
-                self._receipts += 1
-                self._hear(heard)
-                if self._on_request is not None and len(self.backlog) > _PATIENT_BYTES:
-                    assert self._catching_up is not None  # noqa: S101 - it sends the backlog
-                    self._catching_up.join()
+                self._read_count += 1
+                self._on_received(data)
+                if self._on_request is not None and len(self.backlog) > _PAUSE_READING_BYTES:
+                    assert self._backlog_writer is not None  # noqa: S101 - it sends the backlog
+                    self._backlog_writer.join()
         except OSError as error:
-            self.close(_broken(error))
+            self.close(_connection_error(error))
         except ProtocolError as error:
-            why_not = f"HTTP/2 protocol error: {error}"
-            self.close(CallFailed(Status.UNAVAILABLE, why_not), error.code)
+            reason = f"HTTP/2 protocol error: {error}"
+            self.close(CallFailed(Status.UNAVAILABLE, reason), error.code)
         finally:
             readable.stop()
             readable.close()
             self.close(CallFailed(Status.UNAVAILABLE, "socket closed"))
-            if self._catching_up is not None:  # it uses the socket, and exits now too
-                self._catching_up.join()
+            if self._backlog_writer is not None:  # it uses the socket, and exits now too
+                self._backlog_writer.join()
             self._socket.close()
             assert self._failure is not None  # noqa: S101 - ``close`` sets it
             for call in list(self.http.streams.values()):
-                call.lost(self._failure)
+                call.on_connection_lost(self._failure)
 
-    def _hear(self, heard: bytes) -> None:
-        if not heard:
+    def _on_received(self, data: bytes) -> None:
+        if not data:
             self.close(CallFailed(Status.UNAVAILABLE, "socket closed"))
             return
         if self._is_new:
-            heard = self._greet(heard)
-        self.http.hear(heard)
+            data = self._greet(data)
+        self.http.hear(data)
         self.flush()
         if self.http.goodbye is not None:
-            self._hear_out(self.http.goodbye)
-        if len(heard) == _RECEIVE_BYTES:
+            self._on_goaway(self.http.goodbye)
+        if len(data) == _RECEIVE_BYTES:
             gevent.sleep(0)  # yield, so that a continuous sender does not starve other greenlets
 
-    def _hear_out(self, code: int) -> None:
+    def _on_goaway(self, code: int) -> None:
         """Handle GOAWAY: fail the calls that the peer will not serve, and close after the others."""
         if code:
-            why_not = "socket closed"
+            reason = "socket closed"
             if code == INADEQUATE_SECURITY:
-                why_not = f"the peer rejected this node: {self.http.goodbye_detail}"
-            self.close(CallFailed(Status.UNAVAILABLE, why_not))
+                reason = f"the peer rejected this node: {self.http.goodbye_detail}"
+            self.close(CallFailed(Status.UNAVAILABLE, reason))
             return
         stopping = CallFailed(Status.UNAVAILABLE, STOPPING)
         if self._on_request is None:  # the last stream ID refers to the client's streams
             for number, call in list(self.http.streams.items()):
                 if number > self.http.last_served:
-                    call.lost(stopping)
+                    call.on_connection_lost(stopping)
         if not self.http.streams:
             self.close(stopping)
 
-    def _greet(self, heard: bytes) -> bytes:
+    def _greet(self, data: bytes) -> bytes:
         """Judge by the first bytes whether that is HTTP/2 at all; what follows them."""
         if not self._preface:
             self._is_new = False
-            if heard.startswith(b"HTTP/1"):
+            if data.startswith(b"HTTP/1"):
                 self.close(CallFailed(Status.UNAVAILABLE, _NO_GRPC))
                 return b""
-            return heard
-        due = self._preface[: len(heard)]
-        if not heard.startswith(due):
-            self._say_if_possible(_FOR_BROWSERS)
+            return data
+        due = self._preface[: len(data)]
+        if not data.startswith(due):
+            self._try_write(_WRONG_PORT_HTTP_RESPONSE)
             self.close(CallFailed(Status.UNAVAILABLE, "it does not speak HTTP/2"))
             return b""
         self._preface = self._preface[len(due) :]
         self._is_new = bool(self._preface)
-        return heard[len(due) :]
+        return data[len(due) :]
 
 
-_SAME_AUTHORITY = "both nodes need directories from the same `secure new`"
+_SAME_CA_HINT = "both nodes need directories from the same `secure new`"
 # Keyed by OpenSSL's reason names and verification codes.
-_WORDS_OF_TLS = {
+_TLS_ERRORS = {
     "CERTIFICATE_VERIFY_FAILED": "its certificate is invalid: {0.verify_message}",
-    "TLSV1_ALERT_UNKNOWN_CA": f"it does not trust this node's CA; {_SAME_AUTHORITY}",
+    "TLSV1_ALERT_UNKNOWN_CA": f"it does not trust this node's CA; {_SAME_CA_HINT}",
     "SSLV3_ALERT_CERTIFICATE_EXPIRED": "this node's certificate has expired; see `secure renew`",
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it presented no certificate",
-    "WRONG_VERSION_NUMBER": NOT_ENCRYPTED,
+    "WRONG_VERSION_NUMBER": PEER_WITHOUT_TLS,
 }
 
 
-_NOT_YET, _HAS_ENDED = 9, 10
-_WORDS_OF_CERTIFICATES = {
-    _NOT_YET: "its certificate is not valid yet; are both clocks right?",
-    _HAS_ENDED: "its certificate has expired; see `secure renew`",
-    **dict.fromkeys(
-        (2, 18, 19, 20, 21), f"its certificate is from an unknown CA; {_SAME_AUTHORITY}"
-    ),
+_NOT_YET_VALID, _EXPIRED = 9, 10
+_CERTIFICATE_ERRORS = {
+    _NOT_YET_VALID: "its certificate is not valid yet; are both clocks right?",
+    _EXPIRED: "its certificate has expired; see `secure renew`",
+    **dict.fromkeys((2, 18, 19, 20, 21), f"its certificate is from an unknown CA; {_SAME_CA_HINT}"),
 }
 
 
-def why(error: OSError) -> str:
+def describe_error(error: OSError) -> str:
     """Return a short description of a socket or TLS error."""
     reason: str | None = getattr(error, "reason", None)
-    of_certificate = _WORDS_OF_CERTIFICATES.get(getattr(error, "verify_code", 0))
-    if of_certificate:
-        return of_certificate
-    if reason in _WORDS_OF_TLS:
-        return _WORDS_OF_TLS[reason].format(error)
+    certificate_error = _CERTIFICATE_ERRORS.get(getattr(error, "verify_code", 0))
+    if certificate_error:
+        return certificate_error
+    if reason in _TLS_ERRORS:
+        return _TLS_ERRORS[reason].format(error)
     if reason and "ALERT" in reason:
-        what = reason.rpartition("ALERT_")[2].lower().replace("_", " ")
-        return f"it rejected this node's certificate: {what}"
-    return _WORDS.get(type(error)) or (error.strerror or str(error)).lower()
+        alert = reason.rpartition("ALERT_")[2].lower().replace("_", " ")
+        return f"it rejected this node's certificate: {alert}"
+    return _SOCKET_ERRORS.get(type(error)) or (error.strerror or str(error)).lower()
 
 
-def _broken(error: OSError) -> CallFailed:
-    return CallFailed(Status.UNAVAILABLE, why(error))
+def _connection_error(error: OSError) -> CallFailed:
+    return CallFailed(Status.UNAVAILABLE, describe_error(error))
 
 
 def _unacknowledged_bytes(sock: socket.socket) -> int:
     """Return the bytes that the peer has not acknowledged, or 0 if the OS does not report them."""
     with suppress(OSError):
-        answer = ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
-        return int.from_bytes(answer, sys.byteorder)
+        result = ioctl(sock.fileno(), termios.TIOCOUTQ, bytes(4))
+        return int.from_bytes(result, sys.byteorder)
     return 0
 
 
-def _tune(sock: socket.socket) -> None:
+def _set_socket_options(sock: socket.socket) -> None:
     """Set the socket options for low latency and for detecting a dead host."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in _OPTIONS.items():
+    for name, value in _TCP_OPTIONS.items():
         if hasattr(socket, name):  # not every platform has all options
             sock.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

@@ -16,21 +16,21 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-FOLDER = Path.home() / "secure"
+DIRECTORY = Path.home() / "secure"
 FILES = {  # the path that `anchor secure` uses for each key of the Secret
-    **{name: FOLDER / name for name in ("ca.crt", "ca.key", "admin.token", "admin.hash")},
-    **{name: FOLDER / "any-node" / name for name in ("node.crt", "node.key")},
+    **{name: DIRECTORY / name for name in ("ca.crt", "ca.key", "admin.token", "admin.hash")},
+    **{name: DIRECTORY / "any-node" / name for name in ("node.crt", "node.key")},
 }
 
 
 def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
     """Renew the certificate if the Secret exists, and create both otherwise."""
     secrets = f"{api}/api/v1/namespaces/{namespace}/secrets"
-    secret = ask(account, "GET", f"{secrets}/{name}")
+    secret = call_api(account, "GET", f"{secrets}/{name}")
     if secret is None:
         run("new", "--any-node", hosts)
         new = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}}
-        ask(account, "POST", secrets, {**new, "data": made()})
+        call_api(account, "POST", secrets, {**new, "data": secret_data()})
         return
     if missing := FILES.keys() - secret.get("data", {}):
         sys.exit(
@@ -41,20 +41,20 @@ def main(api: str, account: str, namespace: str, name: str, hosts: str) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_bytes(base64.b64decode(secret["data"][key]))
     run("renew")
-    ask(account, "PUT", f"{secrets}/{name}", {**secret, "data": made()})
+    call_api(account, "PUT", f"{secrets}/{name}", {**secret, "data": secret_data()})
 
 
 def run(action: str, *arguments: str) -> None:
     """Run ``anchor secure ACTION``."""
-    subprocess.run(["anchor", "secure", action, str(FOLDER), *arguments], check=True)  # noqa: S603, S607
+    subprocess.run(["anchor", "secure", action, str(DIRECTORY), *arguments], check=True)  # noqa: S603, S607
 
 
-def made() -> dict[str, str]:
+def secret_data() -> dict[str, str]:
     """Return all files as the data of a Secret."""
     return {name: base64.b64encode(path.read_bytes()).decode() for name, path in FILES.items()}
 
 
-def ask(account: str, method: str, url: str, content: dict[str, Any] | None = None) -> Any:  # noqa: ANN401
+def call_api(account: str, method: str, url: str, content: dict[str, Any] | None = None) -> Any:  # noqa: ANN401
     """Send a request to the Kubernetes API. Return None for a 404."""
     token = Path(account, "token").read_text()
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}

@@ -7,14 +7,14 @@ import subprocess
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tests.benchmarks.wrk import Figures
-from tests.golang import built
+from tests.benchmarks.wrk import LoadResult
+from tests.golang import build_program
 
 if TYPE_CHECKING:
     from tests.benchmarks.cases import Case
 
 
-def run_etcd_load(urls: list[str], case: Case, seconds: int) -> Figures:
+def run_etcd_load(urls: list[str], case: Case, seconds: int) -> LoadResult:
     """Run a case with its clients spread over these nodes."""
     flags = {
         "kind": case.kind,
@@ -24,8 +24,8 @@ def run_etcd_load(urls: list[str], case: Case, seconds: int) -> Figures:
         "value-size": case.value_bytes,
         "keys": case.keys,
     }
-    program = str(built(Path(__file__).parent))
-    command = [program, *(f"-{name}={said}" for name, said in flags.items())]
+    program = str(build_program(Path(__file__).parent))
+    command = [program, *(f"-{name}={value}" for name, value in flags.items())]
     found = json.loads(subprocess.run(command, check=True, capture_output=True).stdout)
     rate = found["requests"] / found["seconds"]
-    return Figures(found["requests"], rate, found["p50_ms"], found["p99_ms"], found["errors"])
+    return LoadResult(found["requests"], rate, found["p50_ms"], found["p99_ms"], found["errors"])

@@ -7,8 +7,16 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.commands.dashboard import speaks_unicode
-from anchor.cli.parse import Mistakes, Plan, RunCluster, RunDashboard, RunNode, Show, plan_for
+from anchor.cli.commands.dashboard import supports_unicode
+from anchor.cli.parse import (
+    Plan,
+    RunCluster,
+    RunDashboard,
+    RunNode,
+    Show,
+    UsageErrors,
+    parse_command_line,
+)
 from anchor.tui.widgets.themes import THEMES
 from tests.ports import free_ports
 from tests.tui.terminal import Terminal
@@ -19,7 +27,7 @@ if TYPE_CHECKING:
 
 def plan(*arguments: str, **environ: str) -> Plan:
     """Plan a command line."""
-    return plan_for(arguments, environ, "anchor")
+    return parse_command_line(arguments, environ, "anchor")
 
 
 def test_the_dashboard_takes_endpoints_and_its_looks() -> None:
@@ -38,7 +46,7 @@ def test_the_dashboard_takes_endpoints_and_its_looks() -> None:
 def test_what_is_wrong_with_it_is_told_at_once() -> None:
     """Each in a line that names what is at fault."""
     made = plan("dashboard", "h:1", "--theme", "pink", "--port", "1")
-    assert isinstance(made, Mistakes)
+    assert isinstance(made, UsageErrors)
     assert made.lines == (
         "--port: belongs to a node; dashboard takes --endpoints",
         "--theme pink: must be one of dark, light, mono",
@@ -51,7 +59,7 @@ def test_a_node_behind_the_dashboard_is_started_by_the_same_command() -> None:
     given = ("--tui", "--id", "n", "--theme", "mono", "--host=0.0.0.0", "--ascii", "--advertise=h")
     made = plan(*given)
     assert isinstance(made, RunDashboard)
-    assert isinstance(made.behind, RunNode)
+    assert isinstance(made.background, RunNode)
     assert made.arguments == ("--id", "n", "--host=0.0.0.0", "--advertise=h")
     assert made.endpoints == ("127.0.0.1:8001",)
 
@@ -60,7 +68,7 @@ def test_a_cluster_behind_the_dashboard_is_watched_whole() -> None:
     """Every node is an endpoint; the environment may ask for it too."""
     made = plan("--cluster", "3", ANCHOR_TUI="yes")
     assert isinstance(made, RunDashboard)
-    assert isinstance(made.behind, RunCluster)
+    assert isinstance(made.background, RunCluster)
     assert made.endpoints == ("127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003")
 
 
@@ -75,7 +83,7 @@ def test_a_cluster_behind_the_dashboard_is_watched_whole() -> None:
 )
 def test_unicode_is_drawn_where_the_terminal_has_it(environ: dict[str, str], *, does: bool) -> None:
     """As far as the environment tells."""
-    assert speaks_unicode(environ) == does
+    assert supports_unicode(environ) == does
 
 
 def test_a_node_runs_behind_the_dashboard_and_stops_with_it(tmp_path: Path) -> None:

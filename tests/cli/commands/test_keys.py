@@ -14,7 +14,7 @@ import pytest
 from anchor.cli import errors
 from anchor.cli.commands import dispatch, snapshot
 from anchor.cli.output import table
-from anchor.cli.parse import RunSnapshot, RunVerb
+from anchor.cli.parse import RunSnapshot, RunSubcommand
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeCluster, FakeNode, Reply, Seen, json_reply, problem
 
@@ -145,7 +145,7 @@ def test_nobody_at_the_default_endpoint_names_the_way_to_another(
         bound.bind(("127.0.0.1", 0))
         nobody = (f"127.0.0.1:{bound.getsockname()[1]}",)
         monkeypatch.setattr(errors, "DEFAULT_ENDPOINTS", nobody)
-        asked = RunVerb(verb, ("k",) if verb == "get" else (), nobody, patience_ms=10)
+        asked = RunSubcommand(verb, ("k",) if verb == "get" else (), nobody, connect_timeout_ms=10)
         if verb == "snapshot save":
             assert snapshot.run(RunSnapshot("save", tmp_path / "f", source=asked)) == 7
         else:
@@ -438,5 +438,5 @@ def test_a_table_cannot_be_forged_by_what_a_server_says() -> None:
 
 def test_every_verb_that_asks_a_cluster_is_found() -> None:
     """It is looked for by its name when it is used; the others have a plan of their own."""
-    for verb in dispatch.VERBS:
-        assert callable(dispatch.function_of(verb)), verb
+    for verb in dispatch.HANDLERS:
+        assert callable(dispatch.load_handler(verb)), verb

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.parse import Mistakes, RunVerb, plan_for
+from anchor.cli.parse import RunSubcommand, UsageErrors, parse_command_line
 from anchor.client import Client
 from tests.cli.processes import COMMAND, environment, run
 from tests.cluster.processes import Cluster, eventually, is_running, running_cluster
@@ -43,15 +43,19 @@ def started(*arguments: str) -> subprocess.Popen[bytes]:
 
 def test_a_command_belongs_to_it() -> None:
     """And a name, before the dashes."""
-    plan = plan_for(["lock", "nightly", "--wait", "1m", "--", "./backup.sh", "-v"], {}, "anchor")
-    assert plan == RunVerb("lock", ("nightly",), wait_ms=60_000, command=("./backup.sh", "-v"))
+    plan = parse_command_line(
+        ["lock", "nightly", "--wait", "1m", "--", "./backup.sh", "-v"], {}, "anchor"
+    )
+    assert plan == RunSubcommand(
+        "lock", ("nightly",), wait_ms=60_000, command=("./backup.sh", "-v")
+    )
     for words in (
         ["lock", "n"],
         ["lock", "n", "--"],
         ["lock", "--", "x"],
         ["elect", "", "--", "x"],
     ):
-        assert isinstance(plan_for(words, {}, "anchor"), Mistakes), words
+        assert isinstance(parse_command_line(words, {}, "anchor"), UsageErrors), words
 
 
 def test_the_command_has_the_token_and_its_status_is_ours(at: str) -> None:

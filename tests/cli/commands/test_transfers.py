@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.cli.commands import import_export
-from anchor.cli.importers import Unreadable
-from anchor.cli.parse import RunVerb
+from anchor.cli.importers import ImportFormatError
+from anchor.cli.parse import RunSubcommand
 from anchor.client import Client, CommitUnknown, Refused, Unreachable
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import Act, FakeNode, Reply, Seen, json_reply, problem
@@ -40,7 +40,7 @@ def bad_line(number: int) -> Reply:
 def import_file(node: FakeNode, file: Path) -> None:
     """Do it in this process."""
     with Client(node.endpoint, timeout=2, sessions=False) as client:
-        import_export.import_lines(client, RunVerb("import", (str(file),)))
+        import_export.import_lines(client, RunSubcommand("import", (str(file),)))
 
 
 def test_a_file_is_sent_in_blocks_of_whole_lines(
@@ -106,10 +106,10 @@ def test_a_line_that_does_not_end_is_given_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Whatever that file is, it may be larger than the memory."""
-    monkeypatch.setattr(import_export, "LINE_BYTES_MAX", 1000)
+    monkeypatch.setattr(import_export, "MAX_LINE_BYTES", 1000)
     file = tmp_path / "lines"
     file.write_bytes(LINES[:75] + bytes(5000))
-    with FakeNode(DONE) as node, pytest.raises(Unreadable, match="does not end"):
+    with FakeNode(DONE) as node, pytest.raises(ImportFormatError, match="does not end"):
         import_file(node, file)
     assert [seen.body for seen in node.seen] == [LINES[:75]]
     assert "3 lines are done; to go on" in capsys.readouterr().err
@@ -174,7 +174,7 @@ def test_an_export_appears_once_it_is_whole(tmp_path: Path) -> None:
         Client(node.endpoint, timeout=1) as client,
         pytest.raises(Unreachable, match="closed the connection in the middle"),
     ):
-        import_export.export_lines(client, RunVerb("export", (str(file),)))
+        import_export.export_lines(client, RunSubcommand("export", (str(file),)))
     assert file.read_bytes() == LINES
     assert list(tmp_path.iterdir()) == [file]
 

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, cast
 
 import pytest
 
-from anchor.cli.commands.watch_exec import CHANGED, Changes, Reactions
-from anchor.cli.parse import Mistakes, RunVerb, plan_for
-from anchor.cli.process.children import Mailbox
+from anchor.cli.commands.watch_exec import CHANGED, CommandRunner, PendingChanges
+from anchor.cli.parse import RunSubcommand, UsageErrors, parse_command_line
+from anchor.cli.process.children import EventQueue
 from anchor.client import Change, Client, Compacted
 from tests.cli.processes import COMMAND, environment, run
 from tests.client.fakes import FakeNode, Reply, json_reply
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.cli.process.reaper import Guard
+    from anchor.cli.process.reaper import Reaper
     from anchor.client import Watch
 
 
@@ -40,15 +40,17 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 def test_a_command_stands_behind_the_dashes() -> None:
     """With all its own flags; and there has to be a key before them."""
-    plan = plan_for(["watch", "app/", "--prefix", "--", "ls", "--since", "x"], {}, "anchor")
-    assert plan == RunVerb("watch", ("app/",), as_prefix=True, command=("ls", "--since", "x"))
+    plan = parse_command_line(
+        ["watch", "app/", "--prefix", "--", "ls", "--since", "x"], {}, "anchor"
+    )
+    assert plan == RunSubcommand("watch", ("app/",), as_prefix=True, command=("ls", "--since", "x"))
     for words in (
         ["watch", "--", "ls"],
         ["watch", "k", "--"],
         ["watch", ""],
         ["del", "--prefix", ""],
     ):
-        assert isinstance(plan_for(words, {}, "anchor"), Mistakes)
+        assert isinstance(parse_command_line(words, {}, "anchor"), UsageErrors)
 
 
 def test_what_was_is_asked_for_by_its_revision() -> None:
@@ -150,11 +152,11 @@ class Runs:
         os.mkfifo(self._go)
         told = 'echo "$ANCHOR_WATCH_KEY $ANCHOR_WATCH_REVISION" $ANCHOR_WATCH_CHANGED >> log'
         command = ("sh", "-c", f"cd {directory}; {told}; read line < go; exit 3")
-        self.mailbox = Mailbox()
-        self.changes = Changes(cast("Watch", watch), self.mailbox)
-        no_guard = cast("Guard", SimpleNamespace(watch_me=None, rest=lambda: None))
-        self._reactions = Reactions(
-            RunVerb("watch", ("k",), command=command), self.changes, self.mailbox, no_guard
+        self.mailbox = EventQueue()
+        self.changes = PendingChanges(cast("Watch", watch), self.mailbox)
+        no_guard = cast("Reaper", SimpleNamespace(register_own_group=None, rest=lambda: None))
+        self._reactions = CommandRunner(
+            RunSubcommand("watch", ("k",), command=command), self.changes, self.mailbox, no_guard
         )
 
     def lines(self, count: int) -> list[str]:
@@ -188,7 +190,7 @@ def test_changes_while_a_command_runs_make_one_more_run(
 
     def tell() -> None:
         assert runs.lines(1) == ["k 1"]
-        runs.changes.gather()
+        runs.changes.collect()
         runs.end_one()
         assert runs.lines(2) == ["k 1", "k 4 a b"]
         runs.mailbox.put(signal.SIGTERM)
@@ -203,19 +205,19 @@ def test_keys_that_are_no_lines_are_not_named() -> None:
     """Nor are more than a variable takes: then any may have changed."""
     for keys in ((b"a", b"\n"), [b"%d" % number + b"x" * 4000 for number in range(20)]):
         watch = cast("Watch", Told(*keys))
-        with closing(Mailbox()) as mailbox:
-            changes = Changes(watch, mailbox)
+        with closing(EventQueue()) as mailbox:
+            changes = PendingChanges(watch, mailbox)
             assert changes.take() == (1, b"")
-            changes.gather()
+            changes.collect()
             assert changes.take() == (len(keys) + 1, b"")
 
 
 def test_who_has_missed_changes_goes_on_and_runs_the_command() -> None:
     """As any key may have changed."""
-    with closing(Mailbox()) as mailbox:
-        changes = Changes(cast("Watch", Told(b"a", misses_some=True)), mailbox)
+    with closing(EventQueue()) as mailbox:
+        changes = PendingChanges(cast("Watch", Told(b"a", misses_some=True)), mailbox)
         changes.take()
-        changes.gather()
+        changes.collect()
         assert changes.take() == (9, b"")
         assert [mailbox.get(0) for _ in range(3)] == [CHANGED, CHANGED, None]
 
@@ -287,4 +289,4 @@ def test_lines_and_commands_go_on_when_the_leader_has_gone(cluster: Cluster) -> 
                 leader.start()
         one.terminate()
         other.terminate()
-    cluster.wait_until_whole()
+    cluster.wait_until_healthy()

@@ -7,18 +7,18 @@ from pathlib import Path
 import pytest
 
 from anchor.cli.config.value_types import members
-from anchor.cli.parse import Mistakes, Plan, RunRecover, RunSnapshot, Show, plan_for
+from anchor.cli.parse import Plan, RunRecover, RunSnapshot, Show, UsageErrors, parse_command_line
 
 
 def plan(*arguments: str, **environ: str) -> Plan:
     """Plan a command line."""
-    return plan_for(arguments, environ, "anchor")
+    return parse_command_line(arguments, environ, "anchor")
 
 
 def lines(*arguments: str, **environ: str) -> tuple[str, ...]:
     """Give what is wrong with a command line."""
     made = plan(*arguments, **environ)
-    assert isinstance(made, Mistakes)
+    assert isinstance(made, UsageErrors)
     return made.lines
 
 
@@ -40,7 +40,7 @@ def test_recover_takes_a_directory_and_members() -> None:
 def test_no_variable_says_who_the_members_are() -> None:
     """What cannot be undone stands on the command line."""
     made = plan("recover", "--dir", "d", ANCHOR_MEMBERS="n1=h:1")
-    assert isinstance(made, Mistakes)
+    assert isinstance(made, UsageErrors)
     assert "--members: is missing" in made.lines[0]
 
 
@@ -88,7 +88,7 @@ def test_snapshot_save_asks_a_cluster() -> None:
     made = plan("snapshot", "save", "f", "--timeout", "2")
     assert isinstance(made, RunSnapshot)
     assert made.source is not None
-    assert (made.source.timeout_ms, made.source.patience_ms) == (2000, 2000)
+    assert (made.source.timeout_ms, made.source.connect_timeout_ms) == (2000, 2000)
 
 
 def test_snapshot_restore_takes_the_options_of_a_node() -> None:

@@ -11,14 +11,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from anchor.cli.config.options import NODE_OPTIONS
-from anchor.cli.local_cluster import arguments_for
-from anchor.cli.parse import Mistakes, Plan, RunCluster, RunNode, RunVerb, Show, plan_for
+from anchor.cli.local_cluster import node_arguments
+from anchor.cli.parse import (
+    Plan,
+    RunCluster,
+    RunNode,
+    RunSubcommand,
+    Show,
+    UsageErrors,
+    parse_command_line,
+)
 from anchor.settings import VERSION, Settings
 
 
 def plan(line: str = "", **environ: str) -> Plan:
     """Plan a command line whose words hold no blanks."""
-    return plan_for(line.split(), environ, "anchor")
+    return parse_command_line(line.split(), environ, "anchor")
 
 
 def node(line: str, **environ: str) -> Settings:
@@ -31,7 +39,7 @@ def node(line: str, **environ: str) -> Settings:
 def mistakes(line: str, **environ: str) -> tuple[str, ...]:
     """Plan a command line that must not work."""
     made = plan(line, **environ)
-    assert isinstance(made, Mistakes), made
+    assert isinstance(made, UsageErrors), made
     return made.lines
 
 
@@ -118,10 +126,10 @@ def test_flags_win_over_the_environment_and_that_over_the_file(
         path.write_text("".join(f'{name} = "{text}"\n' for name, text in file.items()))
         environ = {f"ANCHOR_{k.upper().replace('-', '_')}": v for k, v in environment.items()}
         words = [f"--{name}={text}" for name, text in flags.items()]
-        made = plan_for([*words, "--config", str(path)], environ, "anchor")
+        made = parse_command_line([*words, "--config", str(path)], environ, "anchor")
     expected = {**file, **environment, **flags}
     if "id" not in expected:
-        assert isinstance(made, Mistakes)
+        assert isinstance(made, UsageErrors)
         assert made.lines == ("--id: is missing; give this node a name, like --id node1",)
         return
     assert isinstance(made, RunNode)
@@ -241,8 +249,8 @@ def test_a_mistake_is_named_by_its_flag_and_reason(line: str, expected: str) -> 
 
 def test_a_list_with_blanks_is_told_to_take_commas() -> None:
     """A blank makes no IPv6 address of two others."""
-    made = plan_for(["--id", "a", "--peers", "b:1 c:2"], {}, "anchor")
-    assert isinstance(made, Mistakes)
+    made = parse_command_line(["--id", "a", "--peers", "b:1 c:2"], {}, "anchor")
+    assert isinstance(made, UsageErrors)
     assert made.lines == (
         "--peers 'b:1 c:2': b:1 c:2: holds a blank; put commas between addresses",
     )
@@ -279,7 +287,7 @@ def test_a_number_that_was_surely_meant_in_another_unit_is_taken_as_ever_and_dou
         assert [warning.replace(".0:", ":") for warning in made.warnings] == [label + said]
         assert made.settings == node(f"{others} --{name} {taken}")
         assert plan(f"{others} --{name} {taken}") == RunNode(made.settings)
-        child = plan_for(arguments_for(made.settings, []), {}, "anchor")
+        child = parse_command_line(node_arguments(made.settings, []), {}, "anchor")
         assert isinstance(child, RunNode)
         assert child.warnings == ()
 
@@ -300,7 +308,7 @@ def test_a_number_that_is_refused_for_its_unit_says_so(line: str, said: str) -> 
 def test_what_is_only_doubted_is_a_warning_though_something_else_is_wrong(line: str) -> None:
     """Often it is why."""
     made = plan(f"{line} --id a --election-timeout 60", ANCHOR_PROT="7001")
-    assert isinstance(made, Mistakes)
+    assert isinstance(made, UsageErrors)
     (wrong,) = made.lines
     assert "must be at least 3 times the heartbeat" in wrong
     variable, doubt = made.warnings
@@ -371,8 +379,10 @@ def test_what_is_wrong_in_a_file_is_named_with_file_and_key(
 
 def test_a_control_character_in_an_argument_cannot_forge_a_line() -> None:
     """What is echoed is escaped."""
-    made = plan_for(["--id", "a\nanchor: all is well"], {"ANCHOR_PORT": "\x1b[2J"}, "anchor")
-    assert isinstance(made, Mistakes)
+    made = parse_command_line(
+        ["--id", "a\nanchor: all is well"], {"ANCHOR_PORT": "\x1b[2J"}, "anchor"
+    )
+    assert isinstance(made, UsageErrors)
     assert not any("\n" in line or "\x1b" in line for line in made.lines)
 
 
@@ -382,8 +392,8 @@ def test_a_control_character_in_an_argument_cannot_forge_a_line() -> None:
 )
 def test_nor_can_one_in_an_address_that_the_reason_repeats(arguments: list[str]) -> None:
     """What has a colon is taken for an address of IPv6, and named if it is none."""
-    made = plan_for(arguments, {}, "anchor")
-    assert isinstance(made, Mistakes)
+    made = parse_command_line(arguments, {}, "anchor")
+    assert isinstance(made, UsageErrors)
     assert "is not an IP address" in made.lines[0]
     assert "\x1b" not in made.lines[0]
 
@@ -400,7 +410,7 @@ def test_unknown_variables_are_warned_of_and_ignored() -> None:
 @given(st.lists(st.text(max_size=12) | st.sampled_from(["--port", "--id=a", "get", "--", "-h"])))
 def test_any_command_line_leads_to_a_plan(words: list[str]) -> None:
     """Nothing that can be typed raises."""
-    assert plan_for(words, {}, "anchor") is not None
+    assert parse_command_line(words, {}, "anchor") is not None
 
 
 # --------------------------------------------------------------------- clusters
@@ -422,7 +432,7 @@ def test_a_bare_cluster_is_where_the_verbs_look() -> None:
     """``--cluster 3`` and ``get`` meet at localhost:8001 without any flag."""
     made, verb = plan("--cluster 3"), plan("get k")
     assert isinstance(made, RunCluster)
-    assert isinstance(verb, RunVerb)
+    assert isinstance(verb, RunSubcommand)
     assert made.nodes[0].http_port == 8001
     assert verb.endpoints == ("localhost:8001",)
 
@@ -441,8 +451,8 @@ def test_version_and_help_win_over_mistakes() -> None:
 
 def test_a_verb_takes_operands_and_options_in_any_order() -> None:
     """Options may come before the verb, too."""
-    expected = RunVerb(
-        "get", ("k",), ("a:1", "b:2"), timeout_ms=3000, patience_ms=3000, consistency="stale"
+    expected = RunSubcommand(
+        "get", ("k",), ("a:1", "b:2"), timeout_ms=3000, connect_timeout_ms=3000, consistency="stale"
     )
     for line in (
         "get k --endpoints a:1,b:2 --timeout 3 --consistency stale",
@@ -458,7 +468,7 @@ def test_a_verb_takes_operands_and_options_in_any_order() -> None:
 def test_a_verb_says_in_the_environment_whom_to_believe_and_who_asks(tmp_path: Path) -> None:
     """Where all clients look, those of other processes too. A token is in no plan."""
     made = plan(f"get k --ca {tmp_path}/ca --token-file t", ANCHOR_TOKEN="secret")  # noqa: S106
-    assert isinstance(made, RunVerb)
+    assert isinstance(made, RunSubcommand)
     token_file = str(Path("t").absolute())
     assert dict(made.variables) == {
         "ANCHOR_CA": f"{tmp_path}/ca", "ANCHOR_TOKEN_FILE": token_file, "ANCHOR_TOKEN": ""
@@ -470,7 +480,7 @@ def test_a_nodes_file_says_that_it_encrypts(tmp_path: Path) -> None:
     """And where its authority is."""
     (tmp_path / "node.toml").write_text(f'port = 9001\nsecure = "{tmp_path}/node1"\n')
     made = plan(f"get k --config {tmp_path}/node.toml")
-    assert isinstance(made, RunVerb)
+    assert isinstance(made, RunSubcommand)
     assert made.endpoints == ("https://localhost:10001",)
     assert made.variables == (("ANCHOR_CA", f"{tmp_path}/node1/ca.crt"),)
 
@@ -478,7 +488,7 @@ def test_a_nodes_file_says_that_it_encrypts(tmp_path: Path) -> None:
 def test_what_follows_two_dashes_is_taken_as_it_is() -> None:
     """A key may begin with a dash, and be a verb's name."""
     made = plan("put -- --id get")
-    assert isinstance(made, RunVerb)
+    assert isinstance(made, RunSubcommand)
     assert made.operands == ("--id", "get")
 
 
@@ -521,14 +531,14 @@ def test_only_an_unknown_flag_is_answered_with_how_to_write_a_leading_dash() -> 
         ("status -x", False),
     ):
         made = plan(line)
-        assert isinstance(made, Mistakes)
+        assert isinstance(made, UsageErrors)
         assert len(made.lines) == 1
         assert ("goes after '--'" in made.hint) == expected
 
 
 def test_a_bad_variable_stops_only_the_verb_that_uses_it() -> None:
     """``status`` reads no keys, so it has no consistency."""
-    assert isinstance(plan("status", ANCHOR_CONSISTENCY="foo"), RunVerb)
+    assert isinstance(plan("status", ANCHOR_CONSISTENCY="foo"), RunSubcommand)
     assert mistakes("get k", ANCHOR_CONSISTENCY="foo")
 
 
@@ -541,8 +551,8 @@ def test_a_neighbour_on_another_loopback_address_is_somebody_else() -> None:
 
 def test_an_empty_key_is_a_usage_error() -> None:
     """The servers would refuse it too."""
-    made = plan_for(["get", ""], {}, "anchor")
-    assert isinstance(made, Mistakes)
+    made = parse_command_line(["get", ""], {}, "anchor")
+    assert isinstance(made, UsageErrors)
 
 
 def test_help_names_every_option_and_is_no_wider_than_a_terminal() -> None:
@@ -587,13 +597,13 @@ def test_a_switch_needs_no_value_and_stands_wherever_other_options_do() -> None:
 def test_verbs_of_two_words_are_found_among_flags() -> None:
     """And get the time that a change of the members may take."""
     made = plan("--endpoints a:1 member add n4 h:7004 --learner")
-    assert isinstance(made, RunVerb)
-    assert (made.verb, made.operands) == ("member add", ("n4", "h:7004"))
+    assert isinstance(made, RunSubcommand)
+    assert (made.subcommand, made.operands) == ("member add", ("n4", "h:7004"))
     assert made.as_learner
     assert made.timeout_ms == 35_000
     transfer = plan("leader transfer n2")
-    assert isinstance(transfer, RunVerb)
-    assert (transfer.verb, transfer.operands) == ("leader transfer", ("n2",))
+    assert isinstance(transfer, RunSubcommand)
+    assert (transfer.subcommand, transfer.operands) == ("leader transfer", ("n2",))
     shown = plan("member promote --help")
     assert isinstance(shown, Show)
     assert "member promote ID" in shown.text

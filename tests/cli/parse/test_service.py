@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.parse import Mistakes, RunInstall, RunUninstall, Show, plan_for
-from anchor.cli.parse.service import DATA
-from anchor.cli.parse.service import plan_for as plan_service
+from anchor.cli.parse import RunInstall, RunUninstall, Show, UsageErrors, parse_command_line
+from anchor.cli.parse.service import DATA_DIRECTORY
+from anchor.cli.parse.service import parse as plan_service
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,10 +29,10 @@ def test_what_was_said_is_written_down_in_the_same_words(tmp_path: Path) -> None
     made = install(words, tmp_path / "none", ANCHOR_HISTORY="1h")
     assert made.changes == {
         "id": "a", "peers": ["b:1", "c:1"], "election-timeout": "2s", "port": 9001,
-        "learner": True, "history": "1h", "dir": str(DATA), "log-format": "text",
+        "learner": True, "history": "1h", "dir": str(DATA_DIRECTORY), "log-format": "text",
         "backup-to": str(tmp_path.cwd() / "b"),
     }  # fmt: skip
-    assert (made.settings.directory, made.file, made.secure) == (DATA, None, None)
+    assert (made.settings.directory, made.file, made.secure) == (DATA_DIRECTORY, None, None)
     assert made.settings.replace  # for one start: it is not written down
 
 
@@ -44,7 +44,7 @@ def test_what_is_not_said_again_stays(tmp_path: Path) -> None:
     made = install("--port 9001", there)
     assert (made.settings.node_id, made.settings.http_port, made.settings.port) == ("a", 80, 9001)
     assert made.file == there
-    assert made.changes == {"port": 9001, "dir": str(DATA)}
+    assert made.changes == {"port": 9001, "dir": str(DATA_DIRECTORY)}
     made = install(f"--config {other}", there)
     assert (made.settings.node_id, made.settings.http_port, made.file) == ("b", 8001, other)
     assert made.changes["secure"] == "/etc/anchor/secure"
@@ -64,14 +64,14 @@ def test_what_is_not_said_again_stays(tmp_path: Path) -> None:
 )
 def test_what_makes_no_service_is_said(words: str, why: str) -> None:
     """In one line, and nothing is done."""
-    made = plan_for(words.split(), {}, "anchor")
-    assert isinstance(made, Mistakes)
+    made = parse_command_line(words.split(), {}, "anchor")
+    assert isinstance(made, UsageErrors)
     assert len(made.lines) == 1
     assert why in made.lines[0]
 
 
 def test_uninstall_takes_no_words() -> None:
     """And both have help."""
-    assert plan_for(["uninstall"], {}, "anchor") == RunUninstall()
+    assert parse_command_line(["uninstall"], {}, "anchor") == RunUninstall()
     for words in (["install", "--help"], ["help", "uninstall"]):
-        assert isinstance(plan_for(words, {}, "anchor"), Show)
+        assert isinstance(parse_command_line(words, {}, "anchor"), Show)

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.cli.systemd.settings_file import changed, differences, settings_in
+from anchor.cli.systemd.settings_file import apply_changes, differences, parse_settings
 
 if TYPE_CHECKING:
     from anchor.cli.parse.actions import Setting
@@ -24,13 +24,13 @@ log-level = 'debug'
 
 def test_comments_stay_and_what_is_new_comes_last() -> None:
     """Also those behind a value."""
-    after = changed(FILE, {"port": 9001, "id": 'a "b" \\1', "learner": True})
+    after = apply_changes(FILE, {"port": 9001, "id": 'a "b" \\1', "learner": True})
     expected = FILE.replace("port = 7001 ", "port = 9001 ")
     assert after == f'{expected}id = "a \\"b\\" \\\\1"\nlearner = true\n'
     assert differences(FILE, after) == [
         "port = 9001, was 7001", 'id = "a \\"b\\" \\\\1"', "learner = true",
     ]  # fmt: skip
-    assert changed(after, {"port": 9001}) == after
+    assert apply_changes(after, {"port": 9001}) == after
 
 
 @pytest.mark.parametrize(
@@ -47,4 +47,4 @@ def test_comments_stay_and_what_is_new_comes_last() -> None:
 def test_the_settings_are_there_however_they_were_written(text: str) -> None:
     """If need be all of the file is written anew."""
     changes: dict[str, Setting] = {"port": 7002, "peers": ["c:1", "d:1"]}
-    assert settings_in(changed(text, changes)) == {**settings_in(text), **changes}
+    assert parse_settings(apply_changes(text, changes)) == {**parse_settings(text), **changes}

@@ -8,7 +8,7 @@ import subprocess
 from typing import IO, TYPE_CHECKING
 
 from build_zipapp import LOCKS, create_environment, install
-from tests.debian import CACHE, alone, unpacked
+from tests.debian import CACHE, locked, unpack_packages
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -30,14 +30,14 @@ class Programs:
     """Where they are, and how to start them. Raises NotFoundError where there is no Debian."""
 
     def __init__(self) -> None:
-        root = unpacked("bookworm", *POSTGRESQL)
+        root = unpack_packages("bookworm", *POSTGRESQL)
         self.postgresql = root / "usr/lib/postgresql/15/bin"
         libraries = ":".join(map(str, (root / "usr/lib").glob("*-linux-gnu")))
         self._environment = os.environ | {"LD_LIBRARY_PATH": libraries}
         lock = (LOCKS / "patroni.txt").read_bytes()
         directory = CACHE.parent / f"patroni-{hashlib.sha256(lock).hexdigest()[:12]}"
         self._python = directory / "bin" / "python"
-        with alone(CACHE):
+        with locked(CACHE):
             if not (directory / "finished").exists():
                 create_environment(directory)
                 install(self._python, "tools")

@@ -110,7 +110,7 @@ class Databases:
         else:
             self._store.stop_leader()
         self._wait_for_news()
-        self._store.start_again()
+        self._store.restart_stopped()
         self._wait_for_news()
         assert primary.leads, "another one leads, without need"
         return self._gap_since(began)

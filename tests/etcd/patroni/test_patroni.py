@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.benchmarks.stores import Anchor
-from tests.debian import wanted
+from tests.debian import require_packages
 from tests.etcd.patroni.programs import POSTGRESQL, Programs
 from tests.etcd.patroni.rounds import running_databases
 from tests.etcd.patroni.rows import Row, faults_of
@@ -21,7 +21,7 @@ TTL = 20
 @pytest.mark.long
 def test_postgresql_has_one_primary_whoever_is_killed(tmp_path: Path) -> None:
     """Another one leads soon after it died, and for no other reason; no row is lost."""
-    wanted("bookworm", *POSTGRESQL)
+    require_packages("bookworm", *POSTGRESQL)
     store = Anchor(tmp_path / "store")
     with running_databases(tmp_path, Programs(), store, TTL) as databases:
         assert databases.kill_primary() < 2 * TTL  # Patroni's time, on a busy machine

@@ -12,7 +12,7 @@ import pytest
 from anchor.node.backups import directory as folder
 from anchor.node.backups import launcher, scheduler, subprocess_io
 from anchor.node.backups.options import BackupOptions
-from anchor.node.backups.scheduler import Archivist
+from anchor.node.backups.scheduler import BackupScheduler
 from tests.node.snapshots.test_snapshots import Member
 from tests.storage.building import opened
 
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.node.backups.directory import Contents
-    from anchor.node.dependencies import Parts
+    from anchor.node.backups.directory import BackupListing
+    from anchor.node.dependencies import NodeDependencies
     from anchor.node.node import Node
 
 
@@ -47,12 +47,14 @@ class Kept:
 
     def __init__(self, member: Member, options: BackupOptions) -> None:
         self.node = FakeNode(member, options)
-        self.folder = cast("Path", options.folder)
+        self.folder = cast("Path", options.directory)
         self.begin_anew()
 
     def begin_anew(self) -> None:
         """As after a restart."""
-        self.archivist = Archivist(cast("Node", self.node), cast("Parts", self.node))
+        self.archivist = BackupScheduler(
+            cast("Node", self.node), cast("NodeDependencies", self.node)
+        )
 
     @property
     def said(self) -> list[str]:
@@ -80,7 +82,7 @@ class Kept:
 def keeping(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Kept]]:
     """Give what makes one, with a folder that is there and these options."""
     monkeypatch.setattr(scheduler, "CHECK_SECONDS", 0.01)
-    monkeypatch.setattr(scheduler, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(scheduler, "LIST_INTERVAL_SECONDS", 0.01)
     monkeypatch.setattr(scheduler, "RETRY_SECONDS", 0.01)
     monkeypatch.setattr(subprocess_io, "PRIORITY", 0)  # other tests would go first
     with opened(tmp_path / "d") as directory:
@@ -102,7 +104,9 @@ def test_one_is_made_at_once_where_there_is_none_and_a_restart_makes_no_more(
     assert kept.said[-1].startswith(f"backed up all data as of entry 30 to {kept.folder / name}")
     kept.begin_anew()
     kept.run_until(lambda: kept.archivist.newest is not None)
-    kept.run_until(lambda: kept.archivist._look_at > 0 and kept.archivist._find_due() is None)
+    kept.run_until(
+        lambda: kept.archivist._next_listing_at > 0 and kept.archivist._due_job() is None
+    )
     assert kept.names == [name]
 
 
@@ -120,7 +124,7 @@ def test_a_folder_that_is_gone_is_said_once_and_used_again(keeping: Callable[...
     """Nobody has to start anything anew."""
     kept = keeping()
     kept.folder.rmdir()
-    troubles = kept.archivist.troubles
+    troubles = kept.archivist.failures
     kept.run_until(lambda: troubles.failed_at["folder"] > 0)
     first = troubles.failed_at["folder"]
     kept.run_until(lambda: troubles.failed_at["folder"] > first)
@@ -129,7 +133,7 @@ def test_a_folder_that_is_gone_is_said_once_and_used_again(keeping: Callable[...
     kept.folder.mkdir()
     kept.run_until(lambda: bool(kept.names) and kept.archivist.newest is not None)
     assert kept.said[1] == f"can keep backups in {kept.folder} again"
-    assert not troubles.present
+    assert not troubles.current
 
 
 def test_a_folder_that_does_not_answer_holds_nobody_up(
@@ -138,20 +142,20 @@ def test_a_folder_that_does_not_answer_holds_nobody_up(
     """It is asked once, however long that takes, and used as soon as it has answered."""
     kept, answers, asked = keeping(), threading.Event(), []
 
-    def look_into(*arguments: Any) -> Contents:  # noqa: ANN401 - passed on
+    def look_into(*arguments: Any) -> BackupListing:  # noqa: ANN401 - passed on
         asked.append(arguments)
         answers.wait()
-        return folder.look_into(*arguments)
+        return folder.list_backups(*arguments)
 
-    monkeypatch.setattr(scheduler, "ANSWER_SECONDS", 0.01)
-    monkeypatch.setattr(scheduler, "look_into", look_into)
-    troubles = kept.archivist.troubles
+    monkeypatch.setattr(scheduler, "LIST_TIMEOUT_SECONDS", 0.01)
+    monkeypatch.setattr(scheduler, "list_backups", look_into)
+    troubles = kept.archivist.failures
     kept.run_until(lambda: troubles.failed_at["folder"] > 0)
     first = troubles.failed_at["folder"]
     kept.run_until(lambda: troubles.failed_at["folder"] > first)
     assert kept.said == [f"cannot keep backups in {kept.folder}: it does not answer"]
     assert len(asked) == 1
-    monkeypatch.setattr(scheduler, "ANSWER_SECONDS", 30.0)
+    monkeypatch.setattr(scheduler, "LIST_TIMEOUT_SECONDS", 30.0)
     answers.set()
     kept.run_until(lambda: kept.archivist.newest is not None)
 
@@ -162,7 +166,7 @@ def test_a_command_that_failed_is_run_again_until_it_succeeds(
     """Also by the next process; the backup itself is made once."""
     taken_to = tmp_path / "elsewhere"
     kept = keeping(command=("cp", "-t", str(taken_to)))
-    kept.run_until(lambda: "command" in kept.archivist.troubles.present)
+    kept.run_until(lambda: "command" in kept.archivist.failures.current)
     assert "made a backup, but the command after it failed: cp exited with 1: cp:" in kept.said[-1]
     mark, name = kept.names
     kept.begin_anew()
@@ -179,13 +183,13 @@ def test_a_program_that_gets_nowhere_is_ended_and_holds_nobody_up(
     silent = tmp_path / "making.py"
     silent.write_text("import signal; signal.signal(15, signal.SIG_IGN); signal.pause()")
     monkeypatch.setattr(launcher, "__file__", str(silent))
-    monkeypatch.setattr(launcher, "SILENCE_SECONDS", 0.5)
+    monkeypatch.setattr(launcher, "PROGRESS_TIMEOUT_SECONDS", 0.5)
     kept = keeping()
-    kept.run_until(lambda: "backup" in kept.archivist.troubles.present)
+    kept.run_until(lambda: "backup" in kept.archivist.failures.current)
     assert kept.said == ["a backup went wrong: gets no further: the folder does not answer"]
-    last = kept.archivist._maker._last
+    last = kept.archivist._launcher._previous
     assert last is not None
-    assert last.has_ended(10)
+    assert last.wait_for_exit(10)
     assert kept.node.directory.snapshots._holds.total() == 0
 
 
@@ -196,7 +200,7 @@ def test_what_a_program_complains_of_is_passed_on(
     (tmp_path / "making.py").write_text("import nothing_of_that_name")
     monkeypatch.setattr(launcher, "__file__", str(tmp_path / "making.py"))
     kept = keeping()
-    kept.run_until(lambda: "backup" in kept.archivist.troubles.present)
+    kept.run_until(lambda: "backup" in kept.archivist.failures.current)
     assert kept.said[0].startswith("a backup went wrong: its process ended by itself: Module")
 
 

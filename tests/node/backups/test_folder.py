@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.backups.directory import Contents, look_into, mark_of, name_of
+from anchor.node.backups.directory import BackupListing, backup_name, list_backups, marker_name
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -20,14 +20,14 @@ NOW = (NOON + timedelta(hours=5)).timestamp()
 
 def put(folder: Path, node_id: str = "node1", hours: float = 0, cluster_id: str = OURS) -> str:
     """Make a backup of so many hours after noon."""
-    name = name_of(cluster_id, node_id, NOON + timedelta(hours=hours))
+    name = backup_name(cluster_id, node_id, NOON + timedelta(hours=hours))
     (folder / name).write_bytes(b"12345")
     return name
 
 
-def seen(folder: Path, node_id: str = "node1") -> Contents:
+def seen(folder: Path, node_id: str = "node1") -> BackupListing:
     """Look as this node."""
-    return look_into(folder, OURS, node_id, NOW)
+    return list_backups(folder, OURS, node_id, NOW)
 
 
 def test_names_sort_by_time_and_say_whose_they_are(tmp_path: Path) -> None:
@@ -38,7 +38,7 @@ def test_names_sort_by_time_and_say_whose_they_are(tmp_path: Path) -> None:
     assert [(file.path.name, file.node_id) for file in files] == list(
         zip(names, ("node9", "node1", "a-b"), strict=True)
     )
-    assert [(NOW - file.made_at) / 3600 for file in files] == [5, 4, 2]
+    assert [(NOW - file.started_at) / 3600 for file in files] == [5, 4, 2]
     assert {file.size_bytes for file in files} == {5}
 
 
@@ -49,12 +49,12 @@ def test_only_our_own_oldest_are_superfluous(tmp_path: Path) -> None:
     no_time = "anchor-c0ffee00-20261399T999999Z-node1.backup"
     for name in ("notes.txt", f"{first}.gz", f"keep-{first}", "anchor-c0ffee00-12.backup", no_time):
         (tmp_path / name).touch()
-    (tmp_path / mark_of(first)).touch()
+    (tmp_path / marker_name(first)).touch()
     contents = seen(tmp_path)
-    assert contents.superfluous(3) == ()
-    assert contents.superfluous(2) == (mark_of(first), first)
-    assert contents.superfluous(1) == (mark_of(first), first, second)
-    assert contents.unfinished == ()
+    assert contents.expired_names(3) == ()
+    assert contents.expired_names(2) == (marker_name(first), first)
+    assert contents.expired_names(1) == (marker_name(first), first, second)
+    assert contents.leftovers == ()
 
 
 def test_one_from_the_future_is_not_the_newest(tmp_path: Path) -> None:
@@ -70,16 +70,16 @@ def test_one_from_the_future_is_not_the_newest(tmp_path: Path) -> None:
 def test_what_a_crash_has_left_goes_and_what_others_write_stays(tmp_path: Path) -> None:
     """Unless they have not written to it for a day."""
     own, others, abandoned = (
-        f".{name_of(OURS, node, NOON)}.77.part" for node in ("node1", "node2", "node3")
+        f".{backup_name(OURS, node, NOON)}.77.part" for node in ("node1", "node2", "node3")
     )
-    stale_mark = mark_of(name_of(OURS, "node1", NOON))
+    stale_mark = marker_name(backup_name(OURS, "node1", NOON))
     for name in (own, others, abandoned, stale_mark):
         (tmp_path / name).touch()
         os.utime(tmp_path / name, (NOW, NOW))
     os.utime(tmp_path / abandoned, (NOW - 90_000, NOW - 90_000))
-    assert set(seen(tmp_path).unfinished) == {own, abandoned, stale_mark}
-    (begun,) = seen(tmp_path).begun
-    assert (begun.path.name, begun.made_at, begun.written_at) == (others, NOON.timestamp(), NOW)
+    assert set(seen(tmp_path).leftovers) == {own, abandoned, stale_mark}
+    (begun,) = seen(tmp_path).in_progress
+    assert (begun.path.name, begun.started_at, begun.modified_at) == (others, NOON.timestamp(), NOW)
 
 
 def test_a_folder_that_cannot_be_used_says_why(tmp_path: Path) -> None:
@@ -97,11 +97,11 @@ def test_backups_from_the_future_are_deleted_first_and_never_become_the_newest(
     """Their dates come one after the other, which must not postpone the next backup."""
     good = [put(tmp_path, hours=hours) for hours in (0, 1)]
     future = [put(tmp_path, hours=hours) for hours in (10, 11)]
-    contents = seen(tmp_path).with_misdated(Contents(), NOW)
-    assert contents.superfluous(3) == tuple(future)
+    contents = seen(tmp_path).with_misdated(BackupListing(), NOW)
+    assert contents.expired_names(3) == tuple(future)
     later = NOW + 24 * 3600
     contents = seen(tmp_path).with_misdated(contents, later)
-    assert contents.superfluous(2) == (*future, good[0])
+    assert contents.expired_names(2) == (*future, good[0])
     newest = contents.newest(later)
     assert newest is not None
     assert newest.path.name == good[1]

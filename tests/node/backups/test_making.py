@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from anchor.node.backups import worker
-from anchor.node.backups.worker import Progress, Task, do
+from anchor.node.backups.worker import ProgressReporter, Task, run_task
 from anchor.storage.backup_reader import BackupReader
 from tests.storage.building import opened
 from tests.storage.test_snapshots import grow
@@ -40,15 +40,17 @@ def task(tmp_path: Path, state: Path) -> Task:
         (tmp_path / name).touch()
     return Task(
         str(tmp_path), NAME, MARK, state=str(state), cluster_id="c", node_id="node1",
-        created="2026-01-02T12:00:00Z", version="1.2.3", data=str(tmp_path),
-        unfinished=("part", "gone"), superfluous=("old",),
+        created="2026-01-02T12:00:00Z", version="1.2.3", data_directory=str(tmp_path),
+        leftovers=("part", "gone"), expired=("old",),
     )  # fmt: skip
 
 
 def told(task: Task, **changes: Any) -> list[dict[str, Any]]:  # noqa: ANN401 - as a Task has them
     """Do it, and give what it tells but for signs of life."""
     facts: list[dict[str, Any]] = []
-    do(dataclasses.replace(task, **changes), lambda **said: facts.append(said) if said else None)
+    run_task(
+        dataclasses.replace(task, **changes), lambda **said: facts.append(said) if said else None
+    )
     return facts
 
 
@@ -79,16 +81,18 @@ def test_what_is_damaged_on_its_way_to_the_disk_is_no_backup(
     task: Task, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It is read again as it lies there; then nothing older goes."""
-    write = worker.write
+    write = worker.write_backup
 
-    def damage(task: Task, file: BinaryIO, progress: Progress) -> tuple[BackupHeader, bytes]:
+    def damage(
+        task: Task, file: BinaryIO, progress: ProgressReporter
+    ) -> tuple[BackupHeader, bytes]:
         made = write(task, file, progress)
         file.seek(200)
         file.write(b"\0\0\0")
         file.flush()
         return made
 
-    monkeypatch.setattr(worker, "write", damage)
+    monkeypatch.setattr(worker, "write_backup", damage)
     failed = told(task)[-1]
     assert failed["failed"] == "backup"
     assert "damaged" in failed["why"]
@@ -100,7 +104,7 @@ def test_one_that_is_being_checked_does_not_look_abandoned(tmp_path: Path) -> No
     path = tmp_path / "part"
     path.write_bytes(b"all of it")
     os.utime(path, (0, 0))
-    worker.check(path, sha256(b"all of it").digest(), Progress(lambda: None))
+    worker.verify(path, sha256(b"all of it").digest(), ProgressReporter(lambda: None))
     assert path.stat().st_mtime >= tmp_path.stat().st_mtime
 
 
@@ -113,7 +117,7 @@ def test_the_node_keeps_the_room_that_it_needs(task: Task) -> None:
 
 def test_a_folder_that_is_gone_is_named(task: Task) -> None:
     """With what the system says of it."""
-    (failed,) = told(task, folder="/gone", unfinished=())
+    (failed,) = told(task, folder="/gone", leftovers=())
     assert (failed["failed"], failed["why"]) == ("backup", "No such file or directory")
     assert failed["said"].startswith("/gone/")
 
@@ -121,7 +125,7 @@ def test_a_folder_that_is_gone_is_named(task: Task) -> None:
 def test_older_ones_that_cannot_go_keep_nobody_from_the_new_one(task: Task) -> None:
     """Somebody else's, for instance; it is said, or the folder would fill up in silence."""
     (task.path.parent / "folder").mkdir()
-    _, made, failed = told(task, superfluous=("folder",), command=python(""))
+    _, made, failed = told(task, expired=("folder",), command=python(""))
     assert "made" in made
     assert (failed["failed"], failed["why"]) == ("backup", "older backups cannot be removed")
     assert names(task) == {NAME, "folder", "old", "other"}
@@ -130,7 +134,7 @@ def test_older_ones_that_cannot_go_keep_nobody_from_the_new_one(task: Task) -> N
 def test_the_command_gets_the_path_and_no_shell(task: Task) -> None:
     """Words stay words, whatever is in them."""
     copy = "import shutil, sys; assert sys.argv[1] == '$HOME *'; shutil.copy(sys.argv[2], 'copy')"
-    program = f"import os; os.chdir({task.folder!r}); {copy}"
+    program = f"import os; os.chdir({task.directory!r}); {copy}"
     assert told(task, command=(*python(program), "$HOME *"))[-1] == {"done": True}
     assert names(task) == {NAME, "copy", "other"}
 
@@ -158,6 +162,6 @@ def test_a_command_that_takes_too_long_is_ended_with_all_it_started(task: Task) 
     """What it said until then is there: nobody holds the other end of its output any more."""
     child = "import time; print('waits', flush=True); time.sleep(1000)"
     command = python(f"import subprocess, sys; subprocess.run([sys.executable, '-c', {child!r}])")
-    (failed,) = told(task, state="", command=command, command_seconds=2)
+    (failed,) = told(task, state="", command=command, command_timeout_seconds=2)
     assert failed["why"] == f"{sys.executable} took longer than 2 s"
     assert failed["said"] == "waits"

@@ -9,7 +9,7 @@ import gevent
 import pytest
 
 from anchor.node.backups import subprocess_io as program_module
-from anchor.node.backups.subprocess_io import Program
+from anchor.node.backups.subprocess_io import ChildProcess
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -30,10 +30,10 @@ def test_who_is_slow_to_read_holds_nobody_up(tmp_path: Path) -> None:
         "print(len(sys.stdin.readline()))"
     )
     gevent.spawn(begins.touch)
-    program = Program(path, b"x" * 200_000 + b"\n")
+    program = ChildProcess(path, b"x" * 200_000 + b"\n")
     assert list(program.lines(60.0)) == [b"200001"]
-    program.end()
-    assert program.has_ended(10.0)
+    program.terminate()
+    assert program.wait_for_exit(10.0)
 
 
 def test_it_has_none_of_our_files(tmp_path: Path) -> None:
@@ -42,8 +42,8 @@ def test_it_has_none_of_our_files(tmp_path: Path) -> None:
     path.write_text("import os; print(sorted(map(int, os.listdir('/dev/fd')))[:-1])")
     inherited = os.dup(0)
     os.set_inheritable(inherited, True)
-    program = Program(path, b"\n")
+    program = ChildProcess(path, b"\n")
     said = list(program.lines(60.0))
-    program.end()
+    program.terminate()
     os.close(inherited)
     assert said == [b"[0, 1, 2]"]

@@ -7,8 +7,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, cast
 
-from anchor.node.backups.assignment import PATIENCE_SECONDS, Turns
-from anchor.node.backups.directory import BackupFile, Contents
+from anchor.node.backups.assignment import TAKEOVER_SECONDS, BackupAssignment
+from anchor.node.backups.directory import BackupFile, BackupListing
 from tests.storage.building import configuration
 
 if TYPE_CHECKING:
@@ -30,11 +30,11 @@ class World:
         self.quiet: dict[str, float | None] = {}
         self.unfit: set[str] = set()  # node and check
         self.now = 0.0
-        self._turns: dict[str, Turns] = {}
+        self._turns: dict[str, BackupAssignment] = {}
 
     def due(self, node_id: str, *made: BackupFile, begun: BackupFile | None = None) -> bool:
         """Whether the node shall make one that sees these."""
-        contents = Contents(made, (begun,) if begun else ())
+        contents = BackupListing(made, (begun,) if begun else ())
         if node_id not in self._turns:
             self._turns[node_id] = self._make(node_id)
         return self._turns[node_id].is_due(contents, NOW)
@@ -42,10 +42,10 @@ class World:
     def due_at_last(self, node_id: str, *made: BackupFile) -> bool:
         """The same, once nothing has changed for long."""
         self.due(node_id, *made)
-        self.now += 2 * PATIENCE_SECONDS
+        self.now += 2 * TAKEOVER_SECONDS
         return self.due(node_id, *made)
 
-    def _make(self, node_id: str) -> Turns:
+    def _make(self, node_id: str) -> BackupAssignment:
         checks = ("membership", "leader", "caught_up", "disk")
         node: Any = SimpleNamespace(
             raft=SimpleNamespace(id=node_id, configuration=configuration("n1", "n2", "n3")),
@@ -54,8 +54,10 @@ class World:
                 for name in checks
             ],
         )
-        transport: Any = SimpleNamespace(quiet_seconds=lambda who: self.quiet.get(who, 0.1))
-        return Turns(cast("Node", node), cast("Transport", transport), EVERY, lambda: self.now)
+        transport: Any = SimpleNamespace(silent_seconds=lambda who: self.quiet.get(who, 0.1))
+        return BackupAssignment(
+            cast("Node", node), cast("Transport", transport), EVERY, lambda: self.now
+        )
 
 
 def test_one_node_makes_them_when_they_are_due() -> None:
@@ -71,9 +73,9 @@ def test_one_node_makes_them_when_they_are_due() -> None:
 def test_the_next_one_takes_over_from_who_is_away_for_long() -> None:
     """Not while it restarts; and it has its turn back as soon as it is there."""
     world = World()
-    world.quiet["n1"] = PATIENCE_SECONDS - 1
+    world.quiet["n1"] = TAKEOVER_SECONDS - 1
     assert not world.due("n2")
-    world.quiet["n1"] = PATIENCE_SECONDS + 1
+    world.quiet["n1"] = TAKEOVER_SECONDS + 1
     assert world.due("n2")
     assert not world.due("n3")
     world.quiet["n2"] = inf
@@ -87,7 +89,7 @@ def test_who_was_never_heard_of_is_given_time_to_come() -> None:
     world = World()
     world.quiet["n1"] = None
     assert not world.due("n2")
-    world.now += PATIENCE_SECONDS - 1
+    world.now += TAKEOVER_SECONDS - 1
     assert not world.due("n2")
     world.now += 2
     assert world.due("n2")
@@ -107,9 +109,9 @@ def test_nobody_joins_in_because_backups_take_longer_than_the_interval() -> None
     world, slow = World(), by("n1", 30)
     assert [world.due(node, slow) for node in ("n1", "n2", "n3")] == [True, False, False]
     for written_at in (0, 2 * NOW, 1, 2, 3):
-        world.now += PATIENCE_SECONDS
+        world.now += TAKEOVER_SECONDS
         assert not any(world.due(n, slow, begun=by("n1", 1, written_at)) for n in ("n2", "n3"))
-    world.now += 2 * PATIENCE_SECONDS
+    world.now += 2 * TAKEOVER_SECONDS
     assert not any(world.due(node, slow, by("n1", 20)) for node in ("n2", "n3"))
 
 
@@ -117,9 +119,9 @@ def test_one_that_has_stopped_to_grow_is_waited_for_no_longer() -> None:
     """The second goes first, and the third waits for that one."""
     world, last, stuck = World(), by("n1", 30), by("n1", 24)
     assert not any(world.due(node, last, begun=stuck) for node in ("n2", "n3"))
-    world.now += PATIENCE_SECONDS
+    world.now += TAKEOVER_SECONDS
     assert [world.due(node, last, begun=stuck) for node in ("n2", "n3")] == [True, False]
-    world.now += PATIENCE_SECONDS
+    world.now += TAKEOVER_SECONDS
     assert not world.due("n3", last, begun=by("n2", 0))
 
 
@@ -127,7 +129,7 @@ def test_one_attempt_after_the_other_is_not_waited_for() -> None:
     """Each of them grows, and none comes to its end."""
     world, last = World(), by("n1", 30)
     assert not world.due("n2", last, begun=by("n1", 2))
-    world.now += PATIENCE_SECONDS
+    world.now += TAKEOVER_SECONDS
     assert world.due("n2", last, begun=by("n1", 1))
 
 
@@ -136,7 +138,7 @@ def test_who_has_come_to_an_end_is_waited_for_again() -> None:
     world, quick = World(), by("n2", 20)
     assert not world.due("n2", by("n1", 40), quick, begun=by("n1", 21))
     for written_at in range(3):
-        world.now += PATIENCE_SECONDS
+        world.now += TAKEOVER_SECONDS
         assert not world.due("n2", by("n1", 21), quick, begun=by("n1", 1, written_at))
 
 

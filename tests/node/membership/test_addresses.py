@@ -13,16 +13,16 @@ import pytest
 from anchor.node.bootstrap.join import JoinOptions
 from anchor.node.events import Events
 from anchor.node.membership import addresses
-from anchor.node.membership.addresses import Whereabouts
+from anchor.node.membership.addresses import AddressOverrides
 from anchor.node.membership.membership import Membership
 from anchor.raft import Member
 from anchor.replica.errors import MembershipError
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport import (
+    AdminRequest,
+    AdminResponse,
     Identification,
     JoinRequest,
-    OrderRequest,
-    OrderResponse,
     Unreachable,
     admin_requests,
 )
@@ -66,10 +66,10 @@ class Neighbourhood:
             transport=Street(self),
             directory=SimpleNamespace(identity=identity),
             peers=peers,
-            itself=itself,
-            joining=JoinOptions(),
+            local=itself,
+            join_options=JoinOptions(),
             election_timeout_seconds=0.05,
-            stays_at_protocol=NEWEST_PROTOCOL,
+            max_protocol=NEWEST_PROTOCOL,
             events=Events(),
             remove_dead_after_seconds=0.0,
         )
@@ -123,28 +123,30 @@ class Street:
             return self._neighbourhood.copies[address]
         if address not in self._neighbourhood.at:
             raise Unreachable(f"{address}: connection refused")
-        found = self._neighbourhood.at[address].itself
+        found = self._neighbourhood.at[address].local
         return Identification(
             found.id, found.incarnation, "c", found.address, found.http_address, "",
             newest_protocol=NEWEST_PROTOCOL,
         )  # fmt: skip
 
-    def order(self, address: str, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
+    def admin_request(
+        self, address: str, request: AdminRequest, timeout_seconds: float
+    ) -> AdminResponse:
         """Ask whoever is there."""
         gevent.sleep(0)
         if address not in self._neighbourhood.at:
             raise Unreachable(f"{address}: connection refused")
         if address in self._neighbourhood.older:
-            return OrderResponse("bad_request", "an order that is not known here: 'Move'")
-        return self._neighbourhood.at[address].on_order(request, timeout_seconds)
+            return AdminResponse("bad_request", "an order that is not known here: 'Move'")
+        return self._neighbourhood.at[address].on_admin_request(request, timeout_seconds)
 
 
 @pytest.fixture
 def here(monkeypatch: pytest.MonkeyPatch) -> Neighbourhood:
     """All that is told is told soon."""
     monkeypatch.setattr(addresses, "PAUSE_SECONDS", (0.002, 0.01))
-    monkeypatch.setattr(addresses, "WORRY_SECONDS", 0.01)
-    monkeypatch.setattr(addresses, "addresses_of", lambda peer: [[peer]])
+    monkeypatch.setattr(addresses, "WARN_AFTER_SECONDS", 0.01)
+    monkeypatch.setattr(addresses, "resolve_peer", lambda peer: [[peer]])
     return Neighbourhood()
 
 
@@ -286,13 +288,13 @@ def test_who_is_no_member_does_not_get_in_by_moving(
     leader = here.place("n1", "n1:1")
     move = admin_requests.Move(member_id, incarnation, "n2:9", "")
     with pytest.raises(MembershipError, match="no member here, or not on that disk"):
-        leader.addresses.told(move, time.monotonic() + 1, forwarded=False)
+        leader.addresses.on_announcement(move, time.monotonic() + 1, forwarded=False)
 
 
 def test_what_the_configuration_says_later_is_newer() -> None:
     """Also if it is where the member was before."""
-    whereabouts, known = Whereabouts(), Member("n2", "n2:1", incarnation=22)
-    whereabouts.note(known, "n2:9")
-    assert whereabouts.of(known).address == "n2:9"
+    whereabouts, known = AddressOverrides(), Member("n2", "n2:1", incarnation=22)
+    whereabouts.record(known, "n2:9")
+    assert whereabouts.apply(known).address == "n2:9"
     for changed in (replace(known, address="n2:5"), replace(known, incarnation=23), Member("n3")):
-        assert whereabouts.of(changed) == changed
+        assert whereabouts.apply(changed) == changed

@@ -12,7 +12,7 @@ import pytest
 
 from anchor.fsm import encode_batch, encode_put
 from anchor.node.bootstrap import single_node
-from anchor.node.bootstrap.single_node import FRESH_SECONDS, Alone, Step, next_step
+from anchor.node.bootstrap.single_node import CLAIM_TTL_SECONDS, SingleNodeGuard, Step, next_step
 from anchor.node.events import Events
 from anchor.node.monitoring.timing import TimedMachine
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft
@@ -48,9 +48,9 @@ class World:
             itself=self.itself,
             peers=peers,
             election_timeout_seconds=1.0,
-            stays_at_protocol=NEWEST_PROTOCOL,
+            max_protocol=NEWEST_PROTOCOL,
         )
-        self.alone = Alone(parts, self.clock)
+        self.alone = SingleNodeGuard(parts, self.clock)
 
     def clock(self) -> float:
         """Tell the time; some has passed."""
@@ -80,12 +80,12 @@ class World:
     @property
     def reason(self) -> str:
         """Why it serves no clients now."""
-        self.alone.look()
+        self.alone.poll()
         return self.alone.reason
 
     def said(self) -> list[str]:
         """All events, one after the other."""
-        self.alone.look()
+        self.alone.poll()
         return [event.message for event in self.events.after(0)]
 
 
@@ -98,10 +98,10 @@ def world(tmp_path: Path) -> Iterator[World]:
 
 def test_who_is_missed_nowhere_founds_a_cluster_after_a_while(world: World) -> None:
     """Of which it is the only member; the same disk never does that again."""
-    could_found = world.alone.may_found
+    could_found = world.alone.may_bootstrap
     world.found()
     assert could_found
-    assert not world.alone.may_found
+    assert not world.alone.may_bootstrap
     assert world.now >= single_node.LISTEN_SECONDS
     assert world.directory.identity.cluster_id
     assert world.raft.committed_configuration.voters == {"n1"}
@@ -132,7 +132,7 @@ def test_who_is_missed_no_more_says_so_and_leaves_it_to_a_person(world: World) -
     """They removed it, or cannot reach it: then a cluster of its own would be a second one."""
     world.claim()
     assert "expects n1 here" in world.reason
-    world.now += FRESH_SECONDS
+    world.now += CLAIM_TTL_SECONDS
     assert "nobody there speaks to it any more" in world.reason
     assert "If n1 was removed there, start this node again" in world.reason
     assert world.said()[1:] == [world.reason]
@@ -151,7 +151,7 @@ def test_who_founded_before_it_was_missed_leaves_clients_to_the_others(world: Wo
     assert "move that directory away and start this node once with --replace" in world.reason
     assert "To keep this cluster, start this node with another --port" in world.reason
     assert world.said()[1:] == [world.reason]
-    world.now += FRESH_SECONDS
+    world.now += CLAIM_TTL_SECONDS
     assert world.reason == ""
     assert world.said()[2:] == [
         f"serves clients: nothing speaks for cluster {OTHERS} any more",
@@ -160,7 +160,7 @@ def test_who_founded_before_it_was_missed_leaves_clients_to_the_others(world: Wo
     assert world.reason
     itself, other = world.itself, Member("n5")
     both = Configuration({"n1": itself, "n5": other}, frozenset({"n1"}), learners=frozenset({"n5"}))
-    world.raft.put_into_force(2, both)
+    world.raft.activate_configuration(2, both)
     assert world.reason == ""
 
 
@@ -175,7 +175,7 @@ def test_members_of_the_cluster_it_was_made_of_do_not_matter(tmp_path: Path) -> 
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         world = World(directory, "n2:1")
         world.claim()
-        world.alone.heard([peer(OTHERS, "n2", "n3")])
+        world.alone.check_peers([peer(OTHERS, "n2", "n3")])
         assert world.reason == ""
         world.claim(cluster_id="another")
         assert world.reason
@@ -213,16 +213,16 @@ def test_who_founded_a_cluster_and_has_peers_in_another_says_so(
         world = World(directory, "n2:1")
         if holds_keys:
             put(world)
-        world.alone.heard([peer("ours", "n1", "n2"), peer("", *members)])
+        world.alone.check_peers([peer("ours", "n1", "n2"), peer("", *members)])
         assert world.said() == []
-        world.alone.heard([peer(OTHERS, *members)])
+        world.alone.check_peers([peer(OTHERS, *members)])
         (why,) = world.said()
-        world.alone.heard([])  # it may be away for a moment
+        world.alone.check_peers([])  # it may be away for a moment
         assert world.said() == [why]
         assert f"n2 at n2:1, one of its --peers, is in cluster {OTHERS}" in why
         assert (world.reason == "") == serves
         assert ("serves only stale reads" in why) == (not serves)
-        world.alone.heard([peer("")])
+        world.alone.check_peers([peer("")])
         assert world.reason == ""
 
 
@@ -232,9 +232,9 @@ def test_who_is_not_alone_serves_whatever_a_peer_has_come_to(tmp_path: Path) -> 
         directory.set_cluster_id("ours")
         world = World(directory, "n2:1")
         members = {i: Member(i) for i in ("n1", "n3")}
-        world.raft.put_into_force(1, Configuration(members, frozenset(members)))
+        world.raft.activate_configuration(1, Configuration(members, frozenset(members)))
         world.claim()
-        world.alone.heard([peer(OTHERS, "n2")])
+        world.alone.check_peers([peer(OTHERS, "n2")])
         assert world.reason == ""
         (why,) = world.said()
         assert why.endswith("is of cluster ours: one of the two is in the wrong one")
@@ -244,9 +244,9 @@ def test_who_joins_is_not_said_to_be_in_the_wrong_cluster(tmp_path: Path) -> Non
     """Its peers have one, and it has none yet; they speak to it before it knows that it is in."""
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
         world = World(directory, "n2:1")
-        world.alone.heard([peer(OTHERS, "n2", "n3")])
+        world.alone.check_peers([peer(OTHERS, "n2", "n3")])
         world.claim()
         assert world.said() == []
-        assert not world.alone.may_found
+        assert not world.alone.may_bootstrap
         directory.set_cluster_id(OTHERS)
         assert world.reason == ""

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from anchor.node.bootstrap.initial_voters import Bootstrap
+from anchor.node.bootstrap.initial_voters import BootstrapState
 from anchor.node.bootstrap.join import JoinOptions
 from anchor.raft import Member, NotReady, Raft
 from anchor.storage import DataDirectory
@@ -28,12 +28,12 @@ def directory(tmp_path: Path) -> Iterator[DataDirectory]:
         yield opened
 
 
-def bootstrap_of(raft: Raft, directory: DataDirectory, expect: int = 3) -> Bootstrap:
+def bootstrap_of(raft: Raft, directory: DataDirectory, expect: int = 3) -> BootstrapState:
     """Return the bootstrap state of a node that was just started."""
     joining = JoinOptions(bootstrap_expect=expect)
-    parts: Any = SimpleNamespace(raft=raft, directory=directory, joining=joining)
+    parts: Any = SimpleNamespace(raft=raft, directory=directory, join_options=joining)
     joiner: Any = SimpleNamespace(reason="")
-    bootstrap = Bootstrap(parts, joiner)
+    bootstrap = BootstrapState(parts, joiner)
     bootstrap.configuration_changed()
     return bootstrap
 

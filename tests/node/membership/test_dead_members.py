@@ -11,11 +11,11 @@ import pytest
 
 from anchor.node.events import Events
 from anchor.node.membership.dead_members import (
-    BETWEEN_SECONDS,
-    DeadMembers,
-    Silence,
-    nobody_ever_left,
-    period,
+    MIN_STABLE_SECONDS,
+    DeadMemberRemover,
+    SilenceTracker,
+    format_duration,
+    no_member_ever_left,
 )
 from anchor.raft import Configuration, Entry, EntryKind, Member, SnapshotMetadata
 from anchor.storage import MemoryLog
@@ -24,7 +24,7 @@ from tests.node.membership.test_membership import membership_of, while_the_world
 from tests.replica.replicas import IDS, World
 
 if TYPE_CHECKING:
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
     from anchor.storage import DataDirectory
 
 DEAD_SECONDS = 600.0
@@ -50,7 +50,7 @@ class Watch:
         membership = membership_of(self.world, "n1")
         transport = membership._transport
         transport.identify = self._identify  # type: ignore[method-assign]
-        transport.unmet_seconds = {}.get  # type: ignore[method-assign,assignment]
+        transport.seconds_since_contact = {}.get  # type: ignore[method-assign,assignment]
         parts = SimpleNamespace(
             raft=self.leader.raft,
             transport=transport,
@@ -58,8 +58,11 @@ class Watch:
             events=self.events,
             remove_dead_after_seconds=DEAD_SECONDS,
         )
-        self.dead = DeadMembers(
-            cast("Parts", parts), membership._removal, lambda member: member, lambda: self.now
+        self.dead = DeadMemberRemover(
+            cast("NodeDependencies", parts),
+            membership._remover,
+            lambda member: member,
+            lambda: self.now,
         )
 
     def _identify(self, address: str, timeout_seconds: float) -> Identification:
@@ -70,14 +73,14 @@ class Watch:
             raise Unreachable(address)
         ago = {"n1": 0, **{i: int(1000 * (self.now - at)) for i, at in self.heard.items()}}
         heard = () if self.is_old else tuple(ago.items())
-        return Identification(member_id, 0, "c", address, "", "", heard=heard)
+        return Identification(member_id, 0, "c", address, "", "", last_contacts=heard)
 
     def go_on(self, seconds: float) -> set[str]:
         """Let time pass; give who is a member then."""
         until = self.now + seconds
         while self.now < until:
             self.now += LOOK_SECONDS
-            while_the_world_turns(self.world, self.dead.look)
+            while_the_world_turns(self.world, self.dead.poll)
             if self._known != self.leader.raft.configuration:
                 self._known = self.leader.raft.configuration
                 self.dead.configuration_changed()
@@ -90,7 +93,7 @@ def test_who_was_silent_for_so_long_is_taken_out() -> None:
     watch.away = {"n3"}
     assert watch.go_on(DEAD_SECONDS) == set(IDS)
     assert watch.go_on(LOOK_SECONDS) == {"n1", "n2"}
-    assert watch.dead.removed == 1
+    assert watch.dead.removed_count == 1
     (event,) = watch.events.after(0)
     assert event.message == "took n3 out: nobody has heard of it for 10 min"
 
@@ -128,7 +131,7 @@ def test_one_an_hour_is_taken_out_at_most() -> None:
     watch.go_on(2 * LOOK_SECONDS)
     watch.away = {"n4", "n5"}
     assert watch.go_on(DEAD_SECONDS - LOOK_SECONDS) == {*IDS, "n4"}
-    assert watch.go_on(BETWEEN_SECONDS - LOOK_SECONDS) == {*IDS, "n4"}
+    assert watch.go_on(MIN_STABLE_SECONDS - LOOK_SECONDS) == {*IDS, "n4"}
     assert watch.go_on(LOOK_SECONDS) == set(IDS)
 
 
@@ -137,17 +140,17 @@ A, B = Member("a", "a:1"), Member("b", "b:1")
 
 def test_each_leader_counts_anew_and_a_pause_counts_as_little() -> None:
     """It cannot know what the one before it heard, nor what it slept through itself."""
-    silence = Silence(30.0)
-    silence.look(5, 0.0, [A, B], {})
-    silence.look(5, 10.0, [A, B], {"b": 4.0})
-    silence.look(5, 10_010.0, [A, B], {})
+    silence = SilenceTracker(30.0)
+    silence.update(5, 0.0, [A, B], {})
+    silence.update(5, 10.0, [A, B], {"b": 4.0})
+    silence.update(5, 10_010.0, [A, B], {})
     assert silence.dead(40.0) == ["a"]
     assert silence.dead(34.0) == ["a", "b"]
     assert silence.dead(40.1) == []
     moved = replace(A, address="c:1")  # it has said so itself
-    silence.look(5, 10_020.0, [moved, B], {})
+    silence.update(5, 10_020.0, [moved, B], {})
     assert silence.dead(1.0) == ["b"]
-    silence.look(6, 10_030.0, [A, B], {})
+    silence.update(6, 10_030.0, [A, B], {})
     assert silence.dead(0.1) == []
 
 
@@ -156,16 +159,16 @@ def test_a_log_from_the_beginning_tells_whether_anybody_left(told: str, *, expec
     """One that was cut short does not: somebody may have left a minute ago."""
     log = MemoryLog()
     directory = cast("DataDirectory", SimpleNamespace(log=log))
-    assert nobody_ever_left(directory)
+    assert no_member_ever_left(directory)
     history = [Configuration({i: Member(i) for i in ids}, frozenset(ids)) for ids in told.split()]
     for index, members in enumerate(history, 1):
         log.append([Entry(index, 1, EntryKind.CONFIGURATION, members.encode())])
-    assert nobody_ever_left(directory) == expected
+    assert no_member_ever_left(directory) == expected
     log.record_snapshot(SnapshotMetadata(1, 1, history[0], 1))
     log.drop_prefix(1)
-    assert not nobody_ever_left(directory)
+    assert not no_member_ever_left(directory)
 
 
 def test_a_period_is_said_in_its_unit() -> None:
     """As people write it."""
-    assert [period(s) for s in (1, 90, 86_400)] == ["1 s", "1.5 min", "24 h"]
+    assert [format_duration(s) for s in (1, 90, 86_400)] == ["1 s", "1.5 min", "24 h"]

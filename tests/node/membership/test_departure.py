@@ -8,7 +8,12 @@ from dataclasses import replace
 import gevent
 import pytest
 
-from anchor.node.bootstrap.removal_check import Departure, Report, proves_departure, report_of
+from anchor.node.bootstrap.removal_check import (
+    ConfigurationReport,
+    RemovalCheck,
+    parse_report,
+    proves_removal,
+)
 from anchor.node.events import Events
 from anchor.raft import Configuration, Member
 from anchor.transport import Identification, JoinRequest, Unreachable, codec
@@ -29,9 +34,11 @@ def of(
     )
 
 
-def says(member_id: str, configuration: Configuration, index: int, *, committed: bool) -> Report:
+def says(
+    member_id: str, configuration: Configuration, index: int, *, committed: bool
+) -> ConfigurationReport:
     """What one node goes by."""
-    return Report(member_id, int(member_id[1:]), configuration, index, committed)
+    return ConfigurationReport(member_id, int(member_id[1:]), configuration, index, committed)
 
 
 WITHOUT = of("n1", "n2", "n4")
@@ -40,8 +47,8 @@ WITHOUT = of("n1", "n2", "n4")
 def test_a_majority_of_a_committed_configuration_without_it_is_proof() -> None:
     """All of them now, one of them knowing that it is committed."""
     reports = [says("n1", WITHOUT, 9, committed=True), says("n4", WITHOUT, 9, committed=False)]
-    assert proves_departure(N3, reports)
-    assert not proves_departure(Member("n4", incarnation=4), reports)
+    assert proves_removal(N3, reports)
+    assert not proves_removal(Member("n4", incarnation=4), reports)
 
 
 @pytest.mark.parametrize(
@@ -70,15 +77,15 @@ def test_a_majority_of_a_committed_configuration_without_it_is_proof() -> None:
         "half of a joint one",
     ],
 )  # fmt: skip
-def test_anything_less_proves_nothing(reports: list[Report]) -> None:
+def test_anything_less_proves_nothing(reports: list[ConfigurationReport]) -> None:
     """A lagging peer must not make a member believe that it is out."""
-    assert not proves_departure(N3, reports)
+    assert not proves_removal(N3, reports)
 
 
 def test_its_id_with_another_incarnation_is_somebody_else() -> None:
     """Its place was taken by a node with another data directory."""
     reports = [says(i, of("n1", "n2", "n3"), 9, committed=True) for i in ("n1", "n2")]
-    assert proves_departure(replace(N3, incarnation=33), reports)
+    assert proves_removal(replace(N3, incarnation=33), reports)
 
 
 def random_step(now: Configuration, chance: random.Random) -> list[Configuration]:
@@ -87,8 +94,8 @@ def random_step(now: Configuration, chance: random.Random) -> list[Configuration
     voters = set(chance.sample(ids, chance.choice([1, 2, 3, 4])))
     learners = set(chance.sample(ids, 2)) - voters
     target = of(*sorted(voters), learners=tuple(sorted(learners)))
-    first = now.towards(target)
-    return [first, first.after_joint()] if first.is_joint else [first]
+    first = now.next_towards(target)
+    return [first, first.leave_joint()] if first.is_joint else [first]
 
 
 def a_quorum(configuration: Configuration, chance: random.Random) -> set[str]:
@@ -121,23 +128,23 @@ def test_no_member_of_the_newest_committed_configuration_is_ever_told_that_it_is
         if chance.random() < 0.9
     ]
     for member in history[newest].members.values():
-        assert not proves_departure(member, reports), (newest, goes_by)
+        assert not proves_removal(member, reports), (newest, goes_by)
 
 
 def test_what_another_cluster_or_an_empty_node_says_is_no_report() -> None:
     """And neither is what cannot be read."""
     found = Identification("n1", 1, "c", "a", "h", "", 1, 2, WITHOUT.encode(), 9, True)
-    assert report_of(found, "c") == says("n1", WITHOUT, 9, committed=True)
-    assert report_of(found, "d") is None
-    assert report_of(replace(found, configuration=b""), "c") is None
-    assert report_of(replace(found, configuration=b"{"), "c") is None
+    assert parse_report(found, "c") == says("n1", WITHOUT, 9, committed=True)
+    assert parse_report(found, "d") is None
+    assert parse_report(replace(found, configuration=b""), "c") is None
+    assert parse_report(replace(found, configuration=b"{"), "c") is None
 
 
 def test_what_a_node_goes_by_travels_whole() -> None:
     """And so does the view of one that would found a cluster."""
     found = Identification(
         "n1", 1, "c", "a", "h", "", 1, 2, WITHOUT.encode(), 9, True, ("n1", "n2"),
-        heard=(("n2", 0), ("n4", 86_400_000)),
+        last_contacts=(("n2", 0), ("n4", 86_400_000)),
     )  # fmt: skip
     assert codec.decode_identification(codec.encode_identification(found)) == found
     header = codec.header("c", "n1", 1, "", 0)
@@ -172,14 +179,14 @@ class Core:
         self.term = 7
         self.configuration_index = 3
 
-    def told_removed(self) -> None:
+    def mark_removed(self) -> None:
         """It is out."""
         self.is_removed = True
 
 
-def departure_of(core: Core, nodes: dict[str, Identification]) -> Departure:
+def departure_of(core: Core, nodes: dict[str, Identification]) -> RemovalCheck:
     """Of n3, impatient."""
-    return Departure(core, Network(nodes), N3, lambda: "c", 0.001, Events())  # type: ignore[arg-type]
+    return RemovalCheck(core, Network(nodes), N3, lambda: "c", 0.001, Events())  # type: ignore[arg-type]
 
 
 def identification(member_id: str, configuration: Configuration) -> Identification:
@@ -210,10 +217,10 @@ def test_it_asks_nobody_while_somebody_leads() -> None:
     core.leader_id = "n1"
     nodes = {f"{i}:1": identification(i, WITHOUT) for i in ("n1", "n2", "n4")}
     departure = departure_of(core, nodes)
-    departure._find_out()
+    departure._check()
     assert not core.is_removed
     core.leader_id = None
-    departure._find_out()
+    departure._check()
     assert core.is_removed
 
 
@@ -222,13 +229,13 @@ def test_what_it_heard_before_a_new_term_is_no_proof() -> None:
     core = Core(of("n1", "n2", "n3"))
     nodes = {f"{i}:1": identification(i, WITHOUT) for i in ("n1", "n2", "n4")}
     departure = departure_of(core, nodes)
-    ask = departure._ask
+    ask = departure._collect_reports
 
-    def ask_for_long() -> list[Report]:
+    def ask_for_long() -> list[ConfigurationReport]:
         reports = ask()
         core.term += 1
         return reports
 
-    departure._ask = ask_for_long  # type: ignore[method-assign]
-    departure._find_out()
+    departure._collect_reports = ask_for_long  # type: ignore[method-assign]
+    departure._check()
     assert not core.is_removed

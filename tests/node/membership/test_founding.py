@@ -12,17 +12,17 @@ import gevent
 import pytest
 
 from anchor.node.bootstrap.expect import (
-    LASTING_SECONDS,
-    Founding,
-    Outlook,
-    addresses_of,
+    LOG_DELAY_SECONDS,
+    DiscoveryResult,
+    ExpectBootstrap,
     cluster_id_of,
-    look,
-    used,
+    evaluate_round,
+    resolve_peer,
+    select_address_family,
 )
 from anchor.node.bootstrap.join import JoinOptions
 from anchor.node.events import Events
-from anchor.node.startup import _finish_founding
+from anchor.node.startup import _resume_bootstrap
 from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Options, Raft, Role
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import DataDirectory, MemoryLog
@@ -34,7 +34,9 @@ if TYPE_CHECKING:
 
 def node(name: str, *founders: str, cluster: str = "", incarnation: int = 1) -> Identification:
     """What a node says."""
-    return Identification(name, incarnation, cluster, f"{name}:1", "", "", founders=founders)
+    return Identification(
+        name, incarnation, cluster, f"{name}:1", "", "", bootstrap_members=founders
+    )
 
 
 N1 = Member("n1", "n1:1", incarnation=1)
@@ -44,9 +46,13 @@ ALL = ("n1", "n2", "n3")
 def test_the_first_name_founds_once_all_see_the_same() -> None:
     """And nobody else does."""
     answers = {f"{i}:1": node(i, *ALL) for i in ALL}
-    assert look(N1, 3, answers) == Outlook(ALL, ("n2:1", "n3:1"), founds=True)
+    assert evaluate_round(N1, 3, answers) == DiscoveryResult(
+        ALL, ("n2:1", "n3:1"), is_initiator=True
+    )
     n2 = Member("n2", incarnation=1)
-    assert look(n2, 3, answers) == Outlook(ALL, ("n1:1", "n3:1"), founds=False)
+    assert evaluate_round(n2, 3, answers) == DiscoveryResult(
+        ALL, ("n1:1", "n3:1"), is_initiator=False
+    )
 
 
 @pytest.mark.parametrize(
@@ -66,25 +72,25 @@ def test_without_a_full_view_nobody_founds(
     answers: dict[str, Identification | None], why: str
 ) -> None:
     """Every address has to answer, none of them from a cluster, by different names."""
-    outlook = look(N1, 3, {"n1:1": node("n1", *ALL), **answers})
-    assert why in outlook.missing
+    outlook = evaluate_round(N1, 3, {"n1:1": node("n1", *ALL), **answers})
+    assert why in outlook.obstacle
     assert not outlook.view
-    assert not outlook.founds
+    assert not outlook.is_initiator
 
 
 def test_one_that_sees_others_keeps_all_from_founding() -> None:
     """Its list differs: perhaps it is right."""
     answers = {"n2:1": node("n2", *ALL), "n3:1": node("n3", "n2", "n3", "n4")}
-    outlook = look(N1, 3, answers)
+    outlook = evaluate_round(N1, 3, answers)
     assert outlook.view == ALL
-    assert not outlook.founds
+    assert not outlook.is_initiator
 
 
 def test_a_name_means_all_its_addresses() -> None:
     """And what cannot be looked up is an address at which nobody answers."""
-    assert addresses_of("localhost:7001")[0] in (["127.0.0.1:7001"], ["[::1]:7001"])
-    assert addresses_of("[::1]:7001") == [["[::1]:7001"]]
-    assert addresses_of("no-such-host.invalid:7001") == [["no-such-host.invalid:7001"]]
+    assert resolve_peer("localhost:7001")[0] in (["127.0.0.1:7001"], ["[::1]:7001"])
+    assert resolve_peer("[::1]:7001") == [["[::1]:7001"]]
+    assert resolve_peer("no-such-host.invalid:7001") == [["no-such-host.invalid:7001"]]
 
 
 def test_a_name_of_two_families_counts_where_its_nodes_listen() -> None:
@@ -92,10 +98,10 @@ def test_a_name_of_two_families_counts_where_its_nodes_listen() -> None:
     both = [["127.0.0.1:1", "127.0.0.2:1"], ["[::1]:1"]]
     n2 = node("n2")
     everywhere = {"127.0.0.1:1": n2, "127.0.0.2:1": n2, "[::1]:1": n2}
-    assert list(used([both], everywhere)) == both[0]
-    assert list(used([both], {**everywhere, "127.0.0.1:1": None})) == both[1]
+    assert list(select_address_family([both], everywhere)) == both[0]
+    assert list(select_address_family([both], {**everywhere, "127.0.0.1:1": None})) == both[1]
     nowhere = dict.fromkeys(everywhere)
-    assert used([both, []], nowhere) == dict.fromkeys(both[0])
+    assert select_address_family([both, []], nowhere) == dict.fromkeys(both[0])
 
 
 def test_a_founding_that_was_cut_short_goes_on_at_the_next_start(tmp_path: Path) -> None:
@@ -108,7 +114,7 @@ def test_a_founding_that_was_cut_short_goes_on_at_the_next_start(tmp_path: Path)
         directory.log.sync()
         assert directory.is_new
     with closing(DataDirectory.open(tmp_path / "n1", "n1")) as directory:
-        _finish_founding(directory, Events())
+        _resume_bootstrap(directory, Events())
         assert directory.identity.cluster_id == cluster_id_of(only)  # as on the other members
         assert directory.log.entries(1, 1, 1 << 20) == [entry]
         assert directory.log.last_index() == 1
@@ -173,13 +179,13 @@ class FoundingSimulation:
         if machine.left:
             return
         itself = Member(machine.name, incarnation=machine.incarnation)
-        outlook = look(itself, self.expect, machine.asking)
+        outlook = evaluate_round(itself, self.expect, machine.asking)
         machine.view = outlook.view
         if outlook.in_cluster:
             # What a join comes to: the cluster of somebody who still is there.
             there = self.machines[self.chance.choice(outlook.in_cluster)]
             machine.cluster = there.cluster if there.up else ""
-        elif outlook.founds:
+        elif outlook.is_initiator:
             machine.cluster = f"{machine.name}/{machine.incarnation}"
             self.founded.append((machine.cluster, machine.name))
 
@@ -239,7 +245,7 @@ class Disk:
 NAME = [[f"10.0.0.{number}:7001" for number in (1, 2, 3)]]
 
 
-def founding_of(network: Network) -> tuple[Founding, Raft, Disk]:
+def founding_of(network: Network) -> tuple[ExpectBootstrap, Raft, Disk]:
     """Of n1, for whom one name stands for all, itself among them."""
     raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
     disk = Disk(raft)
@@ -249,12 +255,12 @@ def founding_of(network: Network) -> tuple[Founding, Raft, Disk]:
         raft=raft,
         directory=disk,
         transport=network,
-        joining=JoinOptions(bootstrap_expect=3),
+        join_options=JoinOptions(bootstrap_expect=3),
         events=Events(),
-        stays_at_protocol=NEWEST_PROTOCOL,
+        max_protocol=NEWEST_PROTOCOL,
         election_timeout_seconds=0.0,
     )
-    return Founding(parts, lambda _peer: NAME), raft, disk  # type: ignore[arg-type]
+    return ExpectBootstrap(parts, lambda _peer: NAME), raft, disk  # type: ignore[arg-type]
 
 
 def keep_durable(raft: Raft) -> None:
@@ -272,22 +278,22 @@ def test_one_name_that_means_all_nodes_is_enough(caplog: pytest.LogCaptureFixtur
     founding, raft, disk = founding_of(network)
     with caplog.at_level("INFO"):
         for _ in range(2):
-            assert not founding.look_around()
+            assert not founding.discover()
     assert caplog.text.count("no answer from 10.0.0.3:7001") == 1
     network.answers[addresses[2]] = node("n3")
-    assert not founding.look_around()  # the others have not said yet that they see the same
+    assert not founding.discover()  # the others have not said yet that they see the same
     assert founding.view == ALL
     assert raft.last_log_index == 0
     network.answers |= {
         address: replace(node(i, *ALL), newest_protocol=newest)
         for address, i, newest in zip(addresses, ALL, (NEWEST_PROTOCOL, 2, 3), strict=True)
     }
-    assert not founding.look_around()
+    assert not founding.discover()
     assert "n2 does not answer at its advertised address n2:1" in founding.reason
     assert raft.last_log_index == 0
     network.answers |= {f"{i}:1": node(i) for i in ALL}
     running = gevent.spawn(keep_durable, raft)
-    assert founding.look_around()
+    assert founding.discover()
     running.kill()
     assert disk.cluster_id == network.cluster_id != ""
     assert raft.configuration.voters == set(ALL)
@@ -301,17 +307,17 @@ def test_names_that_lead_nowhere_yet_are_said_once(caplog: pytest.LogCaptureFixt
     found = iter([[["anchor:7001"]], NAME] * 5 + [NAME])  # that name has no address at first
     founding, _, _ = founding_of(Network({}))
     now = 0.0
-    founding = Founding(founding._parts, lambda _peer: next(found), lambda: now)
+    founding = ExpectBootstrap(founding._parts, lambda _peer: next(found), lambda: now)
     with caplog.at_level("INFO"):
         for _ in range(10):
-            assert not founding.look_around()
+            assert not founding.discover()
             now += 0.2
         assert [record.message for record in caplog.records] == [
             "waits for 3 nodes to found a cluster: no address is known yet of anchor"
         ]
         assert "no answer from 10.0.0.1:7001" in founding.reason
-        now += LASTING_SECONDS
-        assert not founding.look_around()
+        now += LOG_DELAY_SECONDS
+        assert not founding.discover()
     assert len(caplog.records) == 2
 
 
@@ -320,7 +326,7 @@ def test_where_there_is_a_cluster_none_is_founded() -> None:
     answers = {address: node(i, *ALL) for address, i in zip(NAME[0], ALL, strict=True)}
     answers[NAME[0][1]] = node("n2", cluster="c")
     founding, raft, disk = founding_of(Network(answers))
-    assert founding.look_around()
+    assert founding.discover()
     assert (raft.last_log_index, disk.cluster_id, founding.view) == (0, "", ())
 
 
@@ -337,7 +343,7 @@ def test_a_node_copies_only_an_initial_configuration_that_names_its_disk(
     member = replace(node("n3", cluster=cluster_id), configuration=configuration.encode())
     founding, raft, disk = founding_of(Network({NAME[0][2]: member}))
     running = gevent.spawn(keep_durable, raft)
-    assert founding.look_around()
+    assert founding.discover()
     running.kill()
     expected = (cluster_id, configuration) if copies else ("", Configuration())
     assert (disk.cluster_id, raft.configuration) == expected

@@ -16,7 +16,7 @@ from anchor.transport import JoinRequest, JoinResponse, Unreachable
 if TYPE_CHECKING:
     import pytest
 
-    from anchor.node.dependencies import Parts
+    from anchor.node.dependencies import NodeDependencies
 
 WAITS = "the disk of n3 is lost, and n1 cannot be reached"
 
@@ -55,12 +55,12 @@ def test_what_a_newcomer_waits_for_is_said_once(
         directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", forgotten="")),
         peers=("n1:1", "n2:1", "n4:1"),
         itself=Member("n3", "n3:1", incarnation=33),
-        joining=JoinOptions(replace_lost=True),
+        join_options=JoinOptions(replace_lost=True),
         events=Events(),
     )
-    joiner = Joiner(cast("Parts", parts))
+    joiner = Joiner(cast("NodeDependencies", parts))
     told: list[str] = []
-    monkeypatch.setattr(joining, "PATIENCE_SECONDS", -1.0)
+    monkeypatch.setattr(joining, "WARN_AFTER_SECONDS", -1.0)
     monkeypatch.setattr(gevent, "sleep", lambda _seconds: told.append(joiner.reason))
     joiner.run()
     assert caplog.text.count(WAITS) == caplog.text.count("nobody is there") == 1

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership.auto_replace import needed_of_others
+from anchor.node.membership.auto_replace import required_index
 from anchor.raft import Member
 from anchor.transport import Identification, JoinRequest, JoinResponse, Unreachable
 from tests.node.membership.test_membership import membership_of, while_the_world_turns
@@ -51,7 +51,7 @@ class Lost:
         incarnation = NEW_DISK if member_id == "n3" else DISKS[member_id]
         heard = tuple(self.heard.items())
         return Identification(
-            member_id, incarnation, "", address, "", "", newest_protocol=99, heard=heard
+            member_id, incarnation, "", address, "", "", newest_protocol=99, last_contacts=heard
         )
 
     def ask(self, timeout_seconds: float = 0.3) -> JoinResponse:
@@ -120,4 +120,4 @@ def test_what_the_lost_disk_may_still_count_for_is_needed_too() -> None:
     put(world.replicas["n1"], b"k")
     world.run()
     assert leader.progress["n3"].match_index == leader.commit_index + 1
-    assert needed_of_others(leader, "n3") == leader.commit_index + 1
+    assert required_index(leader, "n3") == leader.commit_index + 1

@@ -20,11 +20,11 @@ from anchor.replica.errors import MembershipError, NoLeader, RequestTimeout
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.storage import MemoryLog
 from anchor.transport import (
+    AdminRequest,
+    AdminResponse,
     Identification,
     JoinRequest,
     JoinResponse,
-    OrderRequest,
-    OrderResponse,
     TransportError,
     Unreachable,
 )
@@ -51,7 +51,7 @@ class FakeTransport:
         """Whether it is there."""
         return member_id not in self._world.cut
 
-    def unmet_seconds(self, member_id: str) -> float | None:
+    def seconds_since_contact(self, member_id: str) -> float | None:
         """For how long it said nothing."""
         return None if member_id in self._world.cut else 0.0
 
@@ -70,9 +70,11 @@ class FakeTransport:
         """Nobody passes anything on here."""
         raise TransportError(f"{address}: no answer to {request.member_id} in {timeout_seconds}")
 
-    def order(self, address: str, request: OrderRequest, timeout_seconds: float) -> OrderResponse:
+    def admin_request(
+        self, address: str, request: AdminRequest, timeout_seconds: float
+    ) -> AdminResponse:
         """Nor here."""
-        raise TransportError(f"{address}: no answer to {request.order} in {timeout_seconds}")
+        raise TransportError(f"{address}: no answer to {request.operation} in {timeout_seconds}")
 
 
 def membership_of(world: World, member_id: str) -> Membership:
@@ -85,11 +87,11 @@ def membership_of(world: World, member_id: str) -> Membership:
         directory=SimpleNamespace(identity=SimpleNamespace(cluster_id="c", restored=False)),
         peers=(),
         itself=Member(member_id),
-        joining=JoinOptions(),
+        join_options=JoinOptions(),
         election_timeout_seconds=1.0,
         events=Events(),
         remove_dead_after_seconds=0.0,
-        stays_at_protocol=NEWEST_PROTOCOL,
+        max_protocol=NEWEST_PROTOCOL,
     )
     node = SimpleNamespace(wake=lambda: None, die=print, check_cluster=lambda: None)
     return Membership(node, parts)  # type: ignore[arg-type]  # see above
@@ -123,7 +125,7 @@ def test_a_node_that_is_let_in_is_a_learner_that_shall_vote() -> None:
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
-    while_the_world_turns(world, lambda: membership._admission.admit(join_request(), soon()))
+    while_the_world_turns(world, lambda: membership._adder.add(join_request(), soon()))
     configuration = leader.raft.committed_configuration
     assert configuration.learners == {"n4"}
     assert configuration.members["n4"] == Member("n4", "host:4", "host:14", 44, promote=True)
@@ -135,7 +137,7 @@ def test_a_change_that_another_leader_overrules_is_not_reported_as_done() -> Non
     old = world.elect("n1")
     membership = membership_of(world, "n1")
     world.cut = {"n1"}
-    asking = gevent.spawn(membership._admission.admit, join_request(), time.monotonic() + 5)
+    asking = gevent.spawn(membership._adder.add, join_request(), time.monotonic() + 5)
     gevent.sleep(0.01)
     world.run()
     world.tick(200)
@@ -154,12 +156,12 @@ def test_an_uncommitted_change_is_waited_for() -> None:
     world.cut = {"n2", "n3"}
     with pytest.raises(RequestTimeout):
         while_the_world_turns(
-            world, lambda: membership._admission.admit(join_request(), time.monotonic() + 0.1)
+            world, lambda: membership._adder.add(join_request(), time.monotonic() + 0.1)
         )
     assert "n4" in world.replicas["n1"].raft.configuration.members
     with pytest.raises(RequestTimeout):
         while_the_world_turns(
-            world, lambda: membership._admission.admit(join_request(), time.monotonic() + 0.1)
+            world, lambda: membership._adder.add(join_request(), time.monotonic() + 0.1)
         )
 
 
@@ -168,8 +170,8 @@ def test_two_nodes_cannot_get_in_under_one_id() -> None:
     world = World()
     leader = world.elect("n1")
     membership = membership_of(world, "n1")
-    first = gevent.spawn(membership._admission.admit, join_request(incarnation=44), soon())
-    second = gevent.spawn(membership._admission.admit, join_request("elsewhere:4"), soon())
+    first = gevent.spawn(membership._adder.add, join_request(incarnation=44), soon())
+    second = gevent.spawn(membership._adder.add, join_request("elsewhere:4"), soon())
     with pytest.raises(MembershipError):
         while_the_world_turns(world, second.get)
     while_the_world_turns(world, first.get)
@@ -190,7 +192,7 @@ def test_a_removal_is_judged_by_what_it_changes() -> None:
             learners=frozenset({"n5"}),
         )
     )
-    removal = gevent.spawn(membership._removal.remove, "n2", soon(), forwarded=True)
+    removal = gevent.spawn(membership._remover.remove, "n2", soon(), forwarded=True)
     gevent.sleep(0.05)  # it waits for the change under way
     world.slow_disks = set()
     world.cut = {"n3"}
@@ -207,12 +209,12 @@ def test_a_removed_newcomer_is_let_in_again_by_operators_alone() -> None:
 
     def admit(incarnation: int) -> None:
         request = join_request(incarnation=incarnation)
-        while_the_world_turns(world, lambda: membership._admission.admit(request, soon()))
+        while_the_world_turns(world, lambda: membership._adder.add(request, soon()))
         membership.configuration_changed(leader.raft.configuration)
 
     membership.configuration_changed(leader.raft.configuration)
     admit(44)
-    while_the_world_turns(world, lambda: membership._removal.remove("n4", soon(), forwarded=True))
+    while_the_world_turns(world, lambda: membership._remover.remove("n4", soon(), forwarded=True))
     membership.configuration_changed(leader.raft.configuration)
     with pytest.raises(MembershipError, match="n4 was removed from the cluster"):
         admit(44)
@@ -238,8 +240,10 @@ def test_a_removed_member_is_told_for_a_while() -> None:
     )
     membership.configuration_changed(smaller)
     assert transport.members == list(IDS)
-    membership._departing = {i: (0.0, m) for i, (_, m) in membership._departing.items()}
-    membership._tell_transport()
+    membership._recently_removed = {
+        i: (0.0, m) for i, (_, m) in membership._recently_removed.items()
+    }
+    membership._update_transport()
     assert transport.members == list(IDS[:2])
 
 
@@ -247,7 +251,7 @@ def test_a_newcomer_is_no_voter_before_it_has_the_configuration_that_says_so() -
     """It hears who leads before: whoever waits for three voters must not count it yet."""
     raft = Raft("n1", MemoryLog(), Options(), random.Random(1))
     assert (raft.role, role_of(raft, "n1")) == (Role.FOLLOWER, "joining")
-    raft.found(Configuration({"n1": Member("n1"), "n2": Member("n2")}, frozenset({"n1", "n2"})))
+    raft.bootstrap(Configuration({"n1": Member("n1"), "n2": Member("n2")}, frozenset({"n1", "n2"})))
     assert (raft.role, role_of(raft, "n1")) == (Role.FOLLOWER, "follower")
 
 

@@ -11,15 +11,15 @@ import pytest
 
 from anchor.node.bootstrap import stale_directory
 from anchor.node.bootstrap.stale_directory import (
-    OldCopy,
-    ask,
-    check,
-    others_of,
-    say_who_denies,
-    what_is_forgotten,
+    StaleDirectoryMonitor,
+    check_directory,
+    describe_lost_state,
+    identify_all,
+    peer_addresses,
+    warn_about_lost_entries,
 )
 from anchor.node.events import Events
-from anchor.raft import Configuration, Entry, EntryKind, HardState, Member, Remembered
+from anchor.raft import AckedState, Configuration, Entry, EntryKind, HardState, Member
 from anchor.settings import Settings
 from anchor.storage import DataDirectory, StorageError
 from anchor.transport import Identification, Unreachable
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 TERM, LAST_INDEX = 3, 10
 
 
-def says(member_id: str, remembered: Remembered) -> Identification:
+def says(member_id: str, remembered: AckedState) -> Identification:
     """What a member answers."""
     return Identification(member_id, 1, "c", f"{member_id}:1", "", "", remembered=remembered)
 
@@ -40,7 +40,7 @@ def says(member_id: str, remembered: Remembered) -> Identification:
 class Others:
     """The other members, by address, and what each remembers; who asked is noted."""
 
-    def __init__(self, **remembered: Remembered) -> None:
+    def __init__(self, **remembered: AckedState) -> None:
         self.remembered = {f"{i}:1": says(i, what) for i, what in remembered.items()}
         self.asked: list[str] = []
 
@@ -77,15 +77,15 @@ def settings(path: Path, *, replace: bool = False) -> Settings:
     return Settings("n1", 1, path, advertise="n1:1", peers=("n2:1",), replace=replace)
 
 
-HAD_MORE = Remembered(TERM, LAST_INDEX + 2, LAST_INDEX + 1)
+HAD_MORE = AckedState(TERM, LAST_INDEX + 2, LAST_INDEX + 1)
 
 
 def test_who_has_all_that_others_remember_starts(tmp_path: Path) -> None:
     """All of them are asked, and those who are away are not waited for."""
-    others = Others(n2=Remembered(TERM, LAST_INDEX, LAST_INDEX))
+    others = Others(n2=AckedState(TERM, LAST_INDEX, LAST_INDEX))
     with directory_of_a_member(tmp_path / "d") as directory:
         before = directory.identity
-        check(directory, settings(tmp_path), others.identify)
+        check_directory(directory, settings(tmp_path), others.identify)
         assert directory.identity == before
     assert sorted(others.asked) == ["n2:1", "n3:1"]
 
@@ -95,7 +95,7 @@ def test_an_older_copy_is_refused_now_and_at_each_later_start(tmp_path: Path) ->
     with directory_of_a_member(tmp_path / "d") as directory:
         before = directory.identity
         with pytest.raises(StorageError) as refused:
-            check(directory, settings(tmp_path), Others(n3=HAD_MORE).identify)
+            check_directory(directory, settings(tmp_path), Others(n3=HAD_MORE).identify)
     line = str(refused.value)
     assert "n3 remembers that n1 had entry 12, and its log ends at 10" in line
     assert line.endswith("Start it once with --replace --peers n2:1")  # as it was given
@@ -105,7 +105,7 @@ def test_an_older_copy_is_refused_now_and_at_each_later_start(tmp_path: Path) ->
         assert directory.identity.cluster_id == before.cluster_id
         nobody = Others()
         with pytest.raises(StorageError) as refused:
-            check(directory, settings(tmp_path), nobody.identify)
+            check_directory(directory, settings(tmp_path), nobody.identify)
         assert str(refused.value) == line
         assert nobody.asked == []
 
@@ -114,14 +114,14 @@ def test_an_older_copy_may_take_its_members_place_if_told_to(tmp_path: Path) -> 
     """As another disk; once it was let in it is a member's directory like any other."""
     with directory_of_a_member(tmp_path / "d") as directory:
         before = directory.identity.incarnation
-        check(directory, settings(tmp_path, replace=True), Others(n2=HAD_MORE).identify)
+        check_directory(directory, settings(tmp_path, replace=True), Others(n2=HAD_MORE).identify)
         identity = directory.identity
         assert identity.forgotten
         assert identity.incarnation != before
         let_in = Entry(11, TERM, EntryKind.CONFIGURATION, members(identity.incarnation).encode())
         directory.log.append([let_in])
         directory.log.sync()
-        check(directory, settings(tmp_path), Others().identify)
+        check_directory(directory, settings(tmp_path), Others().identify)
         assert not directory.identity.forgotten
         directory.log.sync()
     with directory_of_a_member(tmp_path / "d") as directory:
@@ -136,7 +136,7 @@ def test_a_copy_from_before_it_belonged_to_a_cluster_is_found_out(tmp_path: Path
         closing(DataDirectory.open(tmp_path / "d", "n1")) as directory,
         pytest.raises(StorageError, match="its log ends at 0"),
     ):
-        check(directory, settings(tmp_path), others.identify)
+        check_directory(directory, settings(tmp_path), others.identify)
 
 
 def test_a_running_node_is_told_by_who_was_away(
@@ -144,7 +144,7 @@ def test_a_running_node_is_told_by_who_was_away(
 ) -> None:
     """It goes on asking. Its directory is nobody's before it stops."""
     monkeypatch.setattr(stale_directory, "FIRST_PAUSE_SECONDS", 0.001)
-    others, told = Others(n2=Remembered(TERM, LAST_INDEX)), []
+    others, told = Others(n2=AckedState(TERM, LAST_INDEX)), []
     with directory_of_a_member(tmp_path / "d") as directory:
         incarnation = directory.identity.incarnation
         raft = SimpleNamespace(
@@ -157,7 +157,7 @@ def test_a_running_node_is_told_by_who_was_away(
             itself=Member("n1", "n1:1", incarnation=incarnation),
             peers=(),
         )
-        watch = OldCopy(parts, lambda why: told.append((why, directory.identity)))  # type: ignore[arg-type]
+        watch = StaleDirectoryMonitor(parts, lambda why: told.append((why, directory.identity)))  # type: ignore[arg-type]
         running = gevent.spawn(watch.run)
         with gevent.Timeout(5):
             while len(others.asked) < 4:
@@ -176,8 +176,8 @@ def test_a_leader_says_whose_disk_has_forgotten_something(
 ) -> None:
     """For those who cannot be told, as they do not ask: older versions, and machines resumed."""
     denied = {"n2": 12}
-    core, events = SimpleNamespace(take_denied=lambda: denied), Events()
-    say_who_denies(core, events)  # type: ignore[arg-type]  # all that is used of one
+    core, events = SimpleNamespace(take_lost_indexes=lambda: denied), Events()
+    warn_about_lost_entries(core, events)  # type: ignore[arg-type]  # all that is used of one
     (event,) = events.after(0)
     assert "n2 has lost entry 12, which it had confirmed" in event.message
     assert event.message in caplog.text
@@ -185,11 +185,11 @@ def test_a_leader_says_whose_disk_has_forgotten_something(
 
 def test_a_forgotten_term_is_said_to_be_one() -> None:
     """Nothing is missing from the log, but perhaps a vote."""
-    answers = [says("n2", Remembered()), says("n3", Remembered(term=9))]
-    assert what_is_forgotten(answers, "n1", 7, 5) == (
+    answers = [says("n2", AckedState()), says("n3", AckedState(term=9))]
+    assert describe_lost_state(answers, "n1", 7, 5) == (
         "n3 remembers n1 in term 9, and its disk knows of none after 7"
     )
-    assert what_is_forgotten(answers, "n1", 9, 0) == ""
+    assert describe_lost_state(answers, "n1", 9, 0) == ""
 
 
 def test_who_answers_too_late_is_not_waited_for() -> None:
@@ -199,10 +199,10 @@ def test_who_answers_too_late_is_not_waited_for() -> None:
         gevent.sleep(0 if address == "n2:1" else 100 * timeout_seconds)
         return says("n2", HAD_MORE)
 
-    assert [each.member_id for each in ask(identify, ["n2:1", "n3:1"], 0.05)] == ["n2"]
+    assert [each.member_id for each in identify_all(identify, ["n2:1", "n3:1"], 0.05)] == ["n2"]
 
 
 def test_all_others_are_asked_and_nobody_twice() -> None:
     """Whom it was told to join as well, and not itself."""
-    assert others_of(members(1), "n1:1", ("n2:1", "n9:1", "n1:1")) == ["n2:1", "n3:1", "n9:1"]
-    assert others_of(Configuration(), "n1:1", ()) == []
+    assert peer_addresses(members(1), "n1:1", ("n2:1", "n9:1", "n1:1")) == ["n2:1", "n3:1", "n9:1"]
+    assert peer_addresses(Configuration(), "n1:1", ()) == []

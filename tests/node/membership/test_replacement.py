@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.membership.joint_change import is_as_wished
-from anchor.node.membership.leader_transfer import LOOK_SECONDS
+from anchor.node.membership.joint_change import matches_targets
+from anchor.node.membership.leader_transfer import POLL_SECONDS
 from anchor.node.membership.promotion import promote
-from anchor.raft import Member, Role, Room
+from anchor.raft import FreeSpace, Member, Role
 from anchor.replica.errors import MembershipError, NoLeader, RequestTimeout
 from anchor.transport import (
+    AdminRequest,
     Identification,
     JoinRequest,
-    OrderRequest,
     RemoveRequest,
     RemoveResponse,
     TargetMember,
@@ -49,10 +49,10 @@ def led(member_id: str = "n1") -> tuple[World, Replica, Membership]:
 
 
 def obey(
-    world: World, membership: Membership, order: admin_requests.Order, deadline: float = 0
+    world: World, membership: Membership, order: admin_requests.AdminOperation, deadline: float = 0
 ) -> None:
     """Give an order to the leader."""
-    while_the_world_turns(world, lambda: membership._obey(order, deadline or soon()))
+    while_the_world_turns(world, lambda: membership._execute(order, deadline or soon()))
 
 
 def test_members_are_replaced_as_one() -> None:
@@ -71,7 +71,7 @@ def test_members_are_replaced_as_one() -> None:
 
     world.slow_disks = {"n1"}
     noting = gevent.spawn(note)
-    deciding = gevent.spawn(membership._obey, order, soon())
+    deciding = gevent.spawn(membership._execute, order, soon())
     gevent.sleep(0.05)
     world.slow_disks = set()
     while_the_world_turns(world, deciding.get)
@@ -105,14 +105,14 @@ def test_another_change_has_to_wait_and_members_do_not() -> None:
     """Only who is being let in has to hear that it is: it takes part only then."""
     world, _, membership = led()
     order = admin_requests.Replace((*WHOLE[:2], N4))
-    replacing = gevent.spawn(membership._obey, order, time.monotonic() + 0.5)
+    replacing = gevent.spawn(membership._execute, order, time.monotonic() + 0.5)
     joining = JoinRequest("n4", "host:4", "", 44, forwarded=True)
     while_the_world_turns(world, lambda: gevent.sleep(0.1))
     for refused in (
         lambda: membership.on_remove(RemoveRequest("n2", forwarded=True), 1.0),
         lambda: membership.on_join(replace(joining, member_id="n5", address="x:4"), 1.0),
-        lambda: membership.on_order(_passed_on(order), 1.0),
-        lambda: membership.on_order(_passed_on(admin_requests.Promote("n4")), 1.0),
+        lambda: membership.on_admin_request(_passed_on(order), 1.0),
+        lambda: membership.on_admin_request(_passed_on(admin_requests.Promote("n4")), 1.0),
     ):
         answer = while_the_world_turns(world, refused)
         assert answer.error_code == "change_in_progress"  # type: ignore[attr-defined]
@@ -122,8 +122,8 @@ def test_another_change_has_to_wait_and_members_do_not() -> None:
         while_the_world_turns(world, replacing.get)
 
 
-def _passed_on(order: admin_requests.Order) -> OrderRequest:
-    return OrderRequest(order, forwarded=True)
+def _passed_on(order: admin_requests.AdminOperation) -> AdminRequest:
+    return AdminRequest(order, forwarded=True)
 
 
 @pytest.mark.parametrize(
@@ -181,7 +181,7 @@ def test_while_a_change_is_not_committed_no_other_begins() -> None:
         replace(whole, voters=whole.voters - {"n3"}, learners=frozenset({"n3"}))
     )
     with pytest.raises(MembershipError) as refused:
-        membership._obey(admin_requests.Replace(tuple(WHOLE[:2])), soon())
+        membership._execute(admin_requests.Replace(tuple(WHOLE[:2])), soon())
     assert (refused.value.code, refused.value.retryable) == ("change_in_progress", True)
 
 
@@ -204,7 +204,7 @@ def test_a_new_leader_finds_out_first_whether_the_last_change_is_over() -> None:
     world.run()
     assert new.configuration_index > new.commit_index
     order = _passed_on(admin_requests.Replace(tuple(WHOLE)))
-    asking = gevent.spawn(membership_of(world, "n2").on_order, order, 5.0)
+    asking = gevent.spawn(membership_of(world, "n2").on_admin_request, order, 5.0)
     gevent.sleep(0.05)
     world.slow_disks = set()
     answer = while_the_world_turns(world, asking.get)
@@ -219,12 +219,12 @@ def test_a_learner_stays_one_until_it_is_promoted() -> None:
     """The mark is in the configuration, so the next leader promotes it as well."""
     world, leader, membership = led()
     while_the_world_turns(
-        world, lambda: membership._admission.admit(replace(join_request(), voter=False), soon())
+        world, lambda: membership._adder.add(replace(join_request(), voter=False), soon())
     )
     assert not promote(leader.raft)
     marks = [leader.raft.committed_configuration.members["n4"].promote]
     with pytest.raises(MembershipError, match="promote"):
-        membership._admission.await_part(join_request(), soon())
+        membership._adder.wait_for_role(join_request(), soon())
     obey(world, membership, admin_requests.Promote("n4"))
     marks.append(leader.raft.committed_configuration.members["n4"].promote)
     assert marks == [False, True]
@@ -238,7 +238,7 @@ def test_a_voter_is_not_made_a_learner_by_joining_again() -> None:
     """That is for ``POST /members``."""
     world, _, membership = led()
     with pytest.raises(MembershipError, match="with a vote already"):
-        membership._admission.await_part(JoinRequest("n2", "n2:1", "", voter=False), soon())
+        membership._adder.wait_for_role(JoinRequest("n2", "n2:1", "", voter=False), soon())
     assert world.leader() is not None
 
 
@@ -281,9 +281,9 @@ def test_a_handover_that_fails_is_said_to_have_failed() -> None:
     leader.raft.transfer_leadership("n2")
     world.wire.clear()  # it never gets there
     with pytest.raises(MembershipError) as refused:
-        membership._obey(admin_requests.Transfer("n3"), soon())
+        membership._execute(admin_requests.Transfer("n3"), soon())
     assert (refused.value.code, refused.value.retryable) == ("transfer_in_progress", True)
-    waiting = gevent.spawn(membership._obey, admin_requests.Transfer("n2"), soon())
+    waiting = gevent.spawn(membership._execute, admin_requests.Transfer("n2"), soon())
     gevent.sleep(0.02)
     for _ in range(60):
         leader.tick(1)
@@ -295,7 +295,7 @@ def test_a_handover_that_fails_is_said_to_have_failed() -> None:
 def without_room(world: World, *member_ids: str) -> None:
     """These disks are full, and the leader has heard of it."""
     for member_id in member_ids:
-        world.replicas[member_id].raft.set_room(Room.VOTES)
+        world.replicas[member_id].raft.set_free_space(FreeSpace.VOTES_ONLY)
     world.tick(10)
 
 
@@ -331,10 +331,10 @@ def test_a_full_leader_leads_on_while_the_one_with_room_lacks_entries() -> None:
     world.run()
     without_room(world, "n1", "n2")
     world.cut = set()  # it is there again, and has heard nothing yet
-    membership.leadership.hand_over_for_good(0.01)
+    membership.leader_transfer.transfer_for_disk_space(0.01)
     assert leader.raft.role is Role.LEADER
     world.tick(30)
-    membership.leadership.hand_over_for_good(0.01)
+    membership.leader_transfer.transfer_for_disk_space(0.01)
     assert leader.raft.role is not Role.LEADER
 
 
@@ -342,8 +342,8 @@ def test_who_leaves_as_leader_stays_until_another_one_is_elected() -> None:
     """n3 is out of touch, so n2 needs the vote of n1, whose disk takes its time."""
     world, leader, membership = led("n1")
     world.cut, world.slow_disks = {"n3"}, {"n1"}
-    leaving = gevent.spawn(membership.leadership.hand_over, 60.0)
-    while_the_world_turns(world, lambda: gevent.sleep(5 * LOOK_SECONDS))
+    leaving = gevent.spawn(membership.leader_transfer.transfer_to_best, 60.0)
+    while_the_world_turns(world, lambda: gevent.sleep(5 * POLL_SECONDS))
     assert leader.raft.role is not Role.LEADER
     assert not leaving.ready()
     world.slow_disks = set()
@@ -355,8 +355,8 @@ def test_who_leaves_last_waits_for_nobody() -> None:
     """All are stopped at once, and the one that was to take over was faster."""
     world, leader, membership = led("n1")
     world.slow_disks = {"n1", "n2"}
-    leaving = gevent.spawn(membership.leadership.hand_over, 60.0)
-    while_the_world_turns(world, lambda: gevent.sleep(5 * LOOK_SECONDS))
+    leaving = gevent.spawn(membership.leader_transfer.transfer_to_best, 60.0)
+    while_the_world_turns(world, lambda: gevent.sleep(5 * POLL_SECONDS))
     assert leader.raft.role is not Role.LEADER
     assert not leaving.ready()
     world.cut = {"n2", "n3"}
@@ -368,7 +368,7 @@ def test_a_target_that_goes_meanwhile_is_said_to_have_gone() -> None:
     """Two operators at once: one of them is told."""
     world, leader, membership = led("n1")
     targets = tuple(TargetMember(i, f"{i}:1", "", voter=True) for i in IDS)
-    change = membership._changes.change
+    change = membership._coordinator.commit_change
 
     def remove_first(*arguments: object) -> None:
         configuration = leader.raft.configuration
@@ -380,8 +380,8 @@ def test_a_target_that_goes_meanwhile_is_said_to_have_gone() -> None:
         change(*arguments)  # type: ignore[arg-type]
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(membership._replacement, "_let_in", lambda *_: None)
-        patch.setattr(membership._changes, "change", remove_first)
+        patch.setattr(membership._joint_change, "_add_learners", lambda *_: None)
+        patch.setattr(membership._coordinator, "commit_change", remove_first)
         wished = (*targets[:2], replace(targets[2], voter=False))
         with pytest.raises(MembershipError) as refused:
             obey(world, membership, admin_requests.Replace(wished, force=True))
@@ -407,7 +407,7 @@ class Directories:
 
 def with_incarnations(world: World, membership: Membership) -> None:
     """Let n4 in, as a voter at heart, with its incarnation 44."""
-    while_the_world_turns(world, lambda: membership._admission.admit(join_request(), soon()))
+    while_the_world_turns(world, lambda: membership._adder.add(join_request(), soon()))
 
 
 @pytest.mark.parametrize("address", ["host:4", "other:4"])
@@ -450,24 +450,24 @@ def test_an_operator_is_told_that_the_member_was_wiped() -> None:
     world, _, membership = led()
     with_incarnations(world, membership)
     world.cut = {"n4"}
-    while_the_world_turns(world, lambda: membership._admission.admit(join_request(), soon()))
+    while_the_world_turns(world, lambda: membership._adder.add(join_request(), soon()))
     Directories(membership, n4=replace(NEW, incarnation=45))
     with pytest.raises(MembershipError, match="data directory"):
-        membership._admission.admit(join_request(), soon())
+        membership._adder.add(join_request(), soon())
 
 
 def test_an_order_goes_one_hop() -> None:
     """Who does not lead sends it back."""
     world, _, _ = led("n1")
     with pytest.raises(NoLeader, match="n2 does not lead; n1 may"):
-        membership_of(world, "n2")._order(admin_requests.Transfer(), soon(), forwarded=True)
+        membership_of(world, "n2")._submit(admin_requests.Transfer(), soon(), forwarded=True)
 
 
 def test_a_target_is_the_configuration_or_it_is_not() -> None:
     """Members, addresses and parts."""
     configuration = World().replicas["n1"].raft.configuration
-    assert is_as_wished(configuration, WHOLE)
-    assert not is_as_wished(configuration, WHOLE[:2])
-    assert not is_as_wished(configuration, [*WHOLE[:2], replace(WHOLE[2], address="x:1")])
-    assert not is_as_wished(configuration, [*WHOLE[:2], replace(WHOLE[2], voter=False)])
-    assert not is_as_wished(configuration, [*WHOLE[:2], replace(WHOLE[2], http_address="h:1")])
+    assert matches_targets(configuration, WHOLE)
+    assert not matches_targets(configuration, WHOLE[:2])
+    assert not matches_targets(configuration, [*WHOLE[:2], replace(WHOLE[2], address="x:1")])
+    assert not matches_targets(configuration, [*WHOLE[:2], replace(WHOLE[2], voter=False)])
+    assert not matches_targets(configuration, [*WHOLE[:2], replace(WHOLE[2], http_address="h:1")])

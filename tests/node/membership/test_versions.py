@@ -9,13 +9,13 @@ import pytest
 
 from anchor.node.events import Events
 from anchor.node.membership.protocol_version import (
-    ASK_SECONDS,
-    Protocols,
-    check_joiner,
-    why_too_old,
+    POLL_SECONDS,
+    ProtocolNegotiator,
+    check_joiner_protocol,
+    unsupported_protocol_message,
 )
 from anchor.raft import Configuration, Member
-from anchor.raft import Room as DiskRoom
+from anchor.raft import FreeSpace as DiskRoom
 from anchor.replica.errors import MembershipError
 from anchor.settings import NEWEST_PROTOCOL
 from anchor.transport import Identification, Unreachable
@@ -53,7 +53,7 @@ class Room:
         self.now = 0.0
         transport = cast("Transport", self.announced)
         self.events = Events()
-        self.protocols = Protocols(
+        self.protocols = ProtocolNegotiator(
             self.leader.raft, transport, self.events, stays_at, lambda: self.now
         )
 
@@ -66,8 +66,8 @@ class Room:
 
     def agree(self) -> bool:
         """Ask again, later."""
-        self.now += ASK_SECONDS
-        proposed = self.protocols.agree()
+        self.now += POLL_SECONDS
+        proposed = self.protocols.try_upgrade()
         self.world.run()
         self.world.tick(10)
         return proposed
@@ -76,9 +76,9 @@ class Room:
 def test_the_cluster_speaks_what_all_members_announce() -> None:
     """On every member, from the commitment on; then nobody is asked any more."""
     room = Room()
-    assert not room.leader.raft.cluster_speaks(2)
+    assert not room.leader.raft.cluster_supports(2)
     assert room.agree()
-    assert all(replica.raft.cluster_speaks(2) for replica in room.world.replicas.values())
+    assert all(replica.raft.cluster_supports(2) for replica in room.world.replicas.values())
     asked = room.announced.asked
     assert not room.agree()
     assert room.announced.asked == asked
@@ -90,10 +90,10 @@ def test_one_old_or_silent_member_holds_the_cluster_back(newest: int | None) -> 
     room = Room()
     room.announced.newest["n3:1"] = newest
     assert not room.agree()
-    assert not room.leader.raft.cluster_speaks(2)
+    assert not room.leader.raft.cluster_supports(2)
     del room.announced.newest["n3:1"]
     assert room.agree()
-    assert room.leader.raft.cluster_speaks(2)
+    assert room.leader.raft.cluster_supports(2)
 
 
 @pytest.mark.parametrize("of_leader", [False, True])
@@ -133,7 +133,7 @@ def test_members_are_not_asked_all_the_time() -> None:
     room.announced.newest["n3:1"] = 1
     room.agree()
     asked = room.announced.asked
-    assert not room.protocols.agree()
+    assert not room.protocols.try_upgrade()
     assert room.announced.asked == asked
 
 
@@ -143,32 +143,32 @@ def test_the_gate_of_protocol_2_opens_with_it() -> None:
     full = room.world.replicas["n3"].raft
     room.announced.newest["n3:1"] = 1
     room.agree()
-    full.set_room(DiskRoom.VOTES)
+    full.set_free_space(DiskRoom.VOTES_ONLY)
     put(room.leader, b"a")
     room.world.run()
-    assert room.leader.raft.progress["n3"].has_room  # as far as the leader knows
-    full.set_room(DiskRoom.PLENTY)
+    assert room.leader.raft.progress["n3"].has_space  # as far as the leader knows
+    full.set_free_space(DiskRoom.PLENTY)
     room.world.tick(10)
     del room.announced.newest["n3:1"]
     assert room.agree()
-    full.set_room(DiskRoom.VOTES)
+    full.set_free_space(DiskRoom.VOTES_ONLY)
     put(room.leader, b"b")
     room.world.run()
-    assert not room.leader.raft.progress["n3"].has_room
+    assert not room.leader.raft.progress["n3"].has_space
 
 
 def test_who_is_too_old_for_the_cluster_is_not_let_in() -> None:
     """It could not read what the others write."""
     found = Identification("n4", 4, "", "host:4", "", "", 1, 1)
-    check_joiner(found, Configuration())
+    check_joiner_protocol(found, Configuration())
     with pytest.raises(MembershipError, match="n4 speaks protocol 1 and the cluster protocol 2"):
-        check_joiner(found, Configuration(protocol_version=2))
+        check_joiner_protocol(found, Configuration(protocol_version=2))
 
 
 def test_who_finds_itself_too_old_says_what_it_needs() -> None:
     """One line, for the operator."""
-    assert why_too_old(Configuration(protocol_version=NEWEST_PROTOCOL)) is None
-    why = why_too_old(Configuration(protocol_version=NEWEST_PROTOCOL + 1))
+    assert unsupported_protocol_message(Configuration(protocol_version=NEWEST_PROTOCOL)) is None
+    why = unsupported_protocol_message(Configuration(protocol_version=NEWEST_PROTOCOL + 1))
     assert why is not None
     assert f"speaks protocol {NEWEST_PROTOCOL + 1}" in why
     assert "\n" not in why

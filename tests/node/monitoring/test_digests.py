@@ -6,9 +6,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from anchor.node.membership.corruption_check import Digests, majority_digest
-from anchor.raft import Remembered
-from anchor.raft.peer_acks import Memory
+from anchor.node.membership.corruption_check import CorruptionCheck, majority_digest
+from anchor.raft import AckedState
+from anchor.raft.peer_acks import PeerAcks
 from anchor.transport import CompareDigest, TransportError
 
 if TYPE_CHECKING:
@@ -34,9 +34,9 @@ class Core:
 
     def __init__(self, member_id: str, leader_id: str) -> None:
         self.id, self.leader_id = member_id, leader_id
-        self.memory = Memory()
+        self.peer_acks = PeerAcks()
 
-    def holders_of(self, index: int) -> list[int]:
+    def incarnations_with(self, index: int) -> list[int]:
         """Say whose disks have that entry."""
         return [index + 100]
 
@@ -45,7 +45,7 @@ class Network:
     """Calls the others directly; can be cut."""
 
     def __init__(self) -> None:
-        self.members: dict[str, Digests] = {}
+        self.members: dict[str, CorruptionCheck] = {}
         self.cut: set[str] = set()
 
     def connected(self, member_id: str) -> bool:
@@ -64,7 +64,7 @@ class Network:
         if timeout_seconds <= 0:
             raise TransportError("no time")
         leader_id = next(iter(self.members))
-        return self.members[member_id].asked(
+        return self.members[member_id].on_request(
             CompareDigest(leader_id, index, majority, (1, *held_by))
         )
 
@@ -80,7 +80,7 @@ def dead_after_comparing(digests: dict[str, bytes], cut: set[str] | None = None)
         return lambda _why: dead.add(member_id)
 
     for member_id, digest in digests.items():
-        network.members[member_id] = Digests(
+        network.members[member_id] = CorruptionCheck(
             Core(member_id, leader_id),  # type: ignore[arg-type]  # all that is used
             Machine(digest),  # type: ignore[arg-type]  # all that is used of one
             network,  # type: ignore[arg-type]  # the same
@@ -112,10 +112,10 @@ def test_who_is_asked_remembers_whose_disks_have_what_is_compared() -> None:
     """The leader's own, too: nobody else could tell if that one forgot it."""
     network, core = Network(), Core("n2", "n1")
     for each in (Core("n1", "n1"), core):
-        network.members[each.id] = Digests(each, Machine(A), network, print)  # type: ignore[arg-type]
+        network.members[each.id] = CorruptionCheck(each, Machine(A), network, print)  # type: ignore[arg-type]
     for _ in range(2):
         network.members["n1"].compare(frozenset(network.members))
-    assert core.memory.of(1) == core.memory.of(105) == Remembered(committed_index=5)
+    assert core.peer_acks.get(1) == core.peer_acks.get(105) == AckedState(committed_index=5)
 
 
 def test_who_cannot_be_asked_is_not_judged() -> None:
@@ -131,15 +131,15 @@ def test_while_somebody_is_missing_a_tie_is_not_decided() -> None:
 def test_a_verdict_of_anybody_but_the_leader_is_ignored() -> None:
     """Nobody else has a majority to speak for."""
     dead: list[str] = []
-    digests = Digests(
+    digests = CorruptionCheck(
         Core("n1", "n2"),  # type: ignore[arg-type]  # all that is used
         Machine(A),  # type: ignore[arg-type]  # the same
         Network(),  # type: ignore[arg-type]  # the same
         dead.append,
     )
-    assert digests.asked(CompareDigest("n3", 5, B)) == A
+    assert digests.on_request(CompareDigest("n3", 5, B)) == A
     assert dead == []
-    digests.asked(CompareDigest("n2", 5, B))
+    digests.on_request(CompareDigest("n2", 5, B))
     assert len(dead) == 1
 
 

@@ -6,12 +6,12 @@ import math
 
 import pytest
 
-from anchor.node.monitoring.histograms import RECENT_SECONDS, Durations, Recent
+from anchor.node.monitoring.histograms import RECENT_SECONDS, Histogram, RecentQuantiles
 
 
 def test_cumulative_counts_double_their_bounds_and_end_with_all() -> None:
     """As Prometheus wants them: each bound includes what is below it, and what is equal."""
-    durations = Durations()
+    durations = Histogram()
     for seconds in (0.0, 16e-6, 17e-6, 0.001):
         durations.add(seconds)
     durations.add(100.0, times=2)
@@ -26,8 +26,8 @@ def test_cumulative_counts_double_their_bounds_and_end_with_all() -> None:
 
 def test_quantiles_are_right_to_a_fifth() -> None:
     """That is how far apart the bounds are."""
-    durations = Durations()
-    recent = Recent(durations)
+    durations = Histogram()
+    recent = RecentQuantiles(durations)
     for number in range(1, 1001):
         durations.add(number / 1000)
     assert recent.quantile_ms(0.5) == pytest.approx(500, rel=0.2)
@@ -36,13 +36,13 @@ def test_quantiles_are_right_to_a_fifth() -> None:
 
 def test_what_was_ten_seconds_ago_is_forgotten() -> None:
     """And where nothing happened there is no quantile."""
-    durations = Durations()
-    recent = Recent(durations)
+    durations = Histogram()
+    recent = RecentQuantiles(durations)
     assert recent.quantile_ms(0.5) is None
     durations.add(0.001)
     for _ in range(RECENT_SECONDS - 1):
-        recent.pass_by()
+        recent.rotate()
         assert recent.quantile_ms(0.5) is not None
-    recent.pass_by()
+    recent.rotate()
     assert recent.quantile_ms(0.5) is None
     assert durations.count == 1

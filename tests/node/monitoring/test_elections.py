@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from anchor.node.events import Events
-from anchor.node.monitoring.elections import Elections
+from anchor.node.monitoring.elections import ElectionTracker
 from anchor.raft import Role
 
 if TYPE_CHECKING:
@@ -23,19 +23,19 @@ class Member:
         self.events = Events()
         self.raft = SimpleNamespace(term=4, leader_id=None, role=Role.FOLLOWER)
         self.replica = SimpleNamespace(raft=self.raft, disk_stalls=False)
-        self.elections = Elections(
+        self.elections = ElectionTracker(
             cast("Replica", self.replica), self.events, {"n2": 1.5}.get, 1.0, lambda: self.now
         )
 
     def sees_them_come_and_go(self) -> bool:
         """Whether it would say so."""
-        return self.elections.come_and_go
+        return self.elections.is_flapping
 
     def become(self, role: Role, term: int, leader_id: str | None) -> str:
         """Let it be so; gives what was said."""
         last = self.events.last_number
         self.raft.role, self.raft.term, self.raft.leader_id = role, term, leader_id
-        self.elections.look()
+        self.elections.update()
         return "; ".join(event.message for event in self.events.after(last))
 
 
@@ -57,7 +57,7 @@ def test_an_election_is_told_with_its_reason_and_how_long_it_took(member: Member
     member.now += 0.25
     said = member.become(Role.LEADER, 5, "n1")
     assert said == "became leader of term 5, after 1.75 s without a leader"
-    assert member.events.after(0)[-1].facts == {
+    assert member.events.after(0)[-1].fields == {
         "term": 5,
         "role": "leader",
         "leader_id": "n1",

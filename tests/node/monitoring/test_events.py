@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import gevent
 import pytest
 
-from anchor.node.events import KEPT_OF_A_KIND, Events
+from anchor.node.events import MAX_EVENTS_PER_KIND, Events
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -25,9 +25,9 @@ def events() -> Events:
 def test_an_event_is_kept_and_logged_once(events: Events, caplog: pytest.LogCaptureFixture) -> None:
     """The message goes both ways; the facts are for programs."""
     with caplog.at_level("INFO"):
-        events.say("disk", "the disk is full", logging.WARNING, free_bytes=7)
+        events.emit("disk", "the disk is full", logging.WARNING, free_bytes=7)
     (event,) = events.after(0)
-    assert event.document() == {
+    assert event.to_json() == {
         "number": int(NOON * 1000) + 1,
         "time": "2027-01-15T08:00:00.250Z",
         "kind": "disk",
@@ -40,7 +40,7 @@ def test_an_event_is_kept_and_logged_once(events: Events, caplog: pytest.LogCapt
 def test_a_listener_gets_what_followed_the_last_it_has_seen(events: Events) -> None:
     """In order, whatever kinds there are."""
     for kind in ("node", "election", "node", "disk"):
-        events.say(kind, kind)
+        events.emit(kind, kind)
     first, *others = events.after(0)
     assert events.after(first.number) == others
     assert [event.kind for event in others] == ["election", "node", "disk"]
@@ -49,34 +49,34 @@ def test_a_listener_gets_what_followed_the_last_it_has_seen(events: Events) -> N
 
 def test_a_restarted_node_goes_on_with_higher_numbers(events: Events) -> None:
     """So nobody misses what it said first, who remembers a number of its last life."""
-    events.say("node", "starts")
+    events.emit("node", "starts")
     later = Events(lambda: NOON + 1)
-    later.say("node", "starts again")
+    later.emit("node", "starts again")
     assert [event.message for event in later.after(events.last_number)] == ["starts again"]
 
 
 def test_a_number_that_is_yet_to_come_means_a_clock_was_set_back(events: Events) -> None:
     """Rather everything twice than nothing for ever."""
-    events.say("node", "starts")
+    events.emit("node", "starts")
     assert len(events.after(events.last_number + 1000)) == 1
 
 
 def test_the_newest_of_each_kind_are_kept(events: Events) -> None:
     """However many snapshots there were, the last election is still there."""
-    events.say("election", "became leader")
-    for number in range(2 * KEPT_OF_A_KIND):
-        events.say("snapshot", str(number))
+    events.emit("election", "became leader")
+    for number in range(2 * MAX_EVENTS_PER_KIND):
+        events.emit("snapshot", str(number))
     election, *snapshots = events.after(0)
     assert election.kind == "election"
     assert [event.message for event in snapshots] == [
-        str(number) for number in range(KEPT_OF_A_KIND, 2 * KEPT_OF_A_KIND)
+        str(number) for number in range(MAX_EVENTS_PER_KIND, 2 * MAX_EVENTS_PER_KIND)
     ]
 
 
 @pytest.mark.parametrize(
     ("happens", "messages"),
     [
-        (lambda events: events.say("node", "hello"), ["hello"]),
+        (lambda events: events.emit("node", "hello"), ["hello"]),
         (lambda events: events.end(), []),
     ],
     ids=["something", "the end"],

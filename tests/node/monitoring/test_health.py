@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from anchor.node.monitoring.apply_lag import KEEPS_UP_SECONDS, Pursuit
+from anchor.node.monitoring.apply_lag import MAX_ROUND_SECONDS, ApplyLag
 from anchor.raft import Configuration, Member, Role
 from anchor.settings import VERSION
 from tests.node.fake_node import FakeNode
@@ -73,7 +73,7 @@ def test_without_a_leader_it_is_not_fit(node: FakeNode) -> None:
 
 def test_leaders_that_come_and_go_make_it_unfit(node: FakeNode) -> None:
     """Though there is one at the moment: it says why, and what an operator can do about it."""
-    node.vitals.elections = SimpleNamespace(come_and_go=True)  # type: ignore[assignment]
+    node.vitals.elections = SimpleNamespace(is_flapping=True)  # type: ignore[assignment]
     node.timeouts.advice = "give all members 3s"
     assert node.failed() == [("leader", "not_ready")]
     (check,) = [check for check in node.health() if not check.passed]
@@ -91,7 +91,7 @@ def test_who_cannot_be_found_says_why_it_has_no_leader(node: FakeNode) -> None:
 def test_who_has_heard_of_no_leader_says_so(node: FakeNode) -> None:
     """Not that it has applied all of nothing."""
     vitals: Any = node.vitals
-    vitals.pursuit, vitals._raft = Pursuit(), SimpleNamespace(role=Role.FOLLOWER)
+    vitals.apply_lag, vitals._raft = ApplyLag(), SimpleNamespace(role=Role.FOLLOWER)
     reasons = [check.reason for check in node.health() if not check.passed]
     assert reasons == ["no leader has said yet what is committed"]
 
@@ -106,9 +106,9 @@ def test_a_full_disk_that_takes_deletions_is_fit(node: FakeNode) -> None:
 
 def test_a_disk_that_takes_no_writes_makes_it_unfit(node: FakeNode) -> None:
     """Full to the last, or silent."""
-    node.space.is_full, node.space.takes_deletions = True, False
+    node.space.is_full, node.space.accepts_deletions = True, False
     assert node.failed() == [("disk", "not_ready")]
-    node.space.is_full, node.space.takes_deletions = False, True
+    node.space.is_full, node.space.accepts_deletions = False, True
     node.world.slow_disks.add("n1")
     node.replica._written += 1
     assert node.replica.begin_sync()
@@ -164,40 +164,40 @@ def clock() -> Clock:
 
 def test_a_node_that_starts_has_to_arrive_first(clock: Clock) -> None:
     """Where the leader was when it was first heard."""
-    pursuit = Pursuit(clock)
-    pursuit.look(0, 10)  # no leader was heard
+    pursuit = ApplyLag(clock)
+    pursuit.update(0, 10)  # no leader was heard
     assert not pursuit.keeps_up
-    pursuit.look(1000, 10)
-    pursuit.look(2000, 999)
+    pursuit.update(1000, 10)
+    pursuit.update(2000, 999)
     assert not pursuit.keeps_up
-    pursuit.look(3000, 1000)
+    pursuit.update(3000, 1000)
     assert pursuit.keeps_up
 
 
 def test_who_lacks_nothing_is_there_at_once(clock: Clock) -> None:
     """As soon as it hears from a leader."""
-    pursuit = Pursuit(clock)
-    pursuit.look(10, 10)
+    pursuit = ApplyLag(clock)
+    pursuit.update(10, 10)
     assert pursuit.keeps_up
 
 
 def test_who_is_always_a_little_behind_keeps_up(clock: Clock) -> None:
     """There is always something on its way; what counts is how long that takes."""
-    pursuit = Pursuit(clock)
+    pursuit = ApplyLag(clock)
     for step in range(1, 100):
         clock.now += 1.0
-        pursuit.look(1000 * step, 1000 * (step - 1))
+        pursuit.update(1000 * step, 1000 * (step - 1))
         assert pursuit.keeps_up == (step > 1)
 
 
 def test_who_falls_behind_is_seen_to(clock: Clock) -> None:
     """Once a round takes too long, until it is done."""
-    pursuit = Pursuit(clock)
+    pursuit = ApplyLag(clock)
     for applied_index in (1, 1):
-        pursuit.look(1, applied_index)
-    pursuit.look(500, 1)
-    clock.now += KEEPS_UP_SECONDS
-    pursuit.look(900, 400)
+        pursuit.update(1, applied_index)
+    pursuit.update(500, 1)
+    clock.now += MAX_ROUND_SECONDS
+    pursuit.update(900, 400)
     assert not pursuit.keeps_up
-    pursuit.look(900, 500)
+    pursuit.update(900, 500)
     assert pursuit.keeps_up

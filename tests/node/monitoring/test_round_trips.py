@@ -45,11 +45,11 @@ def test_the_answer_to_a_heartbeat_is_timed(trips: RoundTrips, clock: Clock) -> 
     assert trips.seconds_to("n2") is None
     trips.sent([heartbeat(1)])
     clock.now += 0.008
-    trips.heard(answer(1))
+    trips.received(answer(1))
     assert trips.seconds_to("n2") == pytest.approx(0.008)
     trips.sent([heartbeat(2)])
     clock.now += 0.016
-    trips.heard(answer(2))
+    trips.received(answer(2))
     assert trips.seconds_to("n2") == pytest.approx(0.009)
     assert trips.durations["n2"].count == 2
 
@@ -58,41 +58,41 @@ def test_answers_to_what_was_sent_before_are_not_mistaken(trips: RoundTrips, clo
     """Entries of the same round may be on their way: its first message has to be the heartbeat."""
     entry = Entry(1, 1, EntryKind.COMMAND, b"")
     trips.sent([heartbeat(1, (entry,)), heartbeat(1)])
-    trips.heard(answer(1))
+    trips.received(answer(1))
     assert trips.seconds_to("n2") is None
     trips.sent([heartbeat(3)])
-    trips.heard(answer(2))
+    trips.received(answer(2))
     assert trips.seconds_to("n2") is None
     clock.now += 0.25  # longer than it is to the next heartbeat
     trips.sent([heartbeat(4)])
-    trips.heard(answer(3))
+    trips.received(answer(3))
     assert trips.seconds_to("n2") == 0.25
 
 
 def test_a_broken_connection_leaves_no_estimate(trips: RoundTrips, clock: Clock) -> None:
     """And what was asked before it broke is not waited for."""
     trips.sent([heartbeat(1)])
-    trips.heard(answer(1))
+    trips.received(answer(1))
     trips.sent([heartbeat(2)])
     trips.disconnected("n2")
     assert trips.seconds_to("n2") is None
     clock.now += 10
     trips.sent([heartbeat(3)])
-    trips.heard(answer(3))
+    trips.received(answer(3))
     assert trips.seconds_to("n2") == 0
 
 
 def test_another_term_counts_its_rounds_anew(trips: RoundTrips, clock: Clock) -> None:
     """A leader that leads again comes to the same numbers again."""
     trips.sent([heartbeat(7)])
-    trips.start_anew()
+    trips.reset()
     clock.now += 10
     trips.sent([heartbeat(7)])
-    trips.heard(answer(7))
+    trips.received(answer(7))
     assert trips.seconds_to("n2") == 0
 
 
 def test_a_follower_knows_how_far_its_leader_has_committed(trips: RoundTrips) -> None:
     """Though its own log may not go that far."""
-    trips.heard(heartbeat(1))
+    trips.received(heartbeat(1))
     assert trips.leader_commit_index == 7

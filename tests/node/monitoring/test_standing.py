@@ -10,7 +10,7 @@ import gevent
 from anchor.node.events import Events
 from anchor.node.monitoring import sd_notify
 from anchor.node.monitoring.health import Check
-from anchor.node.monitoring.sd_notify import keep_told
+from anchor.node.monitoring.sd_notify import notify_until_stopped
 
 if TYPE_CHECKING:
     import pytest
@@ -33,7 +33,7 @@ class Node:
             tell=lambda *lines: self.told.append(lines), watchdog_seconds=3600
         )
         itself: Any = self
-        self.telling = gevent.spawn(keep_told, itself, manager)
+        self.telling = gevent.spawn(notify_until_stopped, itself, manager)
 
     def health(self) -> list[Check]:
         """Say what it was told to."""
@@ -50,13 +50,13 @@ class Node:
 def test_it_is_ready_once_it_serves_and_says_how_it_is_until_it_stops() -> None:
     """What happens is told at once: nobody waits for the watchdog's next turn."""
     node = Node(VOTER, LOST)
-    gevent.sleep(2 * sd_notify.LOOK_SECONDS)
+    gevent.sleep(2 * sd_notify.POLL_SECONDS)
     assert node.told == []
     node.checks = [VOTER, LED]
     assert node.await_told("READY=1")[1] == "STATUS=serves; n2 leads term 3"
     node.await_told("WATCHDOG=1")
     node.checks = [VOTER, LOST]
-    node.events.say("election", "n2 is gone")
+    node.events.emit("election", "n2 is gone")
     node.await_told("STATUS=not ready: no leader is known here")
     node.events.end()
     node.await_told("STOPPING=1")
@@ -66,7 +66,7 @@ def test_it_is_ready_once_it_serves_and_says_how_it_is_until_it_stops() -> None:
 
 def test_others_may_be_started_after_it(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whoever starts three hosts one by one waits for none, or not for long."""
-    monkeypatch.setattr(sd_notify, "PATIENCE_SECONDS", 0.2)
+    monkeypatch.setattr(sd_notify, "READY_TIMEOUT_SECONDS", 0.2)
     nodes = Node(VOTER, LOST, cluster_id=""), Node(LEARNER, LED), Node(VOTER, LOST)
     for node in nodes:
         node.await_told("READY=1")

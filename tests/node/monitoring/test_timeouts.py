@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from anchor.node.events import Events
-from anchor.node.monitoring.timeout_advice import Timeouts
+from anchor.node.monitoring.timeout_advice import TimeoutAdvisor
 from anchor.raft import Configuration, Member
 
 if TYPE_CHECKING:
@@ -28,13 +28,13 @@ class Cluster:
         )
         raft = SimpleNamespace(id="n1", configuration=configuration)
         transport = SimpleNamespace(
-            distance_seconds=self.seconds.__getitem__,
+            min_rtt_seconds=self.seconds.__getitem__,
             election_timeout_ms=self.timeouts_ms.__getitem__,
         )
         self.events = Events()
         self.now = 100.0
         self.lacks_leader = True
-        self.timeouts = Timeouts(
+        self.timeouts = TimeoutAdvisor(
             cast("Raft", raft),
             cast("Transport", transport),
             self.events,
@@ -44,12 +44,12 @@ class Cluster:
 
     def look(self) -> str:
         """Give the advice, which is in the events too, if it is new."""
-        self.timeouts.look(lacks_leader=self.lacks_leader)
+        self.timeouts.poll(lacks_leader=self.lacks_leader)
         return self.timeouts.advice
 
     def others_wait(self) -> bool:
         """Whether nobody could elect another leader while this one counts on its lease."""
-        return self.timeouts.others_wait
+        return self.timeouts.leases_are_safe
 
     def said(self) -> list[str]:
         """All events so far."""

@@ -6,10 +6,10 @@ import pytest
 
 from anchor.node.events import Events
 from anchor.node.monitoring.timing import (
-    SLOW_PAUSE_SECONDS,
-    Commits,
-    Lateness,
-    Syncs,
+    WARNING_INTERVAL_SECONDS,
+    CommitTimer,
+    LoopLag,
+    SyncTimer,
     TimedMachine,
 )
 from anchor.raft import Entry, EntryKind
@@ -39,7 +39,7 @@ def entries(first: int, last: int) -> list[Entry]:
 
 def test_a_commit_lasts_from_the_log_to_the_quorum(clock: Clock) -> None:
     """One for each append, once all of it is committed."""
-    commits = Commits(clock)
+    commits = CommitTimer(clock)
     commits.written(1, 2)
     clock.now = 1.0
     commits.written(3, 5)
@@ -52,7 +52,7 @@ def test_a_commit_lasts_from_the_log_to_the_quorum(clock: Clock) -> None:
 
 def test_entries_that_others_replaced_were_never_committed(clock: Clock) -> None:
     """They are not counted when their index is."""
-    commits = Commits(clock)
+    commits = CommitTimer(clock)
     commits.written(1, 2)
     commits.written(3, 4)
     clock.now = 9.0
@@ -75,12 +75,12 @@ def test_what_is_applied_is_committed_and_timed() -> None:
 def test_a_slow_disk_is_complained_of_and_not_too_often(clock: Clock) -> None:
     """The next complaint says how many there were, and the worst."""
     events = Events()
-    syncs = Syncs(events, 0.5, clock)
+    syncs = SyncTimer(events, 0.5, clock)
     for seconds in (0.001, 0.6, 0.9, 0.7):
-        syncs.ended(seconds)
-    clock.now = SLOW_PAUSE_SECONDS
-    syncs.ended(0.1)
-    syncs.ended(0.5)
+        syncs.record(seconds)
+    clock.now = WARNING_INTERVAL_SECONDS
+    syncs.record(0.1)
+    syncs.record(0.5)
     assert [event.message for event in events.after(0)] == [
         "the disk is slow: it took 0.60 s to make the log durable",
         "the disk is slow: it took 0.90 s to make the log durable, and nearly as long 2 times more",
@@ -91,10 +91,10 @@ def test_a_slow_disk_is_complained_of_and_not_too_often(clock: Clock) -> None:
 def test_a_node_that_was_paused_says_so_and_not_too_often(clock: Clock) -> None:
     """It explains the election that the others held meanwhile."""
     events = Events()
-    hub_lag = Lateness(events, 1.0, clock)
+    hub_lag = LoopLag(events, 1.0, clock)
     for seconds in (0.001, 0.9, 8.0, 2.0):
         hub_lag.add(seconds)
-    clock.now = SLOW_PAUSE_SECONDS
+    clock.now = WARNING_INTERVAL_SECONDS
     hub_lag.add(1.0)
     assert [event.message for event in events.after(0)] == [
         "came 8.00 s late to its work: it was paused, or is starved",

@@ -9,7 +9,7 @@ import gevent
 import gevent.event
 import pytest
 
-from anchor.node.snapshots.backups import MAX_BACKUPS, Backups
+from anchor.node.snapshots.backups import MAX_BACKUPS, Downloads
 from anchor.replica.errors import NoLeader, Overloaded
 from anchor.storage import StorageError
 from anchor.storage.backup_reader import BackupReader
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 
 @contextmanager
-def backups_of(path: Path) -> Iterator[tuple[Backups, DataDirectory]]:
+def backups_of(path: Path) -> Iterator[tuple[Downloads, DataDirectory]]:
     """Give the backups of a node that has applied 30 entries."""
     with opened(path) as directory:
         grow(directory, 30)
-        backups = Backups(directory, "1.2.3")
+        backups = Downloads(directory, "1.2.3")
         yield backups, directory
-        backups.end_all(timeout_seconds=5.0)
+        backups.abort_all(timeout_seconds=5.0)
 
 
 def verified(content: bytes) -> BackupReader:
@@ -77,7 +77,7 @@ def test_only_a_few_are_read_at_once(tmp_path: Path) -> None:
 def test_a_node_that_has_applied_nothing_has_no_backup(tmp_path: Path) -> None:
     """An empty one would be mistaken for its cluster's."""
     with opened(tmp_path / "d") as directory:
-        backups = Backups(directory, "0")
+        backups = Downloads(directory, "0")
         for _ in range(MAX_BACKUPS + 1):  # and it holds nothing
             with pytest.raises(NoLeader, match="knows nothing of its cluster's data"):
                 backups.begin()
@@ -88,7 +88,7 @@ def test_the_end_of_the_node_is_the_end_of_them(tmp_path: Path) -> None:
     with backups_of(tmp_path / "d") as (backups, _):
         stream = backups.begin()
         assert next(stream)
-        backups.end_all(timeout_seconds=1.0)
+        backups.abort_all(timeout_seconds=1.0)
         with pytest.raises(StorageError, match="ended before its end"):
             next(stream)
         stream.close()
@@ -120,7 +120,7 @@ def test_a_piece_that_is_being_read_is_waited_for(
         gevent.sleep(0)
 
         def end() -> None:
-            backups.end_all(timeout_seconds=5.0)
+            backups.abort_all(timeout_seconds=5.0)
             order.append("ended")
 
         ender = gevent.spawn(end)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.node.snapshots.receiving import Sink
+from anchor.node.snapshots.receiving import IncomingSnapshot
 from tests.storage.building import as_after_a_crash, opened
 from tests.storage.test_formats import bootstrap, each_protocol, stored_format
 
@@ -22,5 +22,5 @@ def test_the_format_is_raised_when_the_transfer_begins(
         manifest = leader.create_snapshot().manifest
     with as_after_a_crash(tmp_path / "d", tmp_path / "crashed") as directory:
         directory.set_cluster_id("c")
-        Sink(directory, manifest).discard()
+        IncomingSnapshot(directory, manifest).discard()
     assert stored_format(tmp_path / "crashed") == expected

@@ -13,7 +13,7 @@ from anchor.fsm import StateMachine
 from anchor.node.events import Events
 from anchor.node.snapshots import snapshots as snapshots_module
 from anchor.node.snapshots.compaction import Thresholds
-from anchor.node.snapshots.snapshots import Snapshots
+from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.replica.errors import Stopping
 from anchor.storage import DiskFullError, StorageError
 from tests.storage.building import configuration, opened
@@ -45,7 +45,7 @@ class Member:
         self.raft = FakeRaft()
         self.deaths: list[StorageError] = []
         self.events = Events()
-        self.snapshots = Snapshots(
+        self.snapshots = SnapshotManager(
             directory,
             cast("Raft", self.raft),
             Thresholds(40, 1 << 20),
@@ -86,7 +86,7 @@ class Member:
 def member(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Member]:
     """Give a member that is due every 40 entries and never rests."""
     monkeypatch.setattr(snapshots_module, "CHECK_SECONDS", 0.001)
-    monkeypatch.setattr(snapshots_module, "REST_SECONDS_MAX", 0.0)
+    monkeypatch.setattr(snapshots_module, "MAX_REST_SECONDS", 0.0)
     monkeypatch.setattr(snapshots_module, "DISK_FULL_SECONDS", 0.0)
     with opened(tmp_path / "d") as directory:
         member = Member(directory)
@@ -118,7 +118,7 @@ def test_a_log_that_there_is_no_room_for_does_not_wait_until_the_files_have_rest
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """On a busy machine that is half a minute, in which a small disk fills up."""
-    monkeypatch.setattr(snapshots_module, "REST_SECONDS_MAX", 3600.0)
+    monkeypatch.setattr(snapshots_module, "MAX_REST_SECONDS", 3600.0)
     monkeypatch.setattr(snapshots_module, "TIME_SHARE", 1e-9)
     member.grow(40)
     member.run_until(lambda: bool(member.snapshots._rest_until))
@@ -134,7 +134,7 @@ def test_the_log_takes_nothing_of_what_has_to_stay_free(
     member: Member, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """It would have values refused while most of the disk is the log."""
-    member.snapshots._wanted_thresholds = Thresholds(10**6, 64 << 20)
+    member.snapshots._configured_thresholds = Thresholds(10**6, 64 << 20)
     free_bytes = member.directory.reserve_bytes() + (80 << 20)
     monkeypatch.setattr(member.directory, "free_bytes", lambda: free_bytes)
     assert member.snapshots._thresholds.size_bytes == 10 << 20
@@ -147,11 +147,11 @@ def test_where_space_is_short_the_log_is_cut_and_no_snapshot_is_kept(
     member.grow(40)
     member.run_until(lambda: member.taken == [40])
     monkeypatch.setattr(member.directory, "is_short_of_space", lambda: True)
-    member.snapshots.keep_log("node2", 40)  # which is about to get it
+    member.snapshots.retain_log("node2", 40)  # which is about to get it
     member.grow(80)
     member.run_until(lambda: member.first_index == 41)
     assert member.taken == [80, 40]
-    member.snapshots.keep_log_no_more("node2")
+    member.snapshots.release_log("node2")
     member.grow(120)
     member.run_until(lambda: member.first_index == 111 and not member.taken)
     newest = member.snapshots.newest
@@ -161,7 +161,7 @@ def test_where_space_is_short_the_log_is_cut_and_no_snapshot_is_kept(
     def copy() -> None:
         shutil.copytree(member.directory.path, tmp_path / "copy")
 
-    member.snapshots.alone(copy)
+    member.snapshots.run_exclusive(copy)
     with opened(tmp_path / "copy") as after_a_crash:
         assert StateMachine(after_a_crash.state).applied_index == 120
     with member.snapshots.take() as held:  # who needs one gets it
@@ -181,16 +181,16 @@ def test_the_log_is_kept_for_whoever_needs_it(member: Member) -> None:
     """However long that takes; then it goes, although no snapshot is due."""
     member.grow(50)
     member.run_until(lambda: member.first_index == 41)
-    member.snapshots.keep_log("slow", 45)
+    member.snapshots.retain_log("slow", 45)
     for last_index in (100, 150, 200):
         member.grow(last_index)
         member.run_until(lambda: member.taken[0] == member.raft.last_applied)
         member.snapshots.take().release()  # that one is recorded by now
         member.snapshots._drop_prefix(at_least=1)
         assert member.first_index == 46
-    member.snapshots.keep_log("slow", 60)
+    member.snapshots.retain_log("slow", 60)
     member.run_until(lambda: member.first_index == 61)
-    member.snapshots.keep_log_no_more("slow")
+    member.snapshots.release_log("slow")
     member.run_until(lambda: member.first_index == 191)
 
 
@@ -283,8 +283,8 @@ def test_members_that_are_sent_snapshots_keep_two(member: Member, tmp_path: Path
             replaced = member.directory.state.path
             member.directory.switch(member.directory.prepare(carried))
             member.directory.log.sync()
-            member.snapshots.switched(number)
-            member.snapshots.synced(number)
+            member.snapshots.on_installed(number)
+            member.snapshots.on_synced(number)
             with gevent.Timeout(60):
                 while replaced.exists() or len(member.taken) > 2:
                     gevent.sleep(0.001)
@@ -301,8 +301,8 @@ def test_a_disk_that_is_full_after_an_installation_is_said_to_be(
 
     with monkeypatch.context() as patch:
         patch.setattr(member.directory.log, "reclaim", full)
-        member.snapshots.switched(1)
-        member.snapshots.synced(1)
+        member.snapshots.on_installed(1)
+        member.snapshots.on_synced(1)
         with gevent.Timeout(60):
             while not member.deaths:
                 gevent.sleep(0.001)
@@ -322,14 +322,14 @@ def test_a_replaced_state_goes_when_its_replacement_is_durable(
     replaced = member.directory.state.path
     carried = copied(snapshot, member.directory)
     member.directory.switch(member.directory.prepare(carried))
-    member.snapshots.switched(7)
-    member.snapshots.synced(6)
-    assert member.snapshots._switched_by == 7  # nothing has begun
+    member.snapshots.on_installed(7)
+    member.snapshots.on_synced(6)
+    assert member.snapshots._installed_by == 7  # nothing has begun
     for _ in range(3):
         member.snapshots.scrub()
     assert replaced.exists()
     member.directory.log.sync()
-    member.snapshots.synced(8)
+    member.snapshots.on_synced(8)
     with gevent.Timeout(60):
         while replaced.exists():
             gevent.sleep(0.001)
@@ -352,15 +352,15 @@ def test_a_second_switch_does_not_take_away_what_a_crash_would_bring_back(
     installations = [member.directory.prepare(snapshot) for snapshot in (first, second)]
     replaced = member.directory.state.path
     member.directory.switch(installations[0])
-    member.snapshots.switched(1)
+    member.snapshots.on_installed(1)
     member.directory.log.sync()
-    member.snapshots.synced(1)
+    member.snapshots.on_synced(1)
     member.directory.switch(installations[1])
-    member.snapshots.switched(2)
+    member.snapshots.on_installed(2)
     with gevent.Timeout(60):
         while replaced.exists():
             gevent.sleep(0.001)
-    member.snapshots.alone(lambda: None)  # until nothing is under way any more
+    member.snapshots.run_exclusive(lambda: None)  # until nothing is under way any more
     assert installations[0].state.path.exists()
     assert installations[0].state.get(b"mapplied")
 

@@ -17,14 +17,14 @@ from anchor.fsm import StateMachine
 from anchor.node.events import Events
 from anchor.node.snapshots import sending, snapshots
 from anchor.node.snapshots.compaction import Thresholds
-from anchor.node.snapshots.receiving import SnapshotReceptions
+from anchor.node.snapshots.receiving import SnapshotInbox
 from anchor.node.snapshots.sending import (
-    COURTESY,
-    COURTESY_SECONDS_MAX,
-    Pace,
+    BUSY_PAUSE_FACTOR,
+    MAX_BUSY_PAUSE_SECONDS,
+    RateLimiter,
     SnapshotSender,
 )
-from anchor.node.snapshots.snapshots import Snapshots
+from anchor.node.snapshots.snapshots import SnapshotManager
 from anchor.raft import HardState, InstallSnapshot, Role
 from anchor.storage import (
     DataDirectory,
@@ -38,7 +38,7 @@ from anchor.storage import (
 from anchor.transport import (
     SnapshotManifest,
     SnapshotPosition,
-    SnapshotRefused,
+    SnapshotRejected,
     SnapshotSource,
     Unreachable,
 )
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from anchor.node.snapshots.sending import Owner
+    from anchor.node.snapshots.sending import SenderHost
     from anchor.raft import Raft
     from anchor.transport import Transport
 
@@ -85,14 +85,14 @@ class Wire:
     """Carries files as the transport does; ``on_chunk`` may break it or change what it carries."""
 
     def __init__(self) -> None:
-        self.receivers: dict[str, SnapshotReceptions] = {}
+        self.receivers: dict[str, SnapshotInbox] = {}
         self.on_chunk: Callable[[int, bytes], bytes] = lambda _number, content: content
         self.on_message: Callable[[InstallSnapshot], None] = lambda _message: None
         self.away: set[str] = set()
         self.held_up: set[str] = set()
         self.chunks = 0
 
-    def is_held_up(self, member_id: str) -> bool:
+    def is_congested(self, member_id: str) -> bool:
         """Whether appends are on their way to it through a full pipe."""
         return member_id in self.held_up
 
@@ -104,13 +104,13 @@ class Wire:
         """Send what is missing, then the message."""
         manifest = source.manifest
         sink = self.receivers[message.recipient].receive(message, manifest)
-        position = manifest.settled(sink.position)
+        position = manifest.normalize(sink.position)
         while not manifest.is_complete(position):
             left = manifest.files[position.file].size_bytes - position.offset
             content = source.read(position, min(left, CHUNK_BYTES))
             self.chunks += 1
             sink.write(position, self.on_chunk(self.chunks, content))
-            position = manifest.settled(
+            position = manifest.normalize(
                 SnapshotPosition(position.file, position.offset + len(content))
             )
         sink.finish()
@@ -127,7 +127,7 @@ class Leader:
         self.deaths: list[str] = []
         self.wakes = 0
         self.events = Events()
-        self.snapshots = Snapshots(
+        self.snapshots = SnapshotManager(
             directory,
             cast("Raft", self.raft),
             Thresholds(400, 1 << 30),
@@ -135,7 +135,7 @@ class Leader:
             die=lambda error: self.die(str(error)),
         )
         self.sender = SnapshotSender(
-            cast("Transport", self.wire), self.snapshots, cast("Owner", self), 0
+            cast("Transport", self.wire), self.snapshots, cast("SenderHost", self), 0
         )
         grow(directory, 30)
         self.applied(30)
@@ -181,7 +181,7 @@ class Leader:
     def settle(self) -> None:
         """Wait until no transfer goes on."""
         with gevent.Timeout(60):
-            while self.sender._serving:
+            while self.sender._greenlets:
                 gevent.sleep(0.001)
 
 
@@ -190,7 +190,7 @@ def leader(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Leader]:
     """Give a leader that does not pause long."""
     for name in ("POLL_SECONDS", "FIRST_PAUSE_SECONDS", "LAST_PAUSE_SECONDS"):
         monkeypatch.setattr(sending, name, 0.001)
-    monkeypatch.setattr(sending, "PATIENCE_SECONDS", 0.05)
+    monkeypatch.setattr(sending, "CATCH_UP_TIMEOUT_SECONDS", 0.05)
     with opened(tmp_path / "leader") as directory:
         leader = Leader(directory)
         yield leader
@@ -211,7 +211,7 @@ class Follower:
 
     def __init__(self, directory: DataDirectory, wire: Wire, member_id: str) -> None:
         self.directory = directory
-        self.receptions = SnapshotReceptions(directory)
+        self.receptions = SnapshotInbox(directory)
         wire.receivers[member_id] = self.receptions
 
     def install(self, message: InstallSnapshot) -> None:
@@ -236,10 +236,10 @@ def test_a_member_gets_the_state_and_the_log_waits_for_it(
     assert leader.send() == [("node2", True)]
     assert follower.applied_index == 30
     assert (follower.directory.log.first_index(), follower.directory.log.last_index()) == (31, 30)
-    assert leader.snapshots._log_needed == {"node2": 30}
+    assert leader.snapshots._retained_after == {"node2": 30}
     leader.raft.progress["node2"].match_index = 40
     leader.settle()
-    assert leader.snapshots._log_needed == {}
+    assert leader.snapshots._retained_after == {}
     assert leader.wakes == 1
 
 
@@ -250,7 +250,7 @@ def test_the_log_does_not_wait_for_a_member_that_gets_no_further(
     leader.wire.on_message = follower.install
     leader.send()
     leader.settle()
-    assert leader.snapshots._log_needed == {}
+    assert leader.snapshots._retained_after == {}
 
 
 def chunks_to_send(leader: Leader) -> int:
@@ -309,7 +309,7 @@ def test_a_member_that_stays_away_gets_another_snapshot(
 ) -> None:
     """What it has part of is not kept for ever, and the core is told."""
     del follower
-    monkeypatch.setattr(sending, "ABSENCE_SECONDS_MAX", 0.01)
+    monkeypatch.setattr(sending, "RECONNECT_TIMEOUT_SECONDS", 0.01)
 
     def go_away(number: int, content: bytes) -> bytes:
         if number == 3:
@@ -319,7 +319,7 @@ def test_a_member_that_stays_away_gets_another_snapshot(
 
     leader.wire.on_chunk = go_away
     assert leader.send() == [("node2", False)]
-    assert leader.snapshots._log_needed == {}
+    assert leader.snapshots._retained_after == {}
 
 
 def test_the_log_waits_while_one_entry_takes_long(leader: Leader, follower: Follower) -> None:
@@ -327,23 +327,23 @@ def test_the_log_waits_while_one_entry_takes_long(leader: Leader, follower: Foll
     leader.wire.on_message = follower.install
     leader.wire.held_up.add("node2")
     leader.send()
-    gevent.sleep(3 * sending.PATIENCE_SECONDS)  # the time that it would not get
-    assert leader.snapshots._log_needed == {"node2": 30}
+    gevent.sleep(3 * sending.CATCH_UP_TIMEOUT_SECONDS)  # the time that it would not get
+    assert leader.snapshots._retained_after == {"node2": 30}
     leader.wire.held_up.clear()
     leader.settle()
-    assert leader.snapshots._log_needed == {}
+    assert leader.snapshots._retained_after == {}
 
 
 def test_the_log_does_not_outgrow_the_state_for_a_member(leader: Leader) -> None:
     """A link that cannot carry what is written must not fill this disk."""
     kept_bytes = leader.directory.log.sizes.bytes_after(30)
-    leader.snapshots._wanted_thresholds = Thresholds(400, 1)
-    leader.snapshots.keep_log("node2", 30)
-    leader.snapshots.limit_kept_log("node2", kept_bytes)
-    assert leader.snapshots._log_needed == {"node2": 30}
-    leader.snapshots.limit_kept_log("node2", kept_bytes - 1)
-    assert leader.snapshots._log_needed == {}
-    leader.snapshots.limit_kept_log("node2", 0)
+    leader.snapshots._configured_thresholds = Thresholds(400, 1)
+    leader.snapshots.retain_log("node2", 30)
+    leader.snapshots.limit_retained_log("node2", kept_bytes)
+    assert leader.snapshots._retained_after == {"node2": 30}
+    leader.snapshots.limit_retained_log("node2", kept_bytes - 1)
+    assert leader.snapshots._retained_after == {}
+    leader.snapshots.limit_retained_log("node2", 0)
 
 
 def test_a_flipped_byte_on_the_way_is_found_and_sent_again(
@@ -451,7 +451,7 @@ def test_a_member_that_is_away_costs_nothing(leader: Leader, follower: Follower)
     leader.wire.on_message = follower.install
     leader.sender.send(leader.message())
     gevent.sleep(0.05)
-    assert leader.snapshots._log_needed == {}
+    assert leader.snapshots._retained_after == {}
     assert leader.raft.reports == []
     leader.wire.away.clear()
     assert leader.await_reports(1) == [("node2", True)]
@@ -480,7 +480,7 @@ def test_members_whose_links_are_slow_keep_nobody_waiting(
         reports = leader.await_reports(4)
         assert sorted(reports) == [(i, True) for i in ("a", "b", "c", "node2")]
         for receiver in leader.wire.receivers.values():
-            receiver.forget()
+            receiver.discard()
 
 
 def test_few_chunks_are_read_at_once(leader: Leader, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -495,10 +495,10 @@ def test_few_chunks_are_read_at_once(leader: Leader, monkeypatch: pytest.MonkeyP
         reading -= 1
         return bytes(size_bytes)
 
-    monkeypatch.setattr(sending.Source, "_read", read)
-    pace = Pace(0, lambda: False)
+    monkeypatch.setattr(sending.OutgoingSnapshot, "_read", read)
+    pace = RateLimiter(0, lambda: False)
     with leader.snapshots.take() as held:
-        sources = [sending.Source(held.snapshot, pace, lambda: None) for _ in range(6)]
+        sources = [sending.OutgoingSnapshot(held.snapshot, pace, lambda: None) for _ in range(6)]
     readers = [gevent.spawn(source.read, SnapshotPosition(), 10) for source in sources]
     gevent.joinall(readers, raise_error=True)
     assert most_reading == 2
@@ -541,11 +541,11 @@ def test_transfers_keep_to_the_rate_together(monkeypatch: pytest.MonkeyPatch) ->
     now = 100.0
     monkeypatch.setattr("anchor.node.snapshots.sending.time.monotonic", lambda: now)
     monkeypatch.setattr("anchor.node.snapshots.sending.gevent.sleep", slept.append)
-    pace = Pace(1000, lambda: False)
+    pace = RateLimiter(1000, lambda: False)
     for _ in range(3):
         pace.wait(500)
     assert slept == [0.5, 1.0]
-    Pace(0, lambda: False).wait(1 << 40)
+    RateLimiter(0, lambda: False).wait(1 << 40)
     assert len(slept) == 2
 
 
@@ -556,11 +556,11 @@ def test_a_transfer_rests_while_clients_wait(monkeypatch: pytest.MonkeyPatch) ->
     monkeypatch.setattr("anchor.node.snapshots.sending.time.monotonic", lambda: now)
     monkeypatch.setattr("anchor.node.snapshots.sending.gevent.sleep", slept.append)
     busy = True
-    pace = Pace(0, lambda: busy)
+    pace = RateLimiter(0, lambda: busy)
     pace.wait(1 << 20)
     now += 0.01
     pace.wait(1 << 20)
-    assert slept == [COURTESY_SECONDS_MAX, pytest.approx(0.01 * COURTESY)]
+    assert slept == [MAX_BUSY_PAUSE_SECONDS, pytest.approx(0.01 * BUSY_PAUSE_FACTOR)]
     busy = False
     now += 0.01
     pace.wait(1 << 20)
@@ -616,7 +616,7 @@ def test_a_transfer_leaves_the_reserve_to_the_node_when_others_fill_the_disk(
             free[0] = follower.directory.room.reserve_bytes() // 2 - 1
         return content
 
-    monkeypatch.setattr("anchor.node.snapshots.receiving.LOOK_BYTES", 1)
+    monkeypatch.setattr("anchor.node.snapshots.receiving.SPACE_CHECK_BYTES", 1)
     monkeypatch.setattr(follower.directory, "free_bytes", lambda: free[0])
     leader.wire.on_chunk = fill_up
     leader.wire.on_message = follower.install
@@ -633,7 +633,7 @@ def test_a_transfer_that_goes_on_needs_room_for_what_is_missing(
     leader: Leader, follower: Follower, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The disk may have filled up since it broke; what had come is given back then."""
-    monkeypatch.setattr(sending, "ABSENCE_SECONDS_MAX", 0.0)
+    monkeypatch.setattr(sending, "RECONNECT_TIMEOUT_SECONDS", 0.0)
     free = [1 << 40]
 
     def break_off(number: int, content: bytes) -> bytes:
@@ -734,18 +734,22 @@ def test_what_a_hostile_sender_announces_is_refused(
 ) -> None:
     """Formats of the future, paths, files twice."""
     with leader.snapshots.take() as held:
-        source = sending.Source(held.snapshot, Pace(0, lambda: False), lambda: None)
-    with pytest.raises(SnapshotRefused, match=why):
+        source = sending.OutgoingSnapshot(
+            held.snapshot, RateLimiter(0, lambda: False), lambda: None
+        )
+    with pytest.raises(SnapshotRejected, match=why):
         follower.receptions.receive(leader.message(), change(source.manifest))
 
 
 def test_a_snapshot_that_is_not_what_it_says_is_refused(leader: Leader, follower: Follower) -> None:
     """Its files are whole, but of another entry: nothing of it stays."""
     with leader.snapshots.take() as held:
-        source = sending.Source(held.snapshot, Pace(0, lambda: False), lambda: None)
+        source = sending.OutgoingSnapshot(
+            held.snapshot, RateLimiter(0, lambda: False), lambda: None
+        )
         message = leader.message()
         lie = replace(message, snapshot=replace(message.snapshot, last_included_index=99))
-        with pytest.raises(SnapshotRefused, match="another entry"):
+        with pytest.raises(SnapshotRejected, match="another entry"):
             leader.wire.send_snapshot(lie, source)
         source.close()
     assert follower.directory.snapshots.all() == []
@@ -758,10 +762,10 @@ def test_a_snapshot_the_core_has_no_use_for_leaves_no_state(
     """The log has got there by itself meanwhile."""
     leader.send()
     assert len(list((follower.directory.path / "state").iterdir())) == 2
-    follower.receptions.forget_if_overtaken(29)
+    follower.receptions.discard_if_overtaken(29)
     assert len(list((follower.directory.path / "state").iterdir())) == 2
     assert len(follower.directory.snapshots.all()) == 1
-    follower.receptions.forget_if_overtaken(30)
+    follower.receptions.discard_if_overtaken(30)
     assert len(list((follower.directory.path / "state").iterdir())) == 1
     assert follower.directory.snapshots.all() == []
     with pytest.raises(StorageError, match="is not here"):

@@ -48,9 +48,9 @@ class Interpreter:
         """Whether the node has answered so far."""
         return self._line.is_open
 
-    def do(self, asked: Request | Transaction | Ranged, headers: Mapping[str, str]) -> Reply:
+    def run(self, asked: Request | Transaction | Ranged, headers: Mapping[str, str]) -> Reply:
         """Ask, and give the answer as the others get it."""
-        return reply_of(asked, self._line.tell(request_of(asked, stale=headers == STALE)))
+        return reply_of(asked, self._line.report(request_of(asked, stale=headers == STALE)))
 
     def close(self) -> None:
         """Hang up."""
@@ -106,7 +106,7 @@ class EtcdClient(Client):
         reply = self._send(read, {"X-Consistency": consistency})
         if reply.fate is not Fate.DECIDED:
             return
-        told = None if reply.code else read.told(reply)
+        told = None if reply.code else read.on_announcement(reply)
         if told is None:
             self._complain(f"{read} ({consistency})", reply)
         elif is_stale:

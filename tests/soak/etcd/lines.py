@@ -53,7 +53,7 @@ class Said(NamedTuple):
     """What came back: an answer, or gRPC's name of an error with its text."""
 
     fate: Fate
-    answer: Any = None  # the message that belongs to the request
+    to_response: Any = None  # the message that belongs to the request
     code: str = ""
     text: str = ""
 
@@ -75,7 +75,7 @@ class EtcdLine(Protocol):
     node: NodeProcess
     is_open: bool
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Send a request and wait for the answer; without one the line is closed."""
 
     def close(self) -> None:
@@ -91,7 +91,7 @@ class GrpcLine:
         self._patience_seconds = patience_seconds
         self._channel: Any = None
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Send a request and wait for the answer; without one the line is closed."""
         if not self._connect():
             self.close()
@@ -148,7 +148,7 @@ class JsonLine:
             node.host, node.http_port, timeout=patience_seconds
         )
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Send a request and wait for the answer; without one the line is closed."""
         call, fate = CALLS[type(request)], Fate.NOTHING_DONE
         try:

@@ -58,7 +58,7 @@ class Listing(NamedTuple):
         key, end = self.key.encode(), end_of(self.key).encode()
         return pb.RangeRequest(key=key, range_end=end, serializable=stale)
 
-    def told(self, reply: Reply) -> list[Operation] | None:
+    def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Write down what it was told; None if nobody may be told that."""
         if reply.code:
             return None
@@ -88,11 +88,11 @@ class Clearing(NamedTuple):
         key, end = self.key.encode(), end_of(self.key).encode()
         return pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=True)
 
-    def asked(self) -> list[Operation]:
+    def on_request(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet."""
         return [Operation("", Kind.DELETE, key, 0.0, together="all") for key in keys_at(self.key)]
 
-    def told(self, reply: Reply) -> list[Operation] | None:
+    def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Write down what it was told, too: the keys that were there are gone."""
         if reply.code:
             return None
@@ -104,7 +104,7 @@ class Clearing(NamedTuple):
         gone = {read.key for read in before if read.value is not None}
         deletions = [
             each._replace(outcome=Outcome.DONE, revision=revision)
-            for each in self.asked()
+            for each in self.on_request()
             if each.key in gone
         ]
         return [*before, *deletions]
@@ -126,11 +126,11 @@ class Replacing(NamedTuple):
         key, value = self.write.key.encode(), self.write.content.encode()
         return pb.PutRequest(key=key, value=value, prev_kv=True)
 
-    def asked(self) -> list[Operation]:
+    def on_request(self) -> list[Operation]:
         """Write down what is wanted, by nobody yet."""
-        return self.write.asked()
+        return self.write.on_request()
 
-    def told(self, reply: Reply) -> list[Operation] | None:
+    def on_announcement(self, reply: Reply) -> list[Operation] | None:
         """Write down what it was told, too."""
         if reply.code:
             return None
@@ -142,7 +142,7 @@ class Replacing(NamedTuple):
             value, etag = before.value.decode().rstrip(), before.mod_revision
             if before.key.decode() != self.write.key:
                 return None
-        (put,) = self.asked()
+        (put,) = self.on_request()
         return [
             put._replace(outcome=Outcome.DONE, etag=revision, revision=revision),
             put._replace(

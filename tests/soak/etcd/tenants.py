@@ -79,9 +79,9 @@ class Tenant(Service):
         """Ask one node; None if nothing is known, False if the error is this one."""
         if self._etcd_line is None or not self._etcd_line.is_open:
             self._etcd_line = self._door.line(self._chance.choice(self._nodes), PATIENCE_SECONDS)
-        said = self._etcd_line.tell(request)
-        if said.answer is not None:
-            return said.answer
+        said = self._etcd_line.report(request)
+        if said.to_response is not None:
+            return said.to_response
         self._etcd_line.close()
         if said.fate is Fate.DECIDED:
             if said.code == over:

@@ -46,11 +46,11 @@ class Memory:
         self.store = FakeStore()
         self._service = EtcdService(self.store)
 
-    def line(self, _node: NodeProcess, _patience_seconds: float) -> Memory:
+    def queue(self, _node: NodeProcess, _patience_seconds: float) -> Memory:
         """Connect."""
         return self
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Do it at once."""
         assert type(request) in CALLS
         try:
@@ -91,10 +91,10 @@ def test_one_order_explains_what_they_are_told() -> None:
 class Forgetful(Memory):
     """Does some writes and says that it did not."""
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Lie about every tenth."""
-        said = super().tell(request)
-        if isinstance(request, pb.PutRequest) and said.answer.header.revision % 10 == 0:
+        said = super().report(request)
+        if isinstance(request, pb.PutRequest) and said.to_response.header.revision % 10 == 0:
             return Said(Fate.NOTHING_DONE, None, "RESOURCE_EXHAUSTED", "too many requests")
         return said
 
@@ -102,34 +102,34 @@ class Forgetful(Memory):
 class Behind(Memory):
     """Reads what was a little earlier."""
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Pass over the last change."""
         if isinstance(request, pb.RangeRequest) and self.store.revision > 2:
             request.revision = self.store.revision - 1
-            said = super().tell(request)
-            said.answer.header.revision = request.revision
+            said = super().report(request)
+            said.to_response.header.revision = request.revision
             return said
-        return super().tell(request)
+        return super().report(request)
 
 
 class Credulous(Memory):
     """Takes all that a transaction expects for true."""
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Do it without looking."""
         if isinstance(request, pb.TxnRequest):
             request.ClearField("compare")
-        return super().tell(request)
+        return super().report(request)
 
 
 class Impatient(Memory):
     """Says of a write what has etcd's own client send it again."""
 
-    def tell(self, request: Message) -> Said:
+    def report(self, request: Message) -> Said:
         """Do nothing."""
         if isinstance(request, pb.PutRequest):
             return Said(fate_of("DEADLINE_EXCEEDED"), None, "DEADLINE_EXCEEDED", "")
-        return super().tell(request)
+        return super().report(request)
 
 
 @pytest.mark.parametrize(

@@ -83,17 +83,17 @@ def operation_of(operation: Mapping[str, str]) -> pb.RequestOp:
 
 def reply_of(asked: Request | Transaction | Ranged, said: Said) -> Reply:
     """Say an answer as the others get it; that to a range is the message itself."""
-    if said.answer is None:
+    if said.to_response is None:
         return Reply(said.fate, 0, said.code, body=said.text.encode())
-    revision = said.answer.header.revision
+    revision = said.to_response.header.revision
     if isinstance(asked, Ranged):
-        return Reply(Fate.DECIDED, 200, "", None, revision, said.answer.SerializeToString())
+        return Reply(Fate.DECIDED, 200, "", None, revision, said.to_response.SerializeToString())
     if isinstance(asked, Transaction):
-        return Reply(Fate.DECIDED, 200, "", None, revision, _results_of(asked, said.answer))
+        return Reply(Fate.DECIDED, 200, "", None, revision, _results_of(asked, said.to_response))
     if asked.kind is Kind.GET:
-        if not said.answer.kvs:
+        if not said.to_response.kvs:
             return Reply(Fate.DECIDED, 404, "", None, revision)
-        (found,) = said.answer.kvs
+        (found,) = said.to_response.kvs
         return Reply(Fate.DECIDED, 200, "", found.mod_revision, revision, found.value)
     return Reply(Fate.DECIDED, 200, "", revision if asked.kind is Kind.PUT else None, revision)
 

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
-from tests.golang import built
+from tests.golang import build_program
 from tests.soak.heavy.cluster import prioritize
 
 if TYPE_CHECKING:
@@ -67,7 +67,7 @@ class HeavyClient:
         self._jobs: list[Job] = []
         self._lock = threading.Lock()
         self._process = subprocess.Popen(
-            [built(SOURCE), *hosts.credentials],
+            [build_program(SOURCE), *hosts.credentials],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             start_new_session=True,

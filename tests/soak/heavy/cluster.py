@@ -85,10 +85,10 @@ class HeavyHosts(Hosts):
 
         def is_whole() -> bool:
             for host in self.all:
-                if host.has_ended:
+                if host.has_exited:
                     last_lines = host.log_path.read_text(errors="replace")[-600:]
                     raise AssertionError(f"{host.node_id} has exited: {last_lines}")
-            return self.cluster.is_whole()
+            return self.cluster.is_healthy()
 
         eventually("all nodes follow one leader", is_whole, PATIENCE_SECONDS)
         self.cluster.wait_until_caught_up(PATIENCE_SECONDS)

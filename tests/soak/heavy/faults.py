@@ -78,10 +78,10 @@ def power_cuts(victims: Sequence[Host], chance: random.Random) -> None:
         _power_cut(victims, chance)
         eventually(
             "the nodes start after a power cut",
-            lambda: all(host.has_ended or host.status() for host in victims),
+            lambda: all(host.has_exited or host.status() for host in victims),
             PATIENCE_SECONDS,
         )
-        if any(host.has_ended for host in victims):
+        if any(host.has_exited for host in victims):
             return  # HeavyHosts.settle reports it, with the node's log
 
 

@@ -11,8 +11,8 @@ import threading
 import time
 from typing import TYPE_CHECKING
 
-from tests.cluster.power import obstacle
-from tests.golang import built
+from tests.cluster.power import unavailable_reason
+from tests.golang import build_program
 from tests.soak.evidence import keep_disks
 from tests.soak.heavy.client import SOURCE
 from tests.soak.heavy.cluster import VARIANTS, HeavyHosts, Variant
@@ -31,11 +31,11 @@ MAX_PAUSE_SECONDS = 30.0
 
 def main(directory: Path, seed: int, seconds: float, steps: Sequence[str]) -> int:
     """Run the profile; return 0 if there was no violation. A signal ends it after the step."""
-    if (reason := obstacle()) is not None:
+    if (reason := unavailable_reason()) is not None:
         print(f"the heavy profile needs disks of its own: {reason}")
         return 1
     isolate_mounts()
-    built(SOURCE)
+    build_program(SOURCE)
     run = Run(directory, seconds, steps)
     for each in (signal.SIGINT, signal.SIGTERM):
         signal.signal(each, lambda *_: run.stopped.set())

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.cluster.power import obstacle
-from tests.golang import built
+from tests.cluster.power import unavailable_reason
+from tests.golang import build_program
 from tests.soak.heavy.client import SOURCE
 from tests.soak.heavy.cluster import HeavyHosts, Variant
 from tests.soak.heavy.dataset import Dataset
@@ -32,10 +32,10 @@ STEPS = (
 @pytest.mark.long
 def test_heavy_clients_and_bad_disks_harm_no_other_client(tmp_path: Path) -> None:
     """One of the three nodes has front-end processes."""
-    if (reason := obstacle()) is not None:
+    if (reason := unavailable_reason()) is not None:
         pytest.skip(reason)
     with HeavyHosts(tmp_path, Variant("mixed", (0, 0, 1))) as hosts, Monitor(hosts.all) as monitor:
-        built(SOURCE)
+        build_program(SOURCE)
         finished = Round("slice", hosts, Dataset(scale=0.25), monitor)
         finished.run(STEPS)
     print(*(text for _, text in finished.diary), hosts.cluster.logs(), sep="\n")
