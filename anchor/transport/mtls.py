@@ -22,9 +22,9 @@ import gevent
 from anchor.security.handshakes import HANDSHAKE_PREFIX, HANDSHAKE_TIMEOUT_SECONDS, run_handshake
 from anchor.security.names import ANY_NODE, covers_node, nodes_in
 from anchor.security.tls import RECORD_BYTES
+from anchor.transport.rpc.connection import PEER_WITHOUT_TLS, Handshake, describe_error
 from anchor.transport.rpc.http2 import PREFACE
 from anchor.transport.rpc.status import TIMED_OUT, CallFailed, Status
-from anchor.transport.rpc.wire import PEER_WITHOUT_TLS, Handshake, describe_error
 
 if TYPE_CHECKING:
     import socket

@@ -21,20 +21,20 @@ from anchor.raft.messages import (
     TimeoutNow,
 )
 from anchor.system import aligned_timers
-from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.channel import Channel, to_transport_error
 from anchor.transport.codec import Malformed
 from anchor.transport.dependencies import TransportDependencies
 from anchor.transport.errors import CallRejected, Unreachable
-from anchor.transport.forwarding import ForwardStream
 from anchor.transport.greenlets import GreenletGroup
+from anchor.transport.incoming.server import PeerServer
 from anchor.transport.options import LocalMember, TransportOptions
-from anchor.transport.peer import Peer
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.channel import Channel, to_transport_error
+from anchor.transport.outgoing.forwarding import ForwardStream
+from anchor.transport.outgoing.peer import Peer
+from anchor.transport.outgoing.snapshot_sender import SnapshotSender
 from anchor.transport.peer_auth import PeerAuthenticator
 from anchor.transport.rpc import CallFailed
-from anchor.transport.server import PeerServer
-from anchor.transport.snapshot_sending import SnapshotSender
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence

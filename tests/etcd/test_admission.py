@@ -15,7 +15,7 @@ from gevent.queue import Queue
 from anchor.api.net.body_budget import BodyBudget
 from anchor.etcd import etcd_pb2 as pb
 from anchor.etcd.errors import Code, EtcdError, server_error
-from anchor.etcd.grpc import GrpcServer, flow_control, write_gate
+from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle
 from anchor.transport.rpc.framing import with_prefix
 from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, SETTINGS, WINDOW, frame
 from tests.etcd.test_slow_clients import MIB, Client, until
@@ -147,7 +147,7 @@ def test_a_short_pause_is_harmless_if_nobody_waits(server: Server) -> None:
 
 def queue_writes(server: Server, monkeypatch: pytest.MonkeyPatch) -> Client:
     """Send five puts, of which the gate starts two."""
-    monkeypatch.setattr(write_gate, "MAX_RUNNING_BYTES", 20_000)
+    monkeypatch.setattr(write_throttle, "MAX_RUNNING_BYTES", 20_000)
     client = server.connect()
     for number in range(1, 10, 2):
         begin(client, number, 10_000)

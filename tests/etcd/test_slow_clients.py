@@ -13,7 +13,7 @@ from gevent import socket
 from hpack import Decoder, Encoder
 
 from anchor.etcd.errors import Code, server_error
-from anchor.etcd.grpc import GrpcServer, flow_control, write_gate, writer
+from anchor.etcd.grpc import GrpcServer, flow_control, write_throttle, writer
 from anchor.etcd.responses.chunked import ChunkedMessage
 from tests.etcd.raw import (
     DATA,
@@ -240,7 +240,7 @@ def test_incomplete_requests_are_bounded_and_do_not_block_others(
             greedy.say(frame(HEADERS, END_HEADERS, number, greedy.block()))
             greedy.say(frame(DATA, 0, number, message(bytes(16_000))[:-1]))
         headers, _ = greedy.outcome(399)
-        assert (headers["grpc-status"], headers["grpc-message"]) == ("8", write_gate.TOO_MANY)
+        assert (headers["grpc-status"], headers["grpc-message"]) == ("8", write_throttle.TOO_MANY)
         assert server.door.resources.unreserved_request_bytes < 2 * MIB + 20_000
         other.say(other.ask(1, b"0" * 4000 + b"1"))
         assert other.outcome(1)[0]["grpc-status"] == "0"

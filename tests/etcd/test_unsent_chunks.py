@@ -6,7 +6,7 @@ import struct
 
 import gevent
 
-from anchor.etcd.grpc.responses import CONNECTION_RESPONSE_BYTES
+from anchor.etcd.grpc.response_memory import CONNECTION_RESPONSE_BYTES
 from tests.etcd.raw import SETTINGS, frame
 from tests.etcd.test_slow_clients import CHUNK, MIB, Server, until
 

@@ -14,8 +14,8 @@ from unittest import mock
 from gevent import get_hub
 
 from anchor.transport import TransportOptions, codec
-from anchor.transport import channel as channels
 from anchor.transport.outbox import Outbox
+from anchor.transport.outgoing import channel as channels
 from anchor.transport.rpc import CallFailed, Status
 from tests.fuzzing.conversation import said
 from tests.fuzzing.target import Target, kind_of, require

@@ -14,7 +14,7 @@ from gevent.server import StreamServer
 from hpack import Encoder
 
 from anchor.transport import TransportOptions, codec
-from anchor.transport import channel as channels
+from anchor.transport.outgoing import channel as channels
 from anchor.transport.rpc import CallFailed
 from anchor.transport.rpc.framing import RESPONSE_HEADERS, request_headers, trailers, with_prefix
 from anchor.transport.rpc.status import Status

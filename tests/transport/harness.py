@@ -42,9 +42,9 @@ from anchor.transport.rpc import CallFailed
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from anchor.transport.channel import Channel
     from anchor.transport.mtls import PeerTls
     from anchor.transport.outbox import Outbox
+    from anchor.transport.outgoing.channel import Channel
 
 CLUSTER = "cluster-of-tests"
 TIMEOUT_SECONDS = 60.0  # only who hangs takes so long, however busy the machine is

@@ -8,9 +8,13 @@ from typing import TYPE_CHECKING
 from hypothesis import given
 from hypothesis import strategies as st
 
-from anchor.transport.appends import AppendOutbox, merge_appends, out_of_band_heartbeat
-from anchor.transport.chunk_size import INITIAL_CHUNK_BYTES, MIN_CHUNK_BYTES, ChunkSizer
 from anchor.transport.options import TransportOptions
+from anchor.transport.outgoing.append_outbox import (
+    AppendOutbox,
+    merge_appends,
+    out_of_band_heartbeat,
+)
+from anchor.transport.outgoing.chunk_size import INITIAL_CHUNK_BYTES, MIN_CHUNK_BYTES, ChunkSizer
 from tests.transport.harness import acknowledge, append
 
 if TYPE_CHECKING:
@@ -128,7 +132,7 @@ def test_chunk_size_grows_on_fast_sends_and_shrinks_to_the_target_time(
 ) -> None:
     """They grow while they leave at once, and after one that took too long the next fits."""
     now = 100.0
-    monkeypatch.setattr("anchor.transport.chunk_size.time.monotonic", lambda: now)
+    monkeypatch.setattr("anchor.transport.outgoing.chunk_size.time.monotonic", lambda: now)
     sizer = ChunkSizer(1 << 20, target_seconds=0.25)
 
     def send_taking(seconds: float) -> int:

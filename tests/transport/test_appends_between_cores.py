@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from anchor.raft.messages import AppendEntries, AppendEntriesResponse
-from anchor.transport.appends import AppendOutbox, out_of_band_heartbeat
 from anchor.transport.options import TransportOptions
+from anchor.transport.outgoing.append_outbox import AppendOutbox, out_of_band_heartbeat
 from tests.replica.replicas import World, put
 
 if TYPE_CHECKING:

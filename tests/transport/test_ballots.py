@@ -7,7 +7,7 @@ import threading
 import pytest
 
 from anchor.raft.messages import RequestVote, RequestVoteResponse
-from anchor.transport.inbound import PendingVotes
+from anchor.transport.incoming.streams import PendingVotes
 from anchor.transport.peer_auth import Rejection
 from tests.transport.harness import FakeNode
 

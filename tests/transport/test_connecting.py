@@ -10,7 +10,7 @@ import gevent.socket
 import pytest
 from gevent.event import Event
 
-from anchor.transport.rpc import CallFailed, connecting
+from anchor.transport.rpc import CallFailed, dialing
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -35,9 +35,9 @@ def test_a_name_whose_first_address_is_dead_is_reached_at_the_next(
             filler.connect_ex(full.getsockname())
         hosts = ["127.0.0.2", "127.0.0.3", "127.0.0.1"]
         found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (host, port)) for host in hosts]
-        monkeypatch.setattr(connecting, "getaddrinfo", lambda *_, **__: found)
-        monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 0.2)
-        with connecting.connect(("several.example", port)) as sock:
+        monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: found)
+        monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.2)
+        with dialing.connect(("several.example", port)) as sock:
             assert sock.getpeername() == ("127.0.0.1", port)
         for filler in fillers:
             filler.close()
@@ -56,17 +56,17 @@ def test_an_answer_that_takes_long_is_waited_for(
         def connect(self, address: Any) -> None:  # noqa: ANN401 - as the system takes it
             begun.append(self)
             if len(begun) == 2:  # the last one has all the time that a busy machine needs
-                monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 60.0)
+                monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 60.0)
             if len(begun) == 3:
                 all_are_begun.set()
             (all_are_begun if self is begun[0] else Event()).wait()
             super().connect(address)
 
     found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", listener.getsockname())]
-    monkeypatch.setattr(connecting, "getaddrinfo", lambda *_, **__: found)  # at once
-    monkeypatch.setattr(connecting, "Socket", FarSocket)
-    monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 0.01)
-    with connecting.connect(listener.getsockname()) as sock:
+    monkeypatch.setattr(dialing, "getaddrinfo", lambda *_, **__: found)  # at once
+    monkeypatch.setattr(dialing, "Socket", FarSocket)
+    monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.01)
+    with dialing.connect(listener.getsockname()) as sock:
         assert sock is begun[0]
     gevent.idle()  # the others end
     assert [each.fileno() for each in begun] == [-1] * 3
@@ -82,16 +82,16 @@ def test_a_name_is_looked_up_once_at_a_time(monkeypatch: pytest.MonkeyPatch) -> 
         answered.wait()
         raise socket.gaierror(-3, "Temporary failure in name resolution")
 
-    monkeypatch.setattr(connecting, "getaddrinfo", look_up)
-    monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 0.01)
+    monkeypatch.setattr(dialing, "getaddrinfo", look_up)
+    monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.01)
     for _ in range(3):
         with pytest.raises(CallFailed, match="is still being looked up"):
-            connecting.connect(("slow.example", 1))
+            dialing.connect(("slow.example", 1))
     assert len(lookups) == 1
-    monkeypatch.setattr(connecting, "_CONNECT_SECONDS", 5)
+    monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 5)
     gevent.spawn(answered.set)
     with pytest.raises(CallFailed, match="has no address"):
-        connecting.connect(("slow.example", 1))
+        dialing.connect(("slow.example", 1))
     assert len(lookups) == 1
     gevent.sleep(0)
-    assert not connecting._lookups
+    assert not dialing._lookups

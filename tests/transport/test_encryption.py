@@ -14,10 +14,10 @@ from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse, RequestVote, TimeoutNow
 from anchor.security.credentials import Credentials
 from anchor.transport import JoinRequest, RemoveRequest, codec
-from anchor.transport import channel as channels
 from anchor.transport.admin_requests import AdminRequest, Promote
-from anchor.transport.channel import Channel
 from anchor.transport.mtls import PeerTls
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import CallFailed, Status
 from anchor.transport.rpc.http2 import PREFACE
 from tests.security.folders import files_in, made_in

@@ -25,7 +25,7 @@ from anchor.transport import (
     Unreachable,
     admin_requests,
 )
-from anchor.transport import channel as channels
+from anchor.transport.outgoing import channel as channels
 from tests.transport.harness import CLUSTER, append, incarnation_of, running_network
 
 A, B = incarnation_of("a"), incarnation_of("b")

@@ -15,9 +15,9 @@ from anchor.raft.configuration import Member
 from anchor.raft.entry import Entry, EntryKind
 from anchor.raft.messages import RequestVote, TimeoutNow
 from anchor.transport import JoinRequest, TransportOptions, codec, raft_pb2
-from anchor.transport import channel as channels
-from anchor.transport.channel import Channel
 from anchor.transport.outbox import Outbox
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import CallFailed, Status
 from tests.transport.harness import (
     CLUSTER,

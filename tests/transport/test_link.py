@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, cast
 import pytest
 
 from anchor.raft.configuration import Member
-from anchor.transport.link import Link
 from anchor.transport.options import TransportOptions
+from anchor.transport.outgoing.link import Link
 from anchor.transport.rpc import CallFailed, Status
 
 if TYPE_CHECKING:
@@ -29,7 +29,7 @@ class Pinged:
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 100.0
         self.asked: list[Callable[[bytes | CallFailed], None]] = []
-        monkeypatch.setattr("anchor.transport.link.time.monotonic", lambda: self.now)
+        monkeypatch.setattr("anchor.transport.outgoing.link.time.monotonic", lambda: self.now)
         admission = SimpleNamespace(cluster_id="c", member_id="me", incarnation=1)
         parts = SimpleNamespace(
             authenticator=admission, options=OPTIONS, rng=random.Random(1), tls=None

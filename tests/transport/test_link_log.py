@@ -6,7 +6,7 @@ import logging
 
 import pytest
 
-from anchor.transport.link_log import LinkLog
+from anchor.transport.outgoing.link_log import LinkLog
 
 JOINING = "it refuses: not in a cluster yet"
 

@@ -14,7 +14,7 @@ from gevent.event import Event
 from anchor.raft.configuration import Member
 from anchor.raft.messages import AppendEntriesResponse
 from anchor.transport import LocalMember, Transport
-from anchor.transport.rpc import connecting
+from anchor.transport.rpc import dialing
 from tests.ports import free_ports
 from tests.transport.harness import CLUSTER, OPTIONS, FakeNode, append
 
@@ -78,7 +78,7 @@ class Town:
 def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[Town]:
     """Three members that speak to each other."""
     town = Town()
-    monkeypatch.setattr(connecting, "getaddrinfo", town.look_up)
+    monkeypatch.setattr(dialing, "getaddrinfo", town.look_up)
     for number, member_id in enumerate(IDS, 1):
         town.start(member_id, f"127.0.1.{number}")
         town.hosts[f"{member_id}.example"] = f"127.0.1.{number}"
@@ -121,7 +121,7 @@ def test_a_member_is_reached_while_no_resolver_answers(
         answers.wait()
         return town.look_up(host, port)
 
-    monkeypatch.setattr(connecting, "getaddrinfo", look_up)
+    monkeypatch.setattr(dialing, "getaddrinfo", look_up)
     town.nodes["a"].transport.forward("b").read_index(1)
     town.nodes["b"].wait_until(lambda: town.nodes["b"].forwarded)
     answers.set()

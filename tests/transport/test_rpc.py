@@ -15,9 +15,9 @@ import pytest
 from gevent.event import AsyncResult, Event
 from gevent.server import StreamServer
 
-from anchor.transport import channel as channels
-from anchor.transport.channel import Channel
 from anchor.transport.outbox import Outbox
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import (
     CallFailed,
     ClientCall,
@@ -552,7 +552,7 @@ def test_who_comes_while_a_server_stops_is_hung_up_on() -> None:
 
 def test_who_does_not_read_answers_is_not_heard(monkeypatch: pytest.MonkeyPatch) -> None:
     """Or a flood of pings would fill the memory with their answers."""
-    monkeypatch.setattr("anchor.transport.rpc.wire._PAUSE_READING_BYTES", 100_000)
+    monkeypatch.setattr("anchor.transport.rpc.connection._PAUSE_READING_BYTES", 100_000)
     with our_server() as (address, server), socket.socket() as flooding:
         flooding.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
         host, _, port = address.rpartition(":")

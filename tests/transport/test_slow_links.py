@@ -18,10 +18,10 @@ from anchor.raft.messages import (
     RequestVoteResponse,
 )
 from anchor.transport import TransportOptions, codec
-from anchor.transport import channel as channels
-from anchor.transport.channel import Channel
+from anchor.transport.incoming.server import PeerServer
 from anchor.transport.outbox import Outbox
-from anchor.transport.server import PeerServer
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.channel import Channel
 from tests.transport.harness import (
     CLUSTER,
     ResponseIterator,

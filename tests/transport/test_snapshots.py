@@ -27,9 +27,9 @@ from anchor.transport import (
     codec,
     raft_pb2,
 )
-from anchor.transport import channel as channels
-from anchor.transport.channel import Channel
 from anchor.transport.codec import Malformed
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.channel import Channel
 from anchor.transport.rpc import CallFailed
 from tests.transport.harness import CLUSTER, FakeNode, Network, incarnation_of, running_network
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from gevent.event import AsyncResult
 
-from anchor.etcd.grpc.write_gate import WriteThrottle
+from anchor.etcd.grpc.write_throttle import WriteThrottle
 from anchor.system.time_slice import TimeSlice
 
 if TYPE_CHECKING:

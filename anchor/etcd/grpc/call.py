@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from gevent.event import Event
     from google.protobuf.message import Message
 
-    from anchor.etcd.grpc.streaming import RequestQueue
+    from anchor.etcd.grpc.request_queue import RequestQueue
 
 NEVER = math.inf
 EMPTY = memoryview(b"")

@@ -29,7 +29,7 @@ from anchor.etcd.grpc.call import MAX_REQUEST_BYTES, NEVER, Call
 from anchor.etcd.grpc.flow_control import HALF_WINDOW, TOO_LARGE, ReceiveFlowControl
 from anchor.etcd.grpc.frames import DEFAULT_WINDOW, FRAME_BYTES, HEAD, MAX_STREAMS
 from anchor.etcd.grpc.headers import HeaderReader
-from anchor.etcd.grpc.responses import ResponseMemory
+from anchor.etcd.grpc.response_memory import ResponseMemory
 from anchor.system.yielding import SHORTEST_SECONDS, TURN_SECONDS
 from anchor.transport.rpc import http2
 from anchor.transport.rpc.http2 import ProtocolError

@@ -29,7 +29,12 @@ from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.budget import Budget
 from anchor.etcd.grpc.call import MAX_REQUEST_BYTES, NEVER
 from anchor.etcd.grpc.frames import CONNECTION_WINDOW, DEFAULT_WINDOW, PREFIX_BYTES, STREAM_WINDOW
-from anchor.etcd.grpc.write_gate import MIN_THROTTLED_BYTES, THROTTLED_METHODS, TIMED_OUT, TOO_MANY
+from anchor.etcd.grpc.write_throttle import (
+    MIN_THROTTLED_BYTES,
+    THROTTLED_METHODS,
+    TIMED_OUT,
+    TOO_MANY,
+)
 from anchor.etcd.grpc.writer import CONTENDED_LAG_SECONDS, MIN_BYTES_PER_SECOND, ResponseWriter
 
 if TYPE_CHECKING:

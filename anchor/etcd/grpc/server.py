@@ -15,8 +15,8 @@ from anchor.etcd.grpc import frames
 from anchor.etcd.grpc.budget import NodeResources
 from anchor.etcd.grpc.call import NEVER, Call, Handler
 from anchor.etcd.grpc.connection import Connection
-from anchor.etcd.grpc.responses import CHUNK_BYTES, is_read_only
-from anchor.etcd.grpc.streaming import RequestQueue, parse_request
+from anchor.etcd.grpc.request_queue import RequestQueue, parse_request
+from anchor.etcd.grpc.response_memory import CHUNK_BYTES, is_read_only
 from anchor.etcd.methods import AUTH_METHODS, METHODS, get_handler
 from anchor.etcd.require_leader import check_leader, require_leader
 from anchor.etcd.responses.chunked import ChunkedMessage

@@ -13,22 +13,22 @@ from typing import TYPE_CHECKING, TypeVar
 import gevent
 
 from anchor.raft.errors import InvalidMessage
-from anchor.transport import channel as channels
 from anchor.transport import codec
 from anchor.transport.admin_requests import AdminRequest
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import BindFailed, PortInUse
-from anchor.transport.inbound import (
+from anchor.transport.incoming.snapshot_service import SnapshotService
+from anchor.transport.incoming.streams import (
     InboundAppends,
     InboundForward,
     PendingVotes,
     malformed,
     too_many,
 )
+from anchor.transport.outgoing import channel as channels
 from anchor.transport.peer_auth import Rejection, RejectionLog, check_certificate
 from anchor.transport.rpc import Method, RpcServer, ServerCall, Status
 from anchor.transport.rpc.status import STOPPING
-from anchor.transport.snapshot_receiving import SnapshotService
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

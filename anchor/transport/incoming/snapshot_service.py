@@ -16,7 +16,7 @@ from gevent.lock import BoundedSemaphore
 from anchor.transport import codec
 from anchor.transport.codec import Malformed, SnapshotResult
 from anchor.transport.errors import SnapshotRejected
-from anchor.transport.inbound import malformed, too_many
+from anchor.transport.incoming.streams import malformed, too_many
 from anchor.transport.peer_auth import Rejection, check_certificate
 from anchor.transport.rpc import Status
 from anchor.transport.snapshots import SnapshotPosition

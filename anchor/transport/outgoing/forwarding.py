@@ -5,21 +5,21 @@ from __future__ import annotations
 import logging
 from typing import TYPE_CHECKING
 
-from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.chunk_size import MIN_SAMPLE_BYTES
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import ForwardClosed
-from anchor.transport.link import TrafficClass
 from anchor.transport.outbox import Outbox
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.chunk_size import MIN_SAMPLE_BYTES
+from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.rpc import CallFailed
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from anchor.transport.channel import Stream
     from anchor.transport.dependencies import TransportDependencies
-    from anchor.transport.peer import Peer
+    from anchor.transport.outgoing.channel import Stream
+    from anchor.transport.outgoing.peer import Peer
 
 _LOGGER = logging.getLogger("anchor.transport")
 _HELLO_REQUEST_ID = 0  # marks the request that only identifies the sender; its response is ignored

@@ -27,11 +27,11 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from anchor.raft.errors import InvalidMessage
-from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.appends import AppendOutbox, out_of_band_heartbeat
 from anchor.transport.codec import Malformed
-from anchor.transport.link import Link, TrafficClass
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.append_outbox import AppendOutbox, out_of_band_heartbeat
+from anchor.transport.outgoing.link import Link, TrafficClass
 from anchor.transport.rpc import CallFailed, Status
 
 if TYPE_CHECKING:
@@ -42,8 +42,8 @@ if TYPE_CHECKING:
         RequestVote,
         TimeoutNow,
     )
-    from anchor.transport.channel import Stream
     from anchor.transport.dependencies import TransportDependencies
+    from anchor.transport.outgoing.channel import Stream
 
 _LOGGER = logging.getLogger("anchor.transport")
 _IDLE_SECONDS = 10.0  # a stream without appends is closed: this node is no longer the leader

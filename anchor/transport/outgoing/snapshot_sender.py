@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING
 
 from gevent.event import Event
 
-from anchor.transport import channel as channels
 from anchor.transport import codec
-from anchor.transport.chunk_size import ChunkSizer
 from anchor.transport.codec import Malformed
 from anchor.transport.errors import CallRejected, SnapshotRejected, TransportError, Unreachable
-from anchor.transport.link import TrafficClass
+from anchor.transport.outgoing import channel as channels
+from anchor.transport.outgoing.chunk_size import ChunkSizer
+from anchor.transport.outgoing.link import TrafficClass
 from anchor.transport.rpc import CallFailed
 from anchor.transport.snapshots import MAX_CHUNK_BYTES, SnapshotPosition
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from anchor.raft.messages import InstallSnapshot, InstallSnapshotResponse
     from anchor.transport.codec import SnapshotResult
-    from anchor.transport.link import Link
+    from anchor.transport.outgoing.link import Link
     from anchor.transport.snapshots import SnapshotSource
 
 _MAX_FAILURES = 6  # consecutive failures without progress

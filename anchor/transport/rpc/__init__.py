@@ -34,7 +34,7 @@ Left out, since no member asks for it: compression, metadata. Encryption is the 
 from __future__ import annotations
 
 from anchor.transport.rpc.client import ClientCall, Connector
-from anchor.transport.rpc.sending import OutboxSender
+from anchor.transport.rpc.outbox_sender import OutboxSender
 from anchor.transport.rpc.server import Method, RpcServer, ServerCall
 from anchor.transport.rpc.status import CallFailed, Status
 

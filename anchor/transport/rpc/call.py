@@ -22,9 +22,9 @@ from anchor.transport.rpc.window import ReceiveWindow
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from anchor.transport.rpc.connection import RpcConnection
     from anchor.transport.rpc.framing import Headers
     from anchor.transport.rpc.http2 import Http2
-    from anchor.transport.rpc.wire import RpcConnection
 
 _LOGGER = logging.getLogger("anchor.transport")
 _MIN_BYTES_PER_SECOND = 8 << 10  # the lowest rate at which a message may arrive

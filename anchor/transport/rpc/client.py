@@ -8,11 +8,11 @@ import gevent
 
 from anchor.settings import split_address
 from anchor.transport.rpc.call import Call, reset_error
-from anchor.transport.rpc.connecting import connect
+from anchor.transport.rpc.connection import RpcConnection, describe_error
+from anchor.transport.rpc.dialing import connect
 from anchor.transport.rpc.framing import parse_trailers, request_headers
 from anchor.transport.rpc.http2 import CANCEL, NO_ERROR
 from anchor.transport.rpc.status import CallFailed, Status, channel_closed
-from anchor.transport.rpc.wire import RpcConnection, describe_error
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -15,10 +15,10 @@ from anchor.security.handshakes import HANDSHAKE_TIMEOUT_SECONDS
 from anchor.system.acceptor import Acceptor
 from anchor.system.listening import listen
 from anchor.transport.rpc.call import Call, noop
+from anchor.transport.rpc.connection import PLAINTEXT, WRONG_PORT, Handshake, RpcConnection
 from anchor.transport.rpc.framing import RESPONSE_HEADERS, timeout_seconds, trailers
 from anchor.transport.rpc.http2 import CANCEL, INADEQUATE_SECURITY, NO_ERROR
 from anchor.transport.rpc.status import STOPPING, CallFailed, Status
-from anchor.transport.rpc.wire import PLAINTEXT, WRONG_PORT, Handshake, RpcConnection
 
 if TYPE_CHECKING:
     import socket
