@@ -1,4 +1,4 @@
-"""The loop that binds a live dashboard to a terminal."""
+"""The main loop, which connects a live dashboard to a terminal."""
 
 from __future__ import annotations
 
@@ -14,17 +14,17 @@ if TYPE_CHECKING:
     from anchor.tui.terminal import Terminal
 
 GATHER_SECONDS = 0.06
-"""All members are asked at the same moment: what comes within so long is drawn in one go."""
+"""All members are polled together, so results that arrive within this time share one frame."""
 
 IDLE_SECONDS = 1.0
 SOON_SECONDS = 0.25
-"""So long until the next look where something is known to have changed and is not shown yet."""
+"""The redraw interval while something is known to have changed but is not shown yet."""
 
 _ENDS = (signal.SIGTERM, signal.SIGHUP)
 
 
 def run(live: LiveDashboard, terminal: Terminal) -> None:
-    """Show the dashboard until it is left; the terminal is put in order whatever ends it."""
+    """Show the dashboard until the user quits, and restore the terminal however it ends."""
     previous = {number: signal.signal(number, _leave) for number in _ENDS}
     live.inbox.listen_to_signals()
     try:
@@ -37,7 +37,7 @@ def run(live: LiveDashboard, terminal: Terminal) -> None:
 
 
 def _turn(live: LiveDashboard, terminal: Terminal) -> None:
-    """Draw, wait for something to happen, and take it in."""
+    """Draw a frame, wait for input or results, and process them."""
     terminal.follow_size()
     terminal.draw(live.dashboard.draw(*terminal.size))
     seconds = SOON_SECONDS if live.dashboard.is_behind else IDLE_SECONDS
@@ -61,7 +61,7 @@ def _take_input(live: LiveDashboard, terminal: Terminal) -> bool:
 
 
 def _leave(number: int, _frame: object) -> NoReturn:
-    """End by way of all that has to be put in order."""
+    """Exit by raising SystemExit, so that the terminal is restored."""
     for each in _ENDS:
         signal.signal(each, signal.SIG_IGN)
     raise SystemExit(128 + number)

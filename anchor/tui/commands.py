@@ -1,4 +1,4 @@
-"""The command line: what can be typed after ``:``, taken apart as in a shell, and done."""
+"""Parses and runs the commands typed after ``:``, using shell quoting rules."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.table import Text
 
 CHANGE_SECONDS = 35.0
-"""Longer than the 30 s a node takes for a change of the members, so that its answer arrives."""
+"""Longer than a node's 30 s timeout for a membership change, so that its response arrives."""
 
 
 @frozen
 class Command:
-    """How a command is written, and what it does."""
+    """A command's syntax and help text. ``operands`` is their minimum and maximum number."""
 
     synopsis: str
     summary: str
@@ -33,7 +33,7 @@ class Command:
 
     @property
     def name(self) -> str:
-        """The words that never change."""
+        """The words of the synopsis without its placeholders."""
         return " ".join(word for word in self.synopsis.split() if word.islower())
 
 
@@ -44,38 +44,38 @@ COMMANDS = {
         Command("put KEY VALUE", "store a value", (2, 2), writes=True),
         Command("del KEY", "delete a key", (1, 1), writes=True),
         Command("ls [PREFIX]", "list keys", (0, 1)),
-        Command("member add ID ADDR", "let a node in", (2, 2), writes=True),
-        Command("member remove ID", "let a member go", (1, 1), writes=True),
-        Command("transfer [ID]", "let another node lead", (0, 1), writes=True),
+        Command("member add ID ADDR", "add a member", (2, 2), writes=True),
+        Command("member remove ID", "remove a member", (1, 1), writes=True),
+        Command("transfer [ID]", "transfer leadership", (0, 1), writes=True),
         Command("snapshot FILE", "back up all data", (1, 1)),
         Command("help", "show this page", (0, 0)),
-        Command("quit", "leave", (0, 0)),
+        Command("quit", "exit", (0, 0)),
     )
 }
 
 
-class Mistake(ValueError):  # noqa: N818 - a person's, and no error of ours
-    """What was typed cannot be obeyed; the text says why."""
+class CommandError(ValueError):
+    """The typed command is invalid; the message explains why."""
 
 
 def parse(text: str) -> tuple[str, list[str]]:
-    """Take a line apart into a command's name and its operands; raises Mistake."""
+    """Split a line into a command name and operands; raises CommandError."""
     try:
         words = shlex.split(text)
     except ValueError as error:
-        raise Mistake(f"{str(error).lower()}: quotes come in pairs") from None
+        raise CommandError(f"{str(error).lower()}: quotes come in pairs") from None
     for length in (2, 1):
         name = " ".join(words[:length])
         if len(words) >= length and name in COMMANDS:
             low, high = COMMANDS[name].operands
             if not low <= len(words) - length <= high:
-                raise Mistake(f"it is written: {COMMANDS[name].synopsis}")
+                raise CommandError(f"usage: {COMMANDS[name].synopsis}")
             return name, words[length:]
-    raise Mistake(f"{words[0]}: no such command; try help" if words else "try help")
+    raise CommandError(f"{words[0]}: no such command; try help" if words else "try help")
 
 
 class Commands:
-    """Carries commands out. ``save_backup`` writes a backup to a file and says how that went."""
+    """Runs commands. ``save_backup`` writes a backup to a file and returns a status message."""
 
     def __init__(
         self,
@@ -90,13 +90,13 @@ class Commands:
         self._leave = leave
 
     def run(self, text: str) -> None:
-        """Do what was typed, or say what is wrong with it."""
+        """Run a command line, or show what is wrong with it."""
         if not text.strip():
             return
         try:
             name, operands = parse(text)
-        except Mistake as mistake:
-            self._desk.say(str(mistake), Ink.WARN)
+        except CommandError as error:
+            self._desk.say(str(error), Ink.WARN)
             return
         if not COMMANDS[name].writes or self._desk.may_write():
             getattr(self, f"_{name.replace(' ', '_')}")(*operands)
@@ -122,7 +122,7 @@ class Commands:
     # ----------------------------------------------------------------- the cluster
 
     def _member_add(self, member_id: str, address: str) -> None:
-        self._desk.say(f"{member_id} is let in, and gets all data first…")
+        self._desk.say(f"Adding {member_id}, which first receives all data…")
         self._do(
             lambda client: client.join(member_id, address, timeout=CHANGE_SECONDS),
             lambda _: f"{member_id} is a member",
@@ -137,7 +137,7 @@ class Commands:
         def remove() -> None:
             self._do(
                 lambda client: client.remove(member_id, timeout=CHANGE_SECONDS),
-                lambda _: f"{member_id} is no member any more; stop it and wipe its directory",
+                lambda _: f"{member_id} is removed; stop it and wipe its directory",
             )
 
         consequences = without(cluster, member_id)
@@ -162,11 +162,11 @@ class Commands:
         self._leave()
 
     def _do(self, job: Callable[[Client], Any], wording: Callable[[Any], str]) -> None:
-        def tell(result: Any) -> None:  # noqa: ANN401 - each command has its own
+        def tell(result: Any) -> None:  # noqa: ANN401 - its type depends on the command
             if isinstance(result, CommitUnknown):
-                self._desk.say(f"Nobody knows whether it was done: {result}", Ink.BAD)
+                self._desk.say(f"The outcome is unknown: {result}", Ink.BAD)
             elif isinstance(result, Exception):
-                self._desk.say(f"Not done: {result}", Ink.BAD)
+                self._desk.say(f"Failed: {result}", Ink.BAD)
             else:
                 self._desk.say(wording(result), Ink.GOOD)
 
@@ -174,7 +174,7 @@ class Commands:
 
 
 def without(cluster: Cluster, member_id: str) -> list[Text]:
-    """Say what becomes of the quorum when a member goes."""
+    """Describe the quorum before and after removing a member."""
     member = cluster.member(member_id)
     if member is None or not member.is_voter:
         return [("It has no vote: the quorum stays as it is", Ink.PLAIN)]
@@ -183,7 +183,7 @@ def without(cluster: Cluster, member_id: str) -> list[Text]:
     needed = voters // 2 + 1
     now = f"Now:   {cluster.voters_up} of {cluster.voters} voters up, {cluster.needed} needed"
     if voters == 0:
-        return [(now, Ink.PLAIN), ("It is the last one that votes: no cluster is left", Ink.BAD)]
+        return [(now, Ink.PLAIN), ("It is the last voter: no cluster is left", Ink.BAD)]
     after = f"After: {up} of {voters} voters up, {needed} needed, "
     if up < needed:
         return [(now, Ink.PLAIN), (f"{after}and no leader: nothing can be written", Ink.BAD)]

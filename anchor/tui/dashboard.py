@@ -1,4 +1,4 @@
-"""The dashboard as a whole, without a terminal: keys go in, pictures come out."""
+"""The whole dashboard without a terminal: it takes key presses and draws canvases."""
 
 from __future__ import annotations
 
@@ -28,23 +28,23 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.table import Text
 
 WIDTH_MIN, HEIGHT_MIN = 40, 12
-"""Below this only the most important fact is shown."""
+"""Below this size, only a one-line summary is shown."""
 
 ROOMY, AIRY = 60, 18
-"""From this width and this height on there are margins."""
+"""The width and height from which there are margins."""
 
 SCREENS = {
     "cluster": "Cluster", "node": "Node", "events": "Events", "keys": "Keys", "help": "Help",
     "locks": "Locks",
 }  # fmt: skip
-"""Their titles, in the order of the function keys: a new one comes last, and none gets another."""
+"""Screen titles in function key order. Add new screens at the end, so that keys never move."""
 
 
 FUNCTION_KEYS = {f"f{number}": name for number, name in enumerate(SCREENS, 1)}
 
 
 class Dashboard:
-    """Views, the command line, questions, and a line for what there is to say."""
+    """Holds the views, the command prompt, the confirmation dialog and the status line."""
 
     def __init__(
         self,
@@ -60,7 +60,7 @@ class Dashboard:
         self.is_read_only = is_read_only
         self.has_ended = False
         self.stops = ""
-        """The node that ends with the dashboard, if there is one."""
+        """The id of the node that runs in this process and stops with the dashboard, or ""."""
         self._hurry = hurry
         self._keys_view = KeysView(self)
         self._locks_view = LocksView(self, lambda key: self._show_key(parent_of(key), key))
@@ -79,40 +79,40 @@ class Dashboard:
         self._has_paused = False
         commands = Commands(self, save_backup, self._show_key, self._leave)
         self._prompt = Prompt(self, commands.run)
-        self._margin = self._gap = 0  # blank cells left and right, and above and below
+        self._margin = self._gap = 0  # blank columns on each side; blank rows above and below
         self._tabs: list[tuple[int, int, str]] = []
 
     # ----------------------------------------------------------------- for the views
 
     @property
     def selected(self) -> str:
-        """The member that is looked at: the leader, unless somebody was chosen."""
+        """The id of the selected member, which is the leader until the user picks another."""
         cluster = self.report.cluster
         if cluster.member(self._selected) is not None:
             return self._selected
         return cluster.leader_id or next((each.id for each in cluster.members), "")
 
     def select(self, member_id: str) -> None:
-        """Look at another one."""
+        """Select a member."""
         self._selected = member_id
 
     def show(self, name: str) -> View:
-        """Turn to a view."""
+        """Switch to a view and return it."""
         self._screen = name
         return self._views[name]
 
     def say(self, text: str, ink: Ink = Ink.PLAIN) -> None:
-        """Put a line at the bottom, until a key is pressed."""
+        """Show a message in the status line until the next key press."""
         self._notice = (text, ink)
 
     def ask(self, question: Question) -> None:
-        """Ask before something is done."""
+        """Open a confirmation dialog."""
         self._question = question
 
     def may_write(self) -> bool:
-        """Tell whether changes are allowed, and say so if not."""
+        """Return whether changes are allowed; if not, show a message."""
         if self.is_read_only:
-            self.say("Nothing can be changed here: it was started with --read-only", Ink.WARN)
+            self.say("Changes are disabled: the dashboard was started with --read-only", Ink.WARN)
         return not self.is_read_only
 
     def _show_key(self, prefix: bytes, key: bytes | None) -> None:
@@ -133,26 +133,26 @@ class Dashboard:
 
     @property
     def followed(self) -> bytes | None:
-        """What the keys begin with whose changes are of interest now, if any are."""
+        """The key prefix that should be watched now, or None."""
         is_shown = self._screen == "keys" and not self._has_paused
         return self._keys_view.prefix if is_shown else None
 
     @property
     def is_behind(self) -> bool:
-        """Whether something on the screen is known to be old, and will be read anew soon."""
+        """Whether something on the screen is known to be stale and will be reloaded soon."""
         return self.followed is not None and self._keys_view.is_behind
 
     def note(self, changed: Changed) -> None:
-        """Take in that keys changed."""
+        """Record that keys have changed."""
         self._keys_view.note(changed)
 
     def update(self, report: Report) -> None:
-        """Show newer facts, unless paused."""
+        """Show a newer view model, unless the dashboard is paused."""
         if not self._has_paused:
             self.report = report
 
     def press(self, key: str) -> None:
-        """Do what a key is for: who asks or is typed into comes first."""
+        """Handle a key press. An open dialog or prompt takes priority over the view."""
         if self._question is not None:
             question = self._question
             if question.press(key) and self._question is question:
@@ -193,7 +193,7 @@ class Dashboard:
                 self.select(members[int(key) - 1].id)
 
     def click(self, x: int, y: int) -> None:
-        """Do what a click is for."""
+        """Handle a mouse click."""
         if self._question is not None or self._prompt.is_open:
             return
         if y == 0:
@@ -206,7 +206,7 @@ class Dashboard:
     # ----------------------------------------------------------------- output
 
     def draw(self, width: int, height: int) -> Picture:
-        """Draw what a terminal of this size shows now."""
+        """Draw a frame for a terminal of this size."""
         picture = Picture(width, height)
         if width < WIDTH_MIN or height < HEIGHT_MIN:
             line = in_one_line(self.report)
@@ -228,7 +228,7 @@ class Dashboard:
         return picture
 
     def _draw_top(self, picture: Picture) -> None:
-        """Draw the tabs, and on the right how fresh all of it is."""
+        """Draw the tabs and, on the right, the time of the data."""
         self._tabs = []
         has_room = picture.width >= sum(len(title) + 6 for title in SCREENS.values())
         x = 0
@@ -247,7 +247,7 @@ class Dashboard:
                 break
 
     def _freshness(self) -> list[Text]:
-        """Say it in full, and shorter."""
+        """Return the text for the top right corner, then a shorter alternative."""
         report = self.report
         clock = f"{report.clock:%H:%M:%S}"
         if report.has_paused:
@@ -264,7 +264,7 @@ class Dashboard:
             return
         hints = [*self._views[self._screen].hints(), (":", "command"), ("?", "help"), ("q", "quit")]
         if self._question is not None:
-            hints = [("↵", "go on"), ("Esc", "leave it")]
+            hints = [("↵", "confirm"), ("Esc", "cancel")]
         x = 0
         for key, meaning in hints:
             if x + width_of(key) + 1 + width_of(meaning) > picture.width:

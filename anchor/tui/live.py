@@ -1,4 +1,4 @@
-"""A dashboard that follows a real cluster. It needs no terminal: scripts can draw it too."""
+"""A dashboard connected to a real cluster. It needs no terminal, so scripts can draw it too."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 @frozen
 class Left:
-    """There is nothing to show any more."""
+    """A message that tells the UI thread to exit."""
 
 
 class LiveDashboard:
-    """Belongs to the thread that made it; others leave news in the inbox.
+    """Owned by the thread that creates it. Other threads send it messages through ``queue``.
 
-    ``save_backup`` writes a backup, from one of these endpoints, to a file of this name.
+    ``save_backup`` takes a file name and endpoints, and writes a backup from one of them.
     """
 
     def __init__(
@@ -65,11 +65,11 @@ class LiveDashboard:
         self.inbox.close()
 
     def leave(self) -> None:
-        """End it, from any thread."""
+        """Make the dashboard exit. May be called from any thread."""
         self.inbox.put(Left())
 
     def take_news(self) -> None:
-        """Take in all that was found since the last time."""
+        """Process all queued messages and update the dashboard."""
         for news in self.inbox.take():
             if isinstance(news, Done):
                 self._errands.finish(news)
@@ -82,13 +82,13 @@ class LiveDashboard:
                 continue
             self._observatory.take(news)
             if isinstance(news, Happened):
-                self._fleet.hurry()  # something changed: see what
+                self._fleet.hurry()  # an event usually means that the status has changed
         self._watch()
         self.dashboard.update(self._observatory.report(time.monotonic(), _clock()))
         self._follow()
 
     def _follow(self) -> None:
-        """Follow the keys that are shown, at the node that is shown."""
+        """Watch the displayed key prefix on the selected node."""
         prefix = self.dashboard.followed
         if prefix is None:
             self._following.stop()

@@ -1,7 +1,7 @@
-"""The terminal: pictures out, keys and clicks in, and everything as it was at the end.
+"""Shows canvases on the terminal, reads keys and clicks, and restores the terminal on exit.
 
-Built on asciimatics' ``Screen``, which sends only the cells that changed. It is told of whole runs
-of cells, and of those rows alone that differ from the last picture.
+It uses asciimatics' ``Screen``, which sends only changed cells. For speed, only rows that differ
+from the last frame are passed to it, as runs of equally styled cells.
 """
 
 from __future__ import annotations
@@ -30,38 +30,38 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.canvas import Cell, Picture
 
 ESCAPE_MS = 25
-"""How long to wait for the rest of what begins like a function key; by default it is a second."""
+"""How long curses waits for the rest of an escape sequence; its default is one second."""
 
 _NEEDED = (
     *("cup", "clear", "el", "ri", "ind", "sgr0", "bold", "rev", "smul", "civis", "cnorm"),
     *("setaf", "setab", "op"),
 )
-"""What asciimatics takes for granted that a terminal can do, by terminfo's names."""
+"""The terminfo capabilities that asciimatics assumes."""
 
 
 @frozen
 class Click:
-    """The left button, at a cell."""
+    """A left click on a cell."""
 
     x: int
     y: int
 
 
 def why_not(environ: Mapping[str, str]) -> str:
-    """Say why there can be no dashboard here; empty if there can."""
+    """Return why this terminal cannot show the dashboard, or "" if it can."""
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
-        return "this is no terminal"
+        return "this is not a terminal"
     name = environ.get("TERM", "")
     try:
         curses.setupterm(name or "unknown")
         able = all(curses.tigetstr(capability) for capability in _NEEDED)
     except curses.error:
-        return f"nothing is known here of TERM={name}, and TERM=xterm-256color may do"
-    return "" if able else f"the terminal TERM={name} lacks what it takes"
+        return f"TERM={name} is unknown here; try TERM=xterm-256color"
+    return "" if able else f"the terminal TERM={name} lacks required capabilities"
 
 
 class Terminal:
-    """A context in which the terminal is ours."""
+    """A context manager that takes over the terminal."""
 
     def __init__(self, theme: str, *, ascii_only: bool) -> None:
         self._theme_name = theme
@@ -72,7 +72,7 @@ class Terminal:
     def __enter__(self) -> Self:
         self._modes = termios.tcgetattr(sys.stdin)
         self._known_size = _size_now()
-        os.environ.setdefault("ESCDELAY", str(ESCAPE_MS))  # that is how curses is told
+        os.environ.setdefault("ESCDELAY", str(ESCAPE_MS))  # curses reads it from the environment
         self._open()
         return self
 
@@ -83,7 +83,7 @@ class Terminal:
         traceback: TracebackType | None,
     ) -> None:
         self._screen.close()
-        with contextlib.suppress(termios.error):  # it may be gone
+        with contextlib.suppress(termios.error):  # the terminal may have been closed
             termios.tcsetattr(sys.stdin, termios.TCSADRAIN, self._modes)
 
     def _open(self) -> None:
@@ -92,16 +92,16 @@ class Terminal:
         except BaseException:
             curses.endwin()
             raise
-        # What asciimatics does here leaves the screen and comes back, and does so again when curses
-        # tells of the resize. Ours is only there to wake who waits: see follow_size.
+        # asciimatics' handler leaves and re-enters the screen, twice per resize. This one only
+        # wakes the main loop, which then calls ``follow_size``.
         signal.signal(signal.SIGWINCH, lambda *_: None)
-        # Ctrl-S saves here; by default it would stop the terminal.
+        # Ctrl-S saves a value; by default it would suspend terminal output.
         modes = termios.tcgetattr(sys.stdin)
         modes[0] &= ~termios.IXON
         termios.tcsetattr(sys.stdin, termios.TCSADRAIN, modes)
         curses.def_prog_mode()
-        # After a resize curses has still to clear the screen. It would do so when the next key is
-        # read, and wipe away what is drawn until then.
+        # After a resize, curses has a pending clear. Do it now, or it would erase the next frame
+        # when a key is read.
         window = curses.initscr()
         window.clear()
         window.refresh()
@@ -110,8 +110,8 @@ class Terminal:
         self._send_colours_once()
 
     def _send_colours_once(self) -> None:
-        """Leave out colours that are in force: where one is the default, each cell repeats them."""
-        change = self._screen._change_colours  # noqa: SLF001 - there is no other place for it
+        """Skip redundant colour changes, which asciimatics sends per cell for default colours."""
+        change = self._screen._change_colours  # noqa: SLF001 - asciimatics has no public hook
 
         def change_if_new(*look: int) -> None:
             if look != self._look:
@@ -126,7 +126,7 @@ class Terminal:
         return self._screen.width, self._screen.height
 
     def follow_size(self) -> None:
-        """Begin anew if it has another size now."""
+        """Reopen the screen if the terminal has been resized."""
         size = _size_now(self._known_size)
         if size != self._known_size:
             self._known_size = size
@@ -136,12 +136,12 @@ class Terminal:
             self._open()
 
     def draw(self, picture: Picture) -> None:
-        """Show a picture of the terminal's size."""
+        """Show a canvas that has the terminal's size."""
         for y, row in enumerate(picture.rows):
             if y >= len(self._shown) or self._shown[y] != row:
                 self._draw_row(y, row)
         self._shown = picture.rows
-        self._look = ()  # somebody else may have written meanwhile
+        self._look = ()  # other output may have changed the colours
         self._screen.refresh()
 
     def _draw_row(self, y: int, row: list[Cell]) -> None:
@@ -153,12 +153,12 @@ class Terminal:
             x += len(characters)
 
     def input(self) -> Iterator[str | Click]:
-        """Give what was typed and clicked since the last time; never waits."""
+        """Yield the pending key presses and clicks without blocking."""
         while True:
             try:
                 event = self._screen.get_event()
             except (ValueError, struct.error, curses.error):
-                continue  # bytes that are no character, or half a click
+                continue  # an invalid character or a partial mouse event
             if event is None:
                 return
             if isinstance(event, KeyboardEvent) and (name := name_of(event.key_code)):
@@ -170,5 +170,5 @@ class Terminal:
 def _size_now(before: tuple[int, int] = (80, 24)) -> os.terminal_size:
     try:
         return os.get_terminal_size()
-    except OSError:  # it is gone, which is found out elsewhere
+    except OSError:  # a closed terminal is detected by the main loop
         return os.terminal_size(before)

@@ -1,4 +1,4 @@
-"""What the dashboard asks of a cluster beyond what any client does."""
+"""The client calls that only the dashboard needs."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ if TYPE_CHECKING:
 
 
 class Look(NamedTuple):
-    """What a key is now: None if it is not there; and when it ends, unless it stays."""
+    """A key's current entry (None if it does not exist) and its expiry, if any."""
 
     entry: Entry | None
     ending: Ending | None = None
 
 
 class DashboardClient(Client):
-    """A client that also tells when keys end, when one was deleted, and who holds which lock.
+    """A client that also reads expiry times, deletion revisions and locks.
 
-    Its calls raise a ClientError.
+    All calls may raise ClientError.
     """
 
     def look(self, key: bytes) -> Look:
-        """Read what a key is, and when it ends."""
+        """Read a key and its expiry."""
         answer = self._read(key)
         if answer.status == 404:
             return Look(None)
@@ -43,7 +43,7 @@ class DashboardClient(Client):
             raise not_anchor(answer) from None
 
     def stage(self, key: bytes, revision: int) -> Stage:
-        """Read what a key was at a revision; may raise Compacted."""
+        """Read a key as of a revision; may raise Compacted."""
         answer = self._read(key, f"?revision={revision}")
         if answer.status == 404:
             deleted_revision = json_object(answer).get("deleted_revision")
@@ -51,7 +51,7 @@ class DashboardClient(Client):
         return stage_of(entry_of(answer))
 
     def locks(self, prefix: bytes = b"") -> LockPage | None:
-        """Read who holds the first locks whose names begin so; None: the node cannot tell."""
+        """Read the first page of locks with a prefix; None if the node has no ``/locks``."""
         request = Request("GET", f"/locks?{urlencode({'prefix': prefix})}")
         answer = self._call(request.having(**{"X-Consistency": "stale"}), None)
         if answer.status == 404:

@@ -1,8 +1,8 @@
-"""The cluster as a whole, put together from what each member said last.
+"""Derives the state of the cluster from the latest status of each member.
 
-:func:`cluster_of` decides whom to believe. Members tell of themselves; of those that do not answer
-here, and of how far each one's log is, the leader tells, else whoever is furthest. A leader that
-nobody reaches any more is no leader, whatever was said of it a second ago.
+A reachable member is trusted about itself. Replication progress and unreachable members are taken
+from the leader, or else from the most up-to-date member. A leader that no node can reach is no
+longer shown as the leader, even if recent statuses still name it.
 """
 
 from __future__ import annotations
@@ -19,41 +19,41 @@ if TYPE_CHECKING:
     from anchor.tui.model.status import Peer, Status
 
 REFUSED = "connection refused"
-"""How the client's errors end where a machine is there, and no node on it."""
+"""The end of the client's error message when the host is up but no node is listening."""
 
 NOT_VOTING = frozenset({"learner", "joining", "removed"})
 
 CATCHING_UP_ENTRIES = 1000
-"""A member that lacks more than this is not merely a message behind."""
+"""A member that lags by more entries than this is shown as catching up."""
 
 
 @frozen
 class Sighting:
-    """What came of asking at an endpoint. Times are on the dashboard's monotonic clock."""
+    """The result of polling one endpoint. Times are on the dashboard's monotonic clock."""
 
     endpoint: str
     status: Status | None = None
-    """The last answer, however old."""
+    """The last status received, however old."""
     heard_at: float = 0.0
     failing_since: float | None = None
-    """Since when there is no answer; None while there is one."""
+    """When polls began to fail; None while they succeed."""
     error: str = ""
     member_id: str = ""
-    """Who should be there, if other members named the endpoint; empty for one given by the user."""
+    """The member expected at a discovered endpoint; empty for an endpoint given by the user."""
 
     @property
     def is_fresh(self) -> bool:
-        """Whether the last question was answered."""
+        """Whether the last poll succeeded."""
         return self.status is not None and self.failing_since is None
 
     @property
     def is_gone(self) -> bool:
-        """Whether the node has certainly ended, whatever others still believe."""
+        """Whether the node has certainly stopped, whatever its peers still report."""
         return self.failing_since is not None and self.error.endswith(REFUSED)
 
 
 class State(enum.Enum):
-    """How a member is, in a word for the table."""
+    """A member's state, as shown in the table."""
 
     UP = "up"
     CAMPAIGNS = "campaigns"
@@ -62,13 +62,13 @@ class State(enum.Enum):
     DISK_FULL = "disk full"
     OVER_QUOTA = "over quota"
     REMOVED = "removed"
-    UNSEEN = "unseen"  # from here; others reach it
+    UNSEEN = "unseen"  # unreachable from here, but connected to its peers
     DOWN = "down"
 
 
 @frozen
 class Member:
-    """One member, as far as anybody knows it."""
+    """Everything known about one member."""
 
     id: str
     role: str
@@ -76,89 +76,89 @@ class Member:
     is_voter: bool
     status: Status | None = None
     silent_seconds: float | None = None
-    """How long there has been no answer from it; None while there is one."""
+    """How long it has been unreachable; None while it responds."""
     peer: Peer | None = None
-    """How the leader sees it."""
+    """The member as the leader sees it."""
     lag: int | None = None
-    """Entries of the leader's log that it lacks."""
+    """How many entries of the leader's log it lacks."""
     endpoint: str = ""
 
     @property
     def http_address(self) -> str:
-        """Where it serves clients, by its own word or by that of others."""
+        """Its client address, as reported by a peer or by itself."""
         told = self.peer.http_address if self.peer else ""
         return told or (self.status.http_address if self.status else "")
 
     @property
     def status_is_fresh(self) -> bool:
-        """Whether what it said of itself holds now."""
+        """Whether its last poll succeeded."""
         return self.status is not None and self.silent_seconds is None
 
     @property
     def is_up(self) -> bool:
-        """Whether it counts for a majority now."""
+        """Whether it currently counts towards a quorum."""
         return self.state not in {State.DOWN, State.REMOVED, State.JOINING}
 
 
 class Verdict(enum.Enum):
-    """The most important fact."""
+    """The overall health of the cluster."""
 
     SAFE = "there is a leader, and a node may fail"
     EDGE = "there is a leader, and no node may fail"
     LEADERLESS = "enough voters are up, and none leads"
     LOST = "too few voters are up"
-    FOUNDING = "nodes answer, and are no cluster yet"
-    UNKNOWN = "nobody answers"
+    FOUNDING = "nodes respond, but have not formed a cluster yet"
+    UNKNOWN = "no node responds"
 
 
 @frozen
 class Cluster:
-    """All members and what follows from them."""
+    """All members, and the quorum arithmetic derived from them."""
 
     members: tuple[Member, ...] = ()
     leader_id: str | None = None
     term: int = 0
     cluster_id: str = ""
     silent: tuple[Sighting, ...] = ()
-    """The endpoints that were asked, where none has ever answered."""
+    """The polled endpoints, if none of them has ever responded."""
 
     def member(self, member_id: str) -> Member | None:
         return next((member for member in self.members if member.id == member_id), None)
 
     @property
     def leader(self) -> Member | None:
-        """Find the one that leads."""
+        """The leader, if there is one."""
         return self.member(self.leader_id) if self.leader_id else None
 
     @property
     def replicas(self) -> tuple[Member, ...]:
-        """Give those that have the log, the leader among them, or should have it."""
+        """The members that should have the log, including the leader."""
         strangers = {State.REMOVED, State.JOINING}
         return tuple(member for member in self.members if member.state not in strangers)
 
     @property
     def voters(self) -> int:
-        """How many have a vote."""
+        """The number of voters."""
         return sum(member.is_voter for member in self.members)
 
     @property
     def voters_up(self) -> int:
-        """How many of them are there."""
+        """The number of voters that are up."""
         return sum(member.is_voter and member.is_up for member in self.members)
 
     @property
     def needed(self) -> int:
-        """How many make a majority."""
+        """The number of voters that form a majority."""
         return self.voters // 2 + 1
 
     @property
     def spare(self) -> int:
-        """How many more failures it stands; below zero it has lost its quorum."""
+        """How many more voters may fail. Negative if the quorum is lost."""
         return self.voters_up - self.needed
 
     @property
     def verdict(self) -> Verdict:
-        """Say how things are."""
+        """The overall health."""
         if not self.voters:
             return Verdict.FOUNDING if self.members else Verdict.UNKNOWN
         if self.spare < 0:
@@ -169,7 +169,7 @@ class Cluster:
 
 
 def cluster_of(sightings: Sequence[Sighting], now: float) -> Cluster:
-    """Put the cluster together from what was seen at each endpoint."""
+    """Derive the cluster from the samples of all endpoints."""
     by_id = _believed(sightings)
     witness = _witness(by_id)
     if witness is None or witness.status is None:
@@ -186,14 +186,14 @@ def cluster_of(sightings: Sequence[Sighting], now: float) -> Cluster:
 
 
 def natural(name: str) -> list[tuple[int, str]]:
-    """Sort node2 before node10."""
+    """Return a sort key that puts node2 before node10."""
     return [(int(digits or 0), text) for digits, text in re.findall(r"([0-9]+)|([^0-9]+)", name)]
 
 
 def _believed(sightings: Sequence[Sighting]) -> dict[str, Sighting]:
-    """Choose the best sighting of each member, of one cluster only: the first that was given.
+    """Return the best sample of each member of one cluster: that of the first endpoint.
 
-    One in which a node seems to be by mistake comes last.
+    Nodes that report being in the wrong cluster are considered last.
     """
     known = [sighting for sighting in sightings if sighting.status is not None]
     told = [each.status for each in known if each.status and each.status.cluster_id]
@@ -217,11 +217,11 @@ def _trust(sighting: Sighting) -> tuple[bool, float]:
 
 
 def _witness(by_id: dict[str, Sighting]) -> Sighting | None:
-    """Choose who tells of the others: the leader, else whoever is furthest."""
+    """Choose the member whose view of its peers is used: the leader, else the most up to date."""
 
     def worth(sighting: Sighting) -> tuple[bool, bool, int, bool, int, float]:
         status = sighting.status
-        assert status is not None  # noqa: S101 - only such are believed
+        assert status is not None  # noqa: S101 - only samples with a status are selected
         is_member = status.role not in {"joining", "removed"}
         leads = status.role == "leader"
         commit_index = status.commit_index or 0
@@ -232,7 +232,7 @@ def _witness(by_id: dict[str, Sighting]) -> Sighting | None:
 
 
 def _leader_id(by_id: dict[str, Sighting]) -> str | None:
-    """Find who leads: the one that says so in the highest term, or whom others still reach."""
+    """Return the node that leads in the highest term, by its own status or a connected peer's."""
     fresh = [each.status for each in by_id.values() if each.is_fresh and each.status]
     term = max((status.term for status in fresh), default=0)
     for status in fresh:
@@ -242,7 +242,7 @@ def _leader_id(by_id: dict[str, Sighting]) -> str | None:
         peer = status.peer(status.leader_id) if status.leader_id else None
         if status.term == term and peer is not None and peer.is_connected:
             seen = by_id.get(peer.id)
-            # One that answers here, and says that it does not lead, knows better.
+            # A reachable node that does not claim to lead overrides its peers.
             if seen is None or not (seen.is_fresh or seen.is_gone):
                 return peer.id
     return None
@@ -260,7 +260,7 @@ def _member(
     now: float,
 ) -> Member:
     told = witness.status
-    assert told is not None  # noqa: S101 - a witness has said something
+    assert told is not None  # noqa: S101 - the reference sample always has a status
     peer = told.peer(member_id)
     status = sighting.status if sighting else None
     is_fresh = sighting is not None and sighting.is_fresh
@@ -295,12 +295,12 @@ def _lag(told: Status, member_id: str) -> int | None:
     if peer is None or peer.match_index is None:
         return None
     if peer.match_index == 0 and not peer.is_connected:
-        return None  # a new leader has still to find out
+        return None  # a new leader does not know its progress yet
     return max(0, told.last_log_index - peer.match_index)
 
 
 def _state(status: Status, lag: int | None) -> State:
-    """Say how a member is that answers: what is worst about it."""
+    """Return the most severe state that applies to a reachable member."""
     found = {
         State.REMOVED: status.role == "removed",
         State.JOINING: status.role == "joining",
@@ -313,7 +313,7 @@ def _state(status: Status, lag: int | None) -> State:
 
 
 def _state_from_afar(member_id: str, by_id: dict[str, Sighting]) -> State:
-    """Say how a member is that does not answer here: others may still reach it."""
+    """Return the state of a member that is unreachable from here but may not be from its peers."""
     own = by_id.get(member_id)
     if own is not None and own.is_gone:
         return State.DOWN

@@ -1,4 +1,4 @@
-"""What is known of the cluster, kept by one thread and asked for when something is drawn."""
+"""Accumulates poll results on the UI thread and builds the view model for each frame."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ EVENTS_KEPT = 2000
 
 
 class Observatory:
-    """Takes in findings; says what they come to, and who else should be watched."""
+    """Stores poll results, derives the cluster from them and discovers further endpoints."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self._given = tuple(endpoints)
         scheme, separator, _ = self._given[0].rpartition("://")
-        self._scheme = scheme + separator  # that of all other members, too
+        self._scheme = scheme + separator  # also used for discovered members
         self._sightings = {endpoint: Sighting(endpoint) for endpoint in endpoints}
         self._events: dict[str, deque[Event]] = {}
         self._merged: tuple[Event, ...] | None = None
@@ -36,10 +36,10 @@ class Observatory:
         self._leader_since: float | None = None
 
     def take(self, finding: Finding) -> None:
-        """Take in what a fetcher found."""
+        """Record a result from a poller."""
         seen = self._sightings.get(finding.endpoint)
         if seen is None:
-            return  # watched no more
+            return  # this endpoint is no longer polled
         match finding:
             case Answered(endpoint, at, status):
                 self._sightings[endpoint] = replace(
@@ -68,7 +68,7 @@ class Observatory:
         return self._cluster.leader_id is not None
 
     def endpoints(self) -> tuple[str, ...]:
-        """Say whom to watch: who was given, and members that none of those is."""
+        """Return the endpoints to poll: the given ones, plus the members that they do not cover."""
         reached = {
             sighting.status.node_id
             for endpoint, sighting in self._sightings.items()
@@ -88,7 +88,7 @@ class Observatory:
         return tuple(wanted)
 
     def addresses(self) -> tuple[str, ...]:
-        """Say where to send requests: the leader first, then who answers, then the others."""
+        """Return the endpoints for requests: the leader, then reachable nodes, then the rest."""
 
         def promise(sighting: Sighting) -> tuple[bool, bool]:
             status = sighting.status
@@ -98,13 +98,13 @@ class Observatory:
         return tuple(each.endpoint for each in sorted(self._sightings.values(), key=promise))
 
     def endpoint_of(self, member_id: str) -> str:
-        """Say where a member answers, or where another does if it is silent."""
+        """Return a member's endpoint, or the best other one if the member is unreachable."""
         member = self._cluster.member(member_id)
         is_there = member is not None and member.status_is_fresh
         return member.endpoint if member is not None and is_there else self.addresses()[0]
 
     def report(self, now: float, clock: dt.datetime) -> Report:
-        """Say all that is known at this moment."""
+        """Return the view model for this moment."""
         self._cluster = cluster_of(list(self._sightings.values()), now)
         return Report(
             now, clock, self._cluster, self._traffic, self._all_events(), self._leader_since
@@ -124,7 +124,7 @@ class Observatory:
 
 
 def _can_be_dialled(address: str) -> bool:
-    """Whether this is an address: it is only what somebody told."""
+    """Return whether an address reported by a node is well-formed."""
     try:
         split_address(address)
     except ValueError:

@@ -1,7 +1,7 @@
-"""What a key was, read from a cluster: from each change back to the one before.
+"""Reads a key's earlier versions, going back one change at a time.
 
-A step is a request for the key as it was just before a revision, which costs a node little however
-much others have written since.
+Each step reads the key as of the revision before its last change. That is cheap for the node,
+however many other keys have been written since.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ if TYPE_CHECKING:
     from anchor.tui.model.client import DashboardClient
 
 PAGE_STAGES, PAGE_BYTES = 10, 1 << 20
-"""So much is read at once: values may be large, and there may be thousands of them."""
+"""The limits of one page, because values may be large and there may be thousands of versions."""
 
 KEPT_BYTES = 4 << 10
-"""Of each value; a longer one is read again when somebody looks at it."""
+"""The bytes kept of each value. A longer value is read again when the user selects it."""
 
 
 @frozen
 class Stage:
-    """What a key was from a revision on, until it changed again.
+    """The state of a key from ``revision`` until its next change.
 
-    ``entry`` has the beginning of its value; None: it was deleted there, or with revision 0, there
-    never was such a key as far as is known.
+    ``entry`` holds the start of the value. It is None if the key was deleted at that revision, or,
+    with revision 0, if the key is not known to have existed.
     """
 
     revision: int
@@ -38,35 +38,35 @@ class Stage:
 
     @property
     def is_whole(self) -> bool:
-        """Whether all of the value is here."""
+        """Whether ``entry`` holds the complete value."""
         return self.entry is None or len(self.entry.value) == self.size_bytes
 
 
 def stage_of(entry: Entry) -> Stage:
-    """Make one of what a key is or was."""
+    """Return the version for an entry, with its value truncated."""
     kept = replace(entry, value=entry.value[:KEPT_BYTES])
     return Stage(entry.mod_revision, kept, len(entry.value))
 
 
 class End(enum.Enum):
-    """What comes before the oldest that was read."""
+    """Why a page ends. The values of ABSENT and COMPACTED are shown to the user."""
 
     MORE = "more"
     KNOWN = "what was read before"
     ABSENT = "there was no such key"
-    FORGOTTEN = "all is forgotten"
+    FORGOTTEN = "history is compacted"
 
 
 @frozen
 class Stretch:
-    """Some of what a key was, the newest first, with nothing left out."""
+    """Consecutive versions of a key, newest first."""
 
     stages: tuple[Stage, ...]
     end: End
 
 
 def read_back(client: DashboardClient, key: bytes, changed_at: int, known: int = 0) -> Stretch:
-    """Read what a key was before it changed, back to what is ``known``; raises ClientError."""
+    """Read the versions before ``changed_at`` and after ``known``; raises ClientError."""
     stages: list[Stage] = []
     taken_bytes = 0
     while len(stages) < PAGE_STAGES and taken_bytes < PAGE_BYTES:
@@ -87,9 +87,9 @@ def read_back(client: DashboardClient, key: bytes, changed_at: int, known: int =
 def read_from_now(
     client: DashboardClient, key: bytes, now: Stage | None, known: Stage | None
 ) -> Stretch:
-    """Read what a key is and was, the present first; None: it is not there, so find out since when.
+    """Read the current version and earlier ones, back to ``known``; raises ClientError.
 
-    Back to the present that was ``known`` before. Raises ClientError.
+    If ``now`` is None the key does not exist, and the revision of its deletion is read first.
     """
     present = now or client.stage(key, client.keys(key, limit=1).revision)
     if known is not None and known.revision == present.revision:
@@ -97,7 +97,7 @@ def read_from_now(
     if present.revision == 0:
         return Stretch((present,), End.ABSENT)
     known_revision = known.revision if known else 0
-    if known_revision > present.revision:  # of another cluster, in the same place
+    if known_revision > present.revision:  # another cluster has replaced the old one
         known_revision = 0
     found = read_back(client, key, present.revision, known_revision)
     return Stretch((present, *found.stages), found.end)

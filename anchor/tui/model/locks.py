@@ -1,4 +1,4 @@
-"""Who holds which lock, read from ``/locks``."""
+"""Parses the response of ``/locks``."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ if TYPE_CHECKING:
 
 
 class Place(NamedTuple):
-    """Somebody who holds a lock, or waits for it.
+    """The holder of a lock, or one of its waiters.
 
-    ``who`` is what he says of himself, None if that is long; ``seconds_left`` is for how long his
-    session lasts if it is not used again.
+    ``label`` is the value that the client stored, or None if it is long. ``token`` is the fencing
+    token. ``seconds_left`` is the time until its session expires unless it is renewed.
     """
 
     lock: bytes
@@ -26,14 +26,14 @@ class Place(NamedTuple):
 
 
 class LockPage(NamedTuple):
-    """The places in the lines of some locks, lock by lock; more of those may follow."""
+    """The queue entries of some locks, grouped by lock."""
 
     places: tuple[Place, ...]
     has_more: bool = False
 
 
 def locks_in(told: Mapping[str, Any]) -> LockPage:
-    """Read an answer; raises KeyError, TypeError, ValueError."""
+    """Parse a response; raises KeyError, TypeError or ValueError."""
     places = (place for lock in told["locks"] for place in _line_of(lock))
     return LockPage(tuple(places), told["next"] is not None)
 

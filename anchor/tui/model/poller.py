@@ -1,8 +1,8 @@
-"""Asking the members: two threads for each, so that none waits for another.
+"""Polls the members, with two threads each so that no member delays another.
 
-One asks for the status at each beat; the other has the node tell its events as they happen, which
-also says at once that a node died. Both go on for ever, less and less often while nobody answers.
-What they learn goes to a function that any thread may call.
+One thread polls ``/status`` at a fixed interval. The other long-polls ``/events``, which also
+detects a crashed node at once. Both run until stopped, and back off while the node is unreachable.
+Results go to a thread-safe callback.
 """
 
 from __future__ import annotations
@@ -20,22 +20,22 @@ if TYPE_CHECKING:
 
 BEAT_SECONDS = 1.0
 HASTY_BEAT_SECONDS = 0.25
-"""While there is no leader: then every moment counts."""
+"""The poll interval while there is no leader."""
 
 PATIENCE_SECONDS = 1.0
-"""A node that takes longer for its status is as good as gone."""
+"""A node that takes longer to return its status counts as unreachable."""
 
 BACKOFF_BEATS_MAX = 4
-"""Who does not answer is asked again after so many beats at most."""
+"""The longest back-off for an unreachable node, in poll intervals."""
 
 LISTEN_SECONDS = 20.0
 NO_EVENTS_SECONDS = 60.0
-"""How long an older node, which tells no events, is left alone."""
+"""The retry delay for an older node that has no ``/events``."""
 
 
 @frozen
 class Answered:
-    """A node said how it is."""
+    """A node returned its status."""
 
     endpoint: str
     at: float
@@ -44,7 +44,7 @@ class Answered:
 
 @frozen
 class Failed:
-    """A node did not."""
+    """A status request failed."""
 
     endpoint: str
     at: float
@@ -53,7 +53,7 @@ class Failed:
 
 @frozen
 class Happened:
-    """A node told what happened."""
+    """A node returned new events."""
 
     endpoint: str
     events: tuple[Event, ...]
@@ -63,20 +63,20 @@ Finding: TypeAlias = Answered | Failed | Happened
 
 
 class Nodes(Protocol):
-    """What is needed of a client."""
+    """The client methods that a poller uses."""
 
     def status(self, endpoint: str, *, timeout: float) -> dict[str, Any]:
-        """Ask a node how it is."""
+        """Return a node's status."""
 
     def events(self, endpoint: str, since: int, *, wait: float) -> dict[str, Any]:
-        """Ask a node what happened, and wait for it."""
+        """Return a node's events, waiting for one if necessary."""
 
     def close(self) -> None:
-        """Let go of connections."""
+        """Close the connections."""
 
 
 class Fetcher:
-    """Keeps an eye on one endpoint."""
+    """Polls one endpoint."""
 
     def __init__(self, endpoint: str, tell: Callable[[Finding], None], nodes: Nodes) -> None:
         self.endpoint = endpoint
@@ -90,11 +90,11 @@ class Fetcher:
             threading.Thread(target=run, daemon=True, name=f"{endpoint} {run.__name__}").start()
 
     def hurry(self) -> None:
-        """Ask now, not at the next beat."""
+        """Poll now instead of at the next interval."""
         self._wanted.set()
 
     def stop(self) -> None:
-        """Ask no more. A question that is under way is not waited for."""
+        """Stop polling, without waiting for a request in progress."""
         self._ended.set()
         self._wanted.set()
         self._answers.set()
@@ -117,7 +117,7 @@ class Fetcher:
             self._wanted.clear()
 
     def _until_next_beat(self, failures: int) -> float:
-        """All ask at the same moment, so that what is drawn is of one moment."""
+        """Return the delay. Polls are aligned, so that a frame shows all nodes at one instant."""
         beat = self.beat_seconds
         more = min(failures // 2, BACKOFF_BEATS_MAX - 1) * BEAT_SECONDS
         return beat - time.monotonic() % beat + more
@@ -135,24 +135,24 @@ class Fetcher:
                 continue
             except ClientError:
                 self._answers.clear()
-                self.hurry()  # it seems to be gone: see if it is
+                self.hurry()  # the node may be down, so check its status
                 continue
             events, since = read_events(told, since)
             if events:
                 self._tell(Happened(self.endpoint, events))
             else:
-                self._ended.wait(BEAT_SECONDS)  # one that stops, say, answers at once
+                self._ended.wait(BEAT_SECONDS)  # a stopping node responds at once; do not spin
 
 
 class Fleet:
-    """One fetcher for each endpoint."""
+    """Keeps one poller for each endpoint."""
 
     def __init__(self, tell: Callable[[Finding], None]) -> None:
         self._tell = tell
         self._fetchers: dict[str, Fetcher] = {}
 
     def watch(self, endpoints: Iterable[str], *, hastily: bool) -> None:
-        """Watch these and no others."""
+        """Poll exactly these endpoints, at the short interval if ``fast``."""
         wanted = set(endpoints)
         for endpoint in self._fetchers.keys() - wanted:
             self._fetchers.pop(endpoint).stop()
@@ -163,7 +163,7 @@ class Fleet:
             fetcher.beat_seconds = HASTY_BEAT_SECONDS if hastily else BEAT_SECONDS
 
     def hurry(self) -> None:
-        """Ask all of them now."""
+        """Poll all endpoints now."""
         for fetcher in self._fetchers.values():
             fetcher.hurry()
 

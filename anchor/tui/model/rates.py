@@ -1,4 +1,4 @@
-"""Rates and latencies over the last minutes, second by second, from counters read now and then."""
+"""Per-second request rates and latencies for the last minutes, derived from polled counters."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ if TYPE_CHECKING:
     from anchor.tui.model.status import Requests
 
 KEPT_SECONDS = 600
-"""How far back it is remembered."""
+"""How much history is kept."""
 
 GAP_SECONDS = 10.0
-"""Over a longer silence nobody knows when the requests were answered."""
+"""After a longer gap between polls, no rate is derived."""
 
 
 @dataclass(slots=True)
 class Series:
-    """One value a second; seconds are whole numbers on the dashboard's clock."""
+    """One value per second, indexed by whole seconds on the dashboard's clock."""
 
     values: dict[int, float] = field(default_factory=dict)
 
     def note(self, first: int, last: int, value: float) -> None:
-        """Say what the value was from one second to another, both included."""
+        """Set the value for the seconds from ``first`` to ``last``, inclusive."""
         for second in range(first, last + 1):
             self.values[second] = value
         oldest = last - KEPT_SECONDS
@@ -35,11 +35,11 @@ class Series:
             del self.values[first_kept]
 
     def columns(self, now: float, count: int, seconds_each: int) -> list[float | None]:
-        """Give the means of the last stretches of time, the newest last; None where none is known.
+        """Return the means of the last ``count`` intervals, oldest first; None if there is no data.
 
-        Stretches begin at multiples of their length, so that a chart moves only when one is full.
+        Intervals start at multiples of their length, so a chart scrolls only when one is complete.
         """
-        newest = (int(now) - 1) // seconds_each  # the second that has just begun is not known yet
+        newest = (int(now) - 1) // seconds_each  # the current second is incomplete
         return [
             self._mean((newest - back) * seconds_each, seconds_each)
             for back in reversed(range(count))
@@ -54,13 +54,13 @@ class Series:
 
 @dataclass(slots=True)
 class Flow:
-    """The requests of one kind at one node."""
+    """The rate and latency of one kind of request on one node."""
 
     rates: Series = field(default_factory=Series)
     slowness: Series = field(default_factory=Series)
-    """The 99th percentile of latencies, in milliseconds."""
+    """The 99th percentile latency, in milliseconds."""
     rate: float | None = None
-    """A second, at the last look."""
+    """Requests per second at the last poll."""
     p50_ms: float | None = None
     p99_ms: float | None = None
     _total: int | None = None
@@ -69,7 +69,7 @@ class Flow:
     def note(
         self, at: float, total: int | None, p50_ms: float | None, p99_ms: float | None
     ) -> None:
-        """Take in what a node counted until this moment."""
+        """Record the node's request counter and latencies at time ``at``."""
         self.p50_ms, self.p99_ms = p50_ms, p99_ms
         before, since = self._total, self._at
         self._total, self._at, self.rate = total, at, None
@@ -77,24 +77,24 @@ class Flow:
             self.slowness.note(int(at), int(at), p99_ms)
         if total is None or before is None or not 0 < at - since <= GAP_SECONDS:
             return
-        # Fewer than before: it started anew.
+        # A lower counter means that the node has restarted.
         self.rate = (total - before if total >= before else total) / (at - since)
         self.rates.note(int(since) + 1, int(at), self.rate)
 
     def fall_silent(self) -> None:
-        """Forget what holds only for a moment."""
+        """Clear the current values, keeping the history."""
         self.rate = self.p50_ms = self.p99_ms = None
 
 
 @dataclass(slots=True)
 class Traffic:
-    """The writes and reads of all members."""
+    """The write and read statistics of all members, by member id."""
 
     writes: dict[str, Flow] = field(default_factory=dict)
     reads: dict[str, Flow] = field(default_factory=dict)
 
     def note(self, member_id: str, at: float, requests: Requests) -> None:
-        """Take in what a member answered until this moment."""
+        """Record a member's request counters at time ``at``."""
         write, read = requests.write, requests.read
         self.writes.setdefault(member_id, Flow()).note(
             at, requests.writes, write.p50_ms, write.p99_ms
@@ -102,13 +102,13 @@ class Traffic:
         self.reads.setdefault(member_id, Flow()).note(at, requests.reads, read.p50_ms, read.p99_ms)
 
     def fall_silent(self, member_id: str) -> None:
-        """Note that a member does not answer."""
+        """Clear the current values of an unreachable member."""
         for flows in (self.writes, self.reads):
             if member_id in flows:
                 flows[member_id].fall_silent()
 
     def of(self, member_id: str) -> Traffic:
-        """Give that of one member."""
+        """Return the statistics of one member."""
         return Traffic(
             *({each: flow for each, flow in flows.items() if each == member_id}
               for flows in (self.writes, self.reads))
@@ -117,7 +117,7 @@ class Traffic:
 
 @frozen
 class Total:
-    """What flows add up to. Latencies are those of the slowest node."""
+    """The summed rate of several nodes, and the latencies of the slowest."""
 
     rate: float | None
     p50_ms: float | None
@@ -125,7 +125,7 @@ class Total:
 
 
 def total_of(flows: Mapping[str, Flow]) -> Total:
-    """Add up what the members do now."""
+    """Combine the current values of all members."""
     rates = [flow.rate for flow in flows.values() if flow.rate is not None]
     return Total(
         sum(rates) if rates else None,
@@ -137,14 +137,14 @@ def total_of(flows: Mapping[str, Flow]) -> Total:
 def columns_of(
     flows: Mapping[str, Flow], now: float, count: int, minutes: int = 5
 ) -> list[float | None]:
-    """Add up the rates of all members over the last minutes, in so many columns."""
+    """Return the summed rate of all members over the last minutes, in ``count`` columns."""
     return _columns([flow.rates for flow in flows.values()], now, count, minutes, sum)
 
 
 def slowness_of(
     flows: Mapping[str, Flow], now: float, count: int, minutes: int = 5
 ) -> list[float | None]:
-    """Give the 99th percentile at the slowest member over the last minutes."""
+    """Return the highest p99 latency of any member over the last minutes, in ``count`` columns."""
     return _columns([flow.slowness for flow in flows.values()], now, count, minutes, max)
 
 

@@ -1,4 +1,4 @@
-"""When revisions were made, as far as it was seen from here: the cluster keeps no times."""
+"""Estimates when revisions were created from when they were observed. Nodes store no times."""
 
 from __future__ import annotations
 
@@ -6,17 +6,17 @@ from bisect import bisect_left
 from dataclasses import dataclass
 
 GAP_SECONDS = 10.0
-"""A node that is followed says every 5 s how far it is. Without that nobody knows when it was."""
+"""A watched node reports its revision every 5 s. After a longer gap, ages are unknown."""
 
 MOMENT_SECONDS = 1.0
-"""What was made within so long was made at once."""
+"""Revisions observed within this time share one timestamp."""
 
 MOMENTS_MAX = 4000
 
 
 @dataclass(slots=True)
 class _Moment:
-    """When a revision was the newest: from when it was first heard of until it last was."""
+    """A revision, and the first and last time that it was seen to be the latest."""
 
     revision: int
     began: float
@@ -24,24 +24,24 @@ class _Moment:
 
 
 class Ages:
-    """Remembers when the cluster was at which revision."""
+    """Records when the cluster was at which revision."""
 
     def __init__(self) -> None:
         self._moments: list[_Moment] = []
 
     @property
     def are_known(self) -> bool:
-        """Whether the cluster counts revisions, as far as it is known."""
+        """Whether any revision has been observed, which shows that the cluster supports them."""
         return bool(self._moments)
 
     def note(self, revision: int, now: float) -> None:
-        """Take in which revision is the newest; 0: that is not known."""
+        """Record the latest revision; 0 means unknown."""
         if revision == 0:
             return
         last = self._moments[-1] if self._moments else None
         if last is not None and revision < last.revision:
             if now > last.ended + GAP_SECONDS:
-                self._moments.clear()  # it is another cluster, perhaps, in the same place
+                self._moments.clear()  # probably another cluster at the same address
             return
         if last is None or (revision > last.revision and now >= last.began + MOMENT_SECONDS):
             self._moments.append(_Moment(revision, now, now))
@@ -50,7 +50,7 @@ class Ages:
             last.revision, last.ended = revision, now
 
     def of(self, revision: int, now: float) -> float | None:
-        """Say how many seconds ago a revision was made; None if nobody saw it."""
+        """Return a revision's age in seconds, or None if its creation was not observed."""
         moments = self._moments
         at = bisect_left(moments, revision, key=lambda moment: moment.revision)
         if not 0 < at < len(moments) or moments[at].began > moments[at - 1].ended + GAP_SECONDS:

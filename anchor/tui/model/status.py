@@ -1,7 +1,6 @@
-"""What a node says of itself, read from ``/status`` and ``/events`` with a forgiving eye.
+"""Parses ``/status`` and ``/events`` leniently.
 
-Nodes of other versions may lack a field or have it in another form: then it is not known, and
-shown so.
+A node of another version may omit a field or give it another type. Such a field is unknown.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Latency:
-    """How long requests took lately."""
+    """Recent request latencies."""
 
     p50_ms: float | None = None
     p99_ms: float | None = None
@@ -25,7 +24,7 @@ class Latency:
 
 @frozen
 class Requests:
-    """What a node answered since it started."""
+    """A node's request counts since it started, and its recent latencies."""
 
     writes: int | None = None
     reads: int | None = None
@@ -35,7 +34,7 @@ class Requests:
 
 @frozen
 class Disk:
-    """The disk of a node, and its data on it."""
+    """A node's disk usage and limits."""
 
     used_bytes: int | None = None
     free_bytes: int | None = None
@@ -47,7 +46,7 @@ class Disk:
 
 @frozen
 class Peer:
-    """Another member, as the node that tells of it sees it."""
+    """Another member, as the reporting node sees it."""
 
     id: str
     role: str
@@ -61,7 +60,7 @@ class Peer:
 
 @frozen
 class Status:
-    """One answer of ``/status``."""
+    """One response of ``/status``."""
 
     node_id: str
     cluster_id: str
@@ -85,16 +84,16 @@ class Status:
     requests: Requests = Requests()
     certificate_days_left: float | None = None
     wrong_cluster: str = ""
-    """Why it seems to belong to another one."""
+    """Why the node seems to belong to another cluster; empty if it does not."""
 
     def peer(self, member_id: str) -> Peer | None:
-        """Find how this node sees another."""
+        """Return this node's view of another member."""
         return next((peer for peer in self.peers if peer.id == member_id), None)
 
 
 @frozen
 class Event:
-    """Something that happened at a node, or that it saw."""
+    """One entry of a node's event log."""
 
     number: int
     time: dt.datetime | None
@@ -102,11 +101,11 @@ class Event:
     message: str
     node_id: str
     is_echo: bool = False
-    """Whether it says no more than another node's event: whom this one follows now."""
+    """Whether it only repeats another node's event, by naming the leader that this one follows."""
 
 
 def read_status(answer: Mapping[str, Any]) -> Status:
-    """Read an answer of ``/status``."""
+    """Parse a response of ``/status``."""
     fields = _Fields(answer)
     return Status(
         node_id=fields.text("node_id"),
@@ -135,7 +134,7 @@ def read_status(answer: Mapping[str, Any]) -> Status:
 
 
 def read_events(answer: Mapping[str, Any], since: int) -> tuple[tuple[Event, ...], int]:
-    """Read an answer of ``/events``: what happened, and the number to ask with next time."""
+    """Parse a response of ``/events`` into its events and the next value of ``since``."""
     fields = _Fields(answer)
     following = fields.whole("next")
     events = tuple(read_event(event, "") for event in fields.several("events"))
@@ -143,7 +142,7 @@ def read_events(answer: Mapping[str, Any], since: int) -> tuple[tuple[Event, ...
 
 
 def read_event(event: Mapping[str, Any], node_id: str) -> Event:
-    """Read one of the events that a node tells of."""
+    """Parse one event."""
     fields = _Fields(event)
     return Event(
         number=fields.whole("number") or 0,
@@ -156,7 +155,7 @@ def read_event(event: Mapping[str, Any], node_id: str) -> Event:
 
 
 class _Fields:
-    """The fields of a JSON object, each None or empty where it is missing or of another type."""
+    """Typed access to a JSON object. A missing or mistyped field is None or empty."""
 
     def __init__(self, fields: Mapping[str, Any]) -> None:
         self._fields = fields

@@ -1,8 +1,7 @@
-"""What takes time is done elsewhere: the one who draws never waits for a node.
+"""Runs one-off requests in background threads, so that the UI thread never waits for a node.
 
-An errand has a purpose, and one of each purpose is under way at a time. Those that follow wait
-their turn, or if only the ``latest`` is of interest, take the place of those that wait: whoever
-runs through a list wants to see the value where he stops.
+Only one task per purpose runs at a time, and later ones are queued. With ``latest``, a task
+replaces the queued ones: a user who scrolls through a list only needs the last value.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ T = TypeVar("T")
 
 
 class Errands(Protocol):
-    """Does things with a client, and hands the result, or the error, to ``then``."""
+    """Runs jobs with a client and passes each result or exception to a callback."""
 
     def run(
         self,
@@ -30,19 +29,19 @@ class Errands(Protocol):
         *,
         latest: bool = False,
     ) -> None:
-        """Begin with it; ``then`` is called later, by the one who draws."""
+        """Start or queue a job. ``on_done`` is called later, on the UI thread."""
 
 
 @frozen
 class Done:
-    """The result of an errand; ``deliver`` hands it over."""
+    """A message that a task has finished. ``deliver`` calls its callback."""
 
     purpose: str
     deliver: Callable[[], None]
 
 
 class ThreadedErrands:
-    """Runs each errand in a thread. Everything but the job itself is for the one who draws."""
+    """Runs each job in its own thread. Everything else happens on the UI thread."""
 
     def __init__(
         self, tell: Callable[[Done], None], addresses: Callable[[], Sequence[str]]
@@ -60,7 +59,7 @@ class ThreadedErrands:
         *,
         latest: bool = False,
     ) -> None:
-        """Begin with it, or remember it for later."""
+        """Start a job, or queue it if one with the same purpose is running."""
         if purpose in self._under_way:
             waiting = self._waiting.setdefault(purpose, [])
             if latest:
@@ -74,14 +73,14 @@ class ThreadedErrands:
             try:
                 with DashboardClient(addresses, sessions=False) as client:
                     result: object = job(client)
-            except Exception as error:  # noqa: BLE001 - whatever it is, it is shown where it was asked for
+            except Exception as error:  # noqa: BLE001 - the callback displays every error
                 result = error
             self._tell(Done(purpose, lambda: then(result)))
 
-        threading.Thread(target=work, daemon=True, name=f"{purpose} errand").start()
+        threading.Thread(target=work, daemon=True, name=f"{purpose} task").start()
 
     def finish(self, done: Done) -> None:
-        """Hand over a result, and begin with what was asked for meanwhile."""
+        """Deliver a result and start the next queued task with the same purpose."""
         self._under_way.discard(done.purpose)
         done.deliver()
         waiting = self._waiting.get(done.purpose)

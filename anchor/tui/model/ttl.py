@@ -1,7 +1,7 @@
-"""When keys end: what a node told of it, counted down from then on.
+"""A key's expiry, counted down locally from the last response.
 
-Nobody asks each second. But who keeps a key alive may do so unseen, by using its session, so what
-was told is asked again when half of the time is over.
+A client can renew the key's session without any visible change, so the expiry is read again after
+half of the remaining time.
 """
 
 from __future__ import annotations
@@ -17,21 +17,21 @@ AGAIN_SECONDS_MIN = 1.0
 
 
 class Ending(NamedTuple):
-    """By what a key ends, in words, and in how many seconds if nobody does anything."""
+    """The cause of a key's expiry, as text, and the seconds left unless it is renewed."""
 
     by: str
     seconds_left: float
 
     def after(self, seconds: float) -> Ending:
-        """Say the same so much later."""
+        """Return the expiry as it will be after this many seconds."""
         return self._replace(seconds_left=self.seconds_left - seconds)
 
     def __str__(self) -> str:
-        return f"ends in {span(self.seconds_left)}  {self.by}"
+        return f"expires in {span(self.seconds_left)}  {self.by}"
 
 
 def ending_in(told: Mapping[str, Any]) -> Ending | None:
-    """Read it from a document; None if the key stays. Raises KeyError, TypeError, ValueError."""
+    """Parse a key's expiry, or None if it has none. Raises KeyError, TypeError or ValueError."""
     if "ends" not in told:
         return None
     ends = told["ends"]
@@ -40,5 +40,5 @@ def ending_in(told: Mapping[str, Any]) -> Ending | None:
 
 
 def again_after(seconds_left: float) -> float:
-    """Say in how many seconds to ask again whether a key ends then."""
+    """Return the seconds until the expiry should be read again."""
     return max(AGAIN_SECONDS_MIN, seconds_left / 2)

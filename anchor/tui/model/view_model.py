@@ -1,4 +1,4 @@
-"""All that screens are drawn from: one value, made anew for each drawing."""
+"""The immutable snapshot that screens are drawn from. A new one is built for each frame."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ if TYPE_CHECKING:
 
 @frozen
 class Report:
-    """What is known at one moment. ``now`` is on the monotonic clock, ``clock`` on the wall's."""
+    """The state at one instant. ``now`` is monotonic time and ``clock`` is wall-clock time."""
 
     now: float
     clock: dt.datetime
     cluster: Cluster = field(default_factory=Cluster)
     traffic: Traffic = field(default_factory=Traffic)
     events: tuple[Event, ...] = ()
-    """Of all members, the newest last."""
+    """The events of all members, oldest first."""
     leader_since: float | None = None
-    """Since when the leader leads, or since when there is none; None if it was so at the start."""
+    """When the leader last changed or was lost; None if that was before the dashboard started."""
     has_paused: bool = False

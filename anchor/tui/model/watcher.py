@@ -1,8 +1,8 @@
-"""Following keys: a thread hears from a node which of them change, as it happens (``GET /watch``).
+"""A thread that watches a key prefix (``GET /watch``) and reports which keys have changed.
 
-It passes on which, and no more: what they are now is read by who shows them, when it suits him. So
-nothing is lost where so much happens that it is better not to listen to all of it: then any key may
-have changed, and one look settles it.
+It passes on only the key names; the view reads the values when it needs them. If there are too many
+changes, the thread stops watching for a while and reports that any key may have changed. One reload
+then brings the view up to date.
 """
 
 from __future__ import annotations
@@ -26,26 +26,26 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 WAKE_SECONDS = 0.25
-"""What follows other changes sooner is taken in with whatever comes next."""
+"""Changes wake the UI thread at most this often. Others wait for its next iteration."""
 
 LINES_MAX, BYTES_MAX = 300, 256 << 10
-"""Who is told more than this within a second stops listening for"""
+"""If more than this arrives within a second, the watch pauses for ``PAUSE_SECONDS``."""
 
 DEAF_SECONDS = 2.0
 
 SILENCE_SECONDS = 15.0
-"""A node says every 5 s that nothing happened; one that does not is not where we think."""
+"""A node sends progress every 5 s. After this long without any, the watch starts afresh."""
 
 RETRY_SECONDS = 1.0
 NO_WATCH_SECONDS = 60.0
-"""How long a node is left alone that cannot be followed, or not yet."""
+"""The retry delay for a node that does not support watches, or not yet."""
 
 
 @frozen
 class Changed:
-    """These keys below a prefix changed; None: any of them may have, and nobody knows which.
+    """Keys under a prefix have changed. ``keys`` is None if any of them may have.
 
-    ``revision`` is the one that was told, 0 if none was.
+    ``revision`` is the revision that the node reported, or 0.
     """
 
     prefix: bytes
@@ -54,15 +54,15 @@ class Changed:
 
 
 class Tell(Protocol):
-    """Takes news from any thread; what does not wake the one who draws waits until he looks."""
+    """A thread-safe callback for changes. With ``wakes=False``, the UI thread is not woken."""
 
     def __call__(self, news: Changed, /, *, wakes: bool = True) -> None: ...
 
 
 class Follower:
-    """Follows all that begins with a prefix, at one endpoint, until it is stopped.
+    """Watches one prefix on one endpoint until it is stopped.
 
-    ``since`` is the revision up to which all is known; None: from now on.
+    It reports the changes after revision ``since``, or from now on if that is None.
     """
 
     def __init__(self, endpoint: str, prefix: bytes, tell: Tell, since: int | None = None) -> None:
@@ -73,13 +73,13 @@ class Follower:
         self._woke_at = 0.0
         self._ended = threading.Event()
         self._socket: socket.socket | None = None
-        threading.Thread(target=self._run, daemon=True, name=f"{endpoint} follower").start()
+        threading.Thread(target=self._run, daemon=True, name=f"{endpoint} watch").start()
 
     def stop(self) -> None:
-        """Follow no more. Nothing is waited for."""
+        """Stop the watch without waiting for its thread."""
         self._ended.set()
         if self._socket is not None:
-            with contextlib.suppress(OSError):  # it has ended already
+            with contextlib.suppress(OSError):  # already closed
                 self._socket.shutdown(socket.SHUT_RDWR)
 
     def _run(self) -> None:
@@ -88,13 +88,13 @@ class Follower:
             try:
                 pause_seconds = self._listen()
             except TimeoutError:
-                self.since = None  # perhaps it waits for a revision that another store had
+                self.since = None  # the revision may be from a cluster that was replaced
             except (OSError, http.client.HTTPException, *NONSENSE):
-                pass  # it broke, or is no node of ours: go on from where we were
+                pass  # a broken connection, or not an anchor node; resume later
             self._ended.wait(pause_seconds)
 
     def _listen(self) -> float:
-        """Hear what the node has to tell; returns for how many seconds to leave it alone then."""
+        """Read one watch stream, and return the seconds to wait before the next."""
         host, port = split_address(self.endpoint)
         with closing(http.client.HTTPConnection(host, port, timeout=SILENCE_SECONDS)) as connection:
             connection.connect()
@@ -111,7 +111,7 @@ class Follower:
                 return self._refused(json.loads(answer.read(1 << 16)).get("code"))
             if self.since is None:
                 self.since = int(answer.headers["X-Revision"])
-                # Nobody heard what happened until now.
+                # Earlier changes were not observed.
                 self._say(Changed(self.prefix, None, self.since))
             for line in _lines_of(answer):
                 told = json.loads(line)
@@ -124,7 +124,7 @@ class Follower:
 
     def _take(self, told: dict[str, Any]) -> None:
         revision = int(told["revision"])
-        if "more" not in told:  # else more follows of the same revision
+        if "more" not in told:  # otherwise the revision is incomplete
             self.since = revision
         if "key" not in told:
             self._tell(Changed(self.prefix, (), revision), wakes=False)
@@ -147,9 +147,9 @@ class Follower:
 
 
 def _lines_of(answer: http.client.HTTPResponse) -> Iterator[bytes]:
-    """Give line after line, until it is too much; raises OSError if the node sends no more.
+    """Yield lines until the rate limit is exceeded; raises OSError if the stream ends.
 
-    White space comes from a node that has yet to get to where we are: that is no news either.
+    Whitespace means that the node has not reached the start revision, and counts as a timeout.
     """
     second_ends_at, lines, size_bytes = 0.0, 0, 0
     while lines < LINES_MAX and size_bytes < BYTES_MAX:
@@ -157,7 +157,7 @@ def _lines_of(answer: http.client.HTTPResponse) -> Iterator[bytes]:
             raise TimeoutError
         line = answer.readline(BYTES_MAX)
         if not line.endswith(b"\n"):
-            if len(line) >= BYTES_MAX:  # http.client may give some more than was asked for
+            if len(line) >= BYTES_MAX:  # http.client may return more than was requested
                 return
             raise ConnectionError
         now = time.monotonic()
@@ -169,14 +169,14 @@ def _lines_of(answer: http.client.HTTPResponse) -> Iterator[bytes]:
 
 
 class Following:
-    """Has one follower at a time, or none."""
+    """Manages the dashboard's single watch."""
 
     def __init__(self, tell: Tell) -> None:
         self._tell = tell
         self._follower: Follower | None = None
 
     def follow(self, endpoint: str, prefix: bytes) -> None:
-        """Follow what begins with this, there, and nothing else."""
+        """Watch this prefix on this endpoint, replacing any other watch."""
         before = self._follower
         if before is not None:
             if (before.endpoint, before.prefix) == (endpoint, prefix):
@@ -186,7 +186,7 @@ class Following:
         self._follower = Follower(endpoint, prefix, self._tell, since)
 
     def stop(self) -> None:
-        """Follow nothing."""
+        """Stop watching."""
         if self._follower is not None:
             self._follower.stop()
             self._follower = None

@@ -1,4 +1,4 @@
-"""What the views share: the report, the member that is looked at, and how to say and ask things."""
+"""The interfaces between the dashboard and its views."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.confirm import Question
 
 Hint = tuple[str, str]
-"""A key and what it does."""
+"""A key and its action, shown in the status line."""
 
 
 class Desk(Protocol):
-    """The dashboard, as its views see it."""
+    """The state and services that the dashboard offers to its views."""
 
     report: Report
     errands: Errands
@@ -25,35 +25,35 @@ class Desk(Protocol):
 
     @property
     def selected(self) -> str:
-        """The id of the member that is looked at."""
+        """The id of the selected member."""
 
     def select(self, member_id: str) -> None:
-        """Look at another one."""
+        """Select a member."""
 
     def show(self, name: str) -> View:
-        """Turn to a view."""
+        """Switch to a view and return it."""
 
     def say(self, text: str, ink: Ink = Ink.PLAIN) -> None:
-        """Put a line at the bottom, until a key is pressed."""
+        """Show a message in the status line until the next key press."""
 
     def ask(self, question: Question) -> None:
-        """Ask before something is done."""
+        """Open a confirmation dialog."""
 
     def may_write(self) -> bool:
-        """Tell whether changes are allowed, and say so if not."""
+        """Return whether changes are allowed; if not, show a message."""
 
 
 class View(Protocol):
-    """One of the screens."""
+    """One screen of the dashboard."""
 
     def draw(self, picture: Picture) -> None:
-        """Draw it."""
+        """Draw the view."""
 
     def press(self, key: str) -> bool:
-        """Do what a key is for; returns whether it was for this view."""
+        """Handle a key press; return False if the view does not use this key."""
 
     def click(self, x: int, y: int) -> None:
-        """Do what a click there is for."""
+        """Handle a click at these canvas coordinates."""
 
     def hints(self) -> list[Hint]:
-        """Say which keys there are, the most useful first."""
+        """Return the key hints, most useful first."""

@@ -1,4 +1,4 @@
-"""What happened: in the last rows of the first screen, and on one of its own."""
+"""Draws lists of events, for the cluster screen and the events screen."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ if TYPE_CHECKING:
 
 NARROW = 70
 SAME_SECONDS = 10.0
-"""What two nodes tell in the same words within so long happened once."""
+"""Identical events from two nodes within this time count as one."""
 
 
 def draw_events(
     picture: Picture, events: Sequence[Event], zone: dt.tzinfo | None, cursor: int | None = None
 ) -> None:
-    """Draw one event in each row, in the order given; the zone is of the times shown."""
+    """Draw one event per row in the given order, with times in ``zone``."""
     node_cells = min(16, max((width_of(event.node_id) for event in events), default=0))
     for y, event in enumerate(events[: picture.height]):
         time = event.time.astimezone(zone) if event.time else None
@@ -38,7 +38,7 @@ def draw_events(
 
 
 def first_told(events: Sequence[Event]) -> list[Event]:
-    """Leave out what another node has told already: each member hears of most things."""
+    """Drop the events that repeat another node's, since every member logs most changes."""
     told: dict[tuple[str, str], Event] = {}
     kept = []
     for event in events:
@@ -57,5 +57,5 @@ def _is_told_again(before: Event, event: Event) -> bool:
 
 
 def ink_of(event: Event) -> Ink:
-    """Leaders stand out from all that goes on."""
+    """Return an event's style. Winning an election is emphasized."""
     return Ink.STRONG if event.message.startswith("became leader") else Ink.PLAIN

@@ -1,4 +1,4 @@
-"""The screen of events: all that the nodes tell of, filtered by what is typed."""
+"""The events screen: the event logs of all nodes, with a text filter."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ HEADING_ROWS = 2
 
 
 def _has(event: Event, words: Sequence[str]) -> bool:
-    """Tell whether an event has all these words, in whatever part of it."""
+    """Return whether the event's kind, node and message together contain all the words."""
     text = f"{event.kind} {event.node_id} {event.message}".lower()
     return all(word in text for word in words)
 
 
 class EventsView:
-    """The newest event is at the bottom; as long as the cursor is on it, it stays there."""
+    """Lists events with the newest at the bottom. A cursor on the newest one follows new events."""
 
     def __init__(self, desk: Desk) -> None:
         self._desk = desk
@@ -48,7 +48,7 @@ class EventsView:
             picture.put(x, 0, f"{count(len(events))} of {count(len(self._desk.report.events))}")
         rows = picture.part(0, HEADING_ROWS, picture.width, picture.height - HEADING_ROWS)
         if not events:
-            rows.put(0, 0, "Nothing is known to have happened", Ink.FAINT)
+            rows.put(0, 0, "No events", Ink.FAINT)
             return
         shown = self._cursor.window(len(events), rows.height)
         zone = self._desk.report.clock.tzinfo
@@ -85,13 +85,12 @@ class EventsView:
         self._follows = True
 
     def click(self, _x: int, y: int) -> None:
-        """Go to an event."""
+        """Move the cursor to the clicked event."""
         if y >= HEADING_ROWS:
             self._cursor.at = self._cursor.top + y - HEADING_ROWS
             self._follows = self._cursor.at >= len(self._chosen()) - 1
 
     def hints(self) -> list[Hint]:
-        """Say which keys there are."""
         if self._is_typing:
             return [("↵", "keep"), ("Esc", "all events")]
         return [("/", "filter"), ("G", "newest"), ("j k", "move")]

@@ -1,4 +1,4 @@
-"""The most important fact, largest: is there a leader, and how many more failures does it stand."""
+"""The banner of the cluster screen: the leader, and how many more failures are tolerated."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.canvas import Picture
 
 ROWS = 3
-NUMERAL_CELLS = 6  # with what is around it
+NUMERAL_CELLS = 6  # including its margins
 
 _INKS = {
     Verdict.SAFE: Ink.GOOD,
@@ -27,12 +27,12 @@ _INKS = {
 
 
 def ink_of(verdict: Verdict) -> Ink:
-    """Choose the ink for how things are."""
+    """Return the style for a health state."""
     return _INKS[verdict]
 
 
 def draw_verdict(picture: Picture, report: Report) -> None:
-    """Draw a large numeral and three lines."""
+    """Draw a large numeral and three lines of text."""
     cluster = report.cluster
     ink = ink_of(cluster.verdict)
     for y, row in enumerate(NUMERALS[_numeral(cluster)]):
@@ -54,11 +54,11 @@ def _numeral(cluster: Cluster) -> str:
             return "!"
 
 
-_REFUSALS = ("unauthenticated", "forbidden")  # how these errors begin
+_REFUSALS = ("unauthenticated", "forbidden")  # error codes at the start of a message
 
 
 def wording(report: Report) -> tuple[str, str, str]:
-    """Say it in three lines: who leads, what that means, and why."""
+    """Return the banner's lines: the headline, its consequence and the details."""
     cluster = report.cluster
     since = report.leader_since
     lasting = f" for {span(report.now - since)}" if since is not None else ""
@@ -81,14 +81,14 @@ def wording(report: Report) -> tuple[str, str, str]:
             return "No cluster yet", "Nodes look for each other", "None of them has a vote"
         case _ if any(sighting.error.startswith(_REFUSALS) for sighting in cluster.silent):
             return (
-                "You are not let in",
-                "It takes the right to see the state; --token-file says who you are",
+                "Access denied",
+                "Permission to see the state is required; give a token with --token-file",
                 _silence(cluster),
             )
         case _:
             return (
-                "Nobody answers",
-                "Asking again and again; --endpoints says whom",
+                "No node responds",
+                "Retrying; set the addresses with --endpoints",
                 _silence(cluster),
             )
 
@@ -106,6 +106,6 @@ def _silence(cluster: Cluster) -> str:
 
 
 def in_one_line(report: Report) -> str:
-    """Say it in one line, for a terminal too small for anything else."""
+    """Return a one-line summary, for a terminal that is too small for anything else."""
     headline, meaning, _ = wording(report)
     return f"{headline}. {meaning}."

@@ -1,4 +1,4 @@
-"""The screen that says what can be done."""
+"""The help screen."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 KEYS = (
     ("Everywhere", ""),
     ("F1 … F6", "the six screens"),
-    ("1 … 9", "look at that node"),
+    ("1 … 9", "select that node"),
     ("Tab, Shift-Tab", "next node, previous node"),
     (":", "type a command"),
-    ("r", "ask all nodes now"),
-    ("p", "pause, to read in peace"),
+    ("r", "poll all nodes now"),
+    ("p", "pause or resume updates"),
     ("?", "this page"),
     ("Esc", "back"),
     ("q", "quit"),
@@ -37,22 +37,22 @@ KEYS = (
     ("e", "edit it; Ctrl-S saves"),
     ("d", "delete it"),
 )
-"""Keys and what they do; a line with nothing to say is a heading."""
+"""Keys and their actions. A line without an action is a heading."""
 
 LEFT_CELLS = 25
 ROOMY = 96
-"""From this width on keys and commands stand side by side."""
+"""From this width on, keys and commands are shown side by side."""
 
 
 class HelpView:
-    """All keys and all commands."""
+    """Lists all key bindings and commands."""
 
     def __init__(self, desk: Desk) -> None:
         self._desk = desk
         self._top = 0
 
     def draw(self, picture: Picture) -> None:
-        """Draw it in two columns, or in one that scrolls."""
+        """Draw two columns, or one scrolling column on a narrow terminal."""
         commands = [("Commands", "")]
         commands += [(f":{command.synopsis}", command.summary) for command in COMMANDS.values()]
         if picture.width >= ROOMY:
@@ -73,10 +73,9 @@ class HelpView:
         return key in rows
 
     def click(self, x: int, y: int) -> None:
-        """Nothing here can be clicked."""
+        """Ignore clicks."""
 
     def hints(self) -> list[Hint]:
-        """Say which keys there are."""
         return [("j k", "scroll"), ("Esc", "back")]
 
 

@@ -1,4 +1,4 @@
-"""What a key was: a list below its value, the newest first, to look at any of them."""
+"""The list of a key's earlier versions, newest first, shown below its value."""
 
 from __future__ import annotations
 
@@ -20,66 +20,66 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.table import Text
 
 AGAIN = -1
-"""No look has this number, so that the last one is followed again."""
+"""A read number that never occurs, which forces the next ``update`` to reload."""
 
 AHEAD_STAGES = 3
 STAGES_MAX = 1000
-"""So many are kept of a key that changes for days; older ones are read again if need be."""
+"""The versions kept in memory. Older ones are read again on demand."""
 
 PREVIEW_BYTES = 200
 
 
 class Past:
-    """Goes back from what a key is now, some changes at a time, as far as somebody looks."""
+    """Loads a key's history one page at a time, as far back as the user goes."""
 
     def __init__(self, desk: Desk, ages: Ages) -> None:
         self._desk = desk
         self._ages = ages
-        self._readings = 0  # the last one counts
+        self._readings = 0  # only the latest request's result is used
         self.open(None)
 
     def open(self, key: bytes | None) -> None:
-        """Begin with another key."""
+        """Reset the pane for another key."""
         self._key = key or b""
-        self._followed = 0  # the last look at the key of which this knows
-        self._now: Stage | None = None  # what it was then
-        self._stages: list[Stage] = []  # all before that, without a gap, as far as it goes
+        self._followed = 0  # the value pane's read that this history reflects
+        self._now: Stage | None = None  # the version that this read found
+        self._stages: list[Stage] = []  # consecutive earlier versions, newest first
         self._end = End.MORE
         self._is_reading = False
-        self._at = -1  # the one that is looked at; -1: what the key is now
-        self._whole: Entry | None = None  # of that one, if the list has but its beginning
+        self._at = -1  # the selected version; -1 is the current one
+        self._whole: Entry | None = None  # its full entry, if the list holds a truncated value
 
     @property
     def is_told(self) -> bool:
-        """Whether there is anything to tell: an older cluster knows no revisions."""
+        """Whether there is a history to show. An older cluster has no revisions."""
         return self._followed != 0
 
     @property
     def deleted_at(self) -> int:
-        """In which revision the key was deleted that is not there now; 0 if that is not known."""
+        """The revision at which a missing key was deleted, or 0 if that is unknown."""
         return self._now.revision if self._now and self._now.entry is None else 0
 
     @property
     def shown(self) -> Stage | None:
-        """What is looked at; None: the present."""
+        """The selected earlier version, or None if the current one is selected."""
         return self._stages[self._at] if self._at >= 0 else None
 
     @property
     def shown_entry(self) -> Entry | None:
-        """The same as a key and its value, as far as they are read; None if it was deleted."""
+        """The selected version's entry, as far as it is loaded; None for a deletion."""
         return self._whole or (self.shown.entry if self.shown else None)
 
     @property
     def is_whole(self) -> bool:
-        """Whether all of its value is read."""
+        """Whether the selected version's value is fully loaded."""
         return self.shown is None or self.shown.is_whole or self._whole is not None
 
     # ----------------------------------------------------------------- reading
 
     def follow(self, entry: Entry | None, look: int) -> None:
-        """Take in what the key is now, by the number of the look at it that found this.
+        """Update the history from the key's current entry, found by read ``read_number``.
 
-        Not while somebody looks back: he wants to find things where they were.
+        Nothing changes while an earlier version is selected, so that the list does not move.
         """
         if self._at >= 0 or not self._ages.are_known or look == self._followed:
             return
@@ -105,7 +105,7 @@ class Past:
         self._read(lambda client: read_from_now(client, key, now, before), take)
 
     def _read_on(self) -> None:
-        """Read what is before the oldest that is known."""
+        """Load the page before the oldest loaded version."""
         key, oldest = self._key, self._stages[-1]
 
         def take(found: Stretch) -> None:
@@ -130,14 +130,14 @@ class Past:
                 return
             self._followed = AGAIN
             if self._at >= 0:
-                self._desk.say(f"Not found out: {found}", Ink.WARN)
+                self._desk.say(f"Cannot read the history: {found}", Ink.WARN)
 
-        self._desk.errands.run("past", job, take, latest=True)
+        self._desk.errands.run("history", job, take, latest=True)
 
-    # ----------------------------------------------------------------- looking back
+    # ----------------------------------------------------------------- navigation
 
     def go_back(self) -> None:
-        """Look at what the key was before that."""
+        """Select the next older version."""
         if self._at + 1 < len(self._stages):
             self._look_at(self._at + 1)
         elif self.is_told and self._end is not End.MORE:
@@ -147,12 +147,12 @@ class Past:
             self._read_on()
 
     def go_forward(self) -> None:
-        """Look at what came after that."""
+        """Select the next newer version."""
         if self._at >= 0:
             self._look_at(self._at - 1)
 
     def return_to_now(self) -> None:
-        """Look at what the key is now."""
+        """Select the current version."""
         self._look_at(-1)
 
     def _look_at(self, at: int) -> None:
@@ -169,22 +169,22 @@ class Past:
             if self.shown is not stage:
                 return
             if isinstance(entry, Exception):
-                self._desk.say(f"Only its beginning is known: {entry}", Ink.WARN)
+                self._desk.say(f"Only the start of the value is loaded: {entry}", Ink.WARN)
             else:
                 self._whole = entry
 
-        self._desk.errands.run("stage", read, take, latest=True)
+        self._desk.errands.run("version", read, take, latest=True)
 
     # ----------------------------------------------------------------- drawing
 
     def rows_in(self, height: int) -> int:
-        """Say how many of so many rows the list needs: a third at most, the value has the rest."""
+        """Return how many of ``height`` rows the list needs: at most a third."""
         if not self.is_told:
             return 0
         return min(len(self._stages) + 2, max(2, height // 3)) if self._stages else 1
 
     def draw(self, picture: Picture) -> None:
-        """Draw them, or those around the one that is looked at."""
+        """Draw the versions, scrolled so that the selected one is visible."""
         end = "reading…" if self._is_reading else "…" if self._end is End.MORE else self._end.value
         rows = picture.height - 1
         top = max(0, min(self._at - rows // 2, len(self._stages) + 1 - rows))
@@ -211,7 +211,7 @@ class Past:
 
 
 def _in_one_line(stage: Stage) -> Text:
-    """Show the beginning of a value."""
+    """Return the start of a version's value on one line."""
     if stage.entry is None:
         return "deleted", Ink.FAINT
     beginning = stage.entry.value[:PREVIEW_BYTES].decode(errors="backslashreplace")

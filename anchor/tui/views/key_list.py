@@ -1,8 +1,8 @@
-"""The keys below a prefix, read a page at a time as the cursor comes near the end.
+"""The keys under a prefix, loaded one page at a time as the cursor approaches the end.
 
-Who hears that they change calls ``note``, and ``keep_up`` whenever they are drawn. Then what is on
-the screen is read anew, with what follows left to be read when the cursor comes there. However many
-keys change, that is one page, and not all the time.
+The view calls ``mark_changed`` when keys change and ``refresh_if_stale`` before each frame. Only
+the visible keys are reloaded; later ones are loaded when the cursor reaches them. A reload
+therefore costs one page and is rate-limited, however many keys change.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ AHEAD_KEYS = 50
 DELIMITER = b"/"
 
 REREAD_SECONDS = 0.5
-"""Keys that change all the time are not read more often than this."""
+"""The minimum interval between reloads."""
 
 MARK_SECONDS = 3.0
 NEW, CHANGED = "+", "•"
 
 
 class Listing:
-    """What is known to be there. ``prefix`` is what all of it begins with."""
+    """The loaded keys under ``prefix``, and the cursor among them."""
 
     def __init__(self, desk: Desk) -> None:
         self._desk = desk
@@ -47,20 +47,21 @@ class Listing:
         self._times_opened = 0
         self._is_rereading = False
         self._reread_at = 0.0
-        self._sure_from = 0  # what is before may have changed since it was read
-        self._told: set[bytes] | None = None  # what changed since; None: nothing did
-        self._ends_at: dict[bytes, float] = {}  # by name, on the report's clock
-        self._again_at = math.inf  # when to ask whether the first of them does
-        # By name: the sign, and until when it stays; None: it was not drawn yet.
+        self._sure_from = 0  # earlier rows may be stale
+        # keys changed since the last load; None if nothing changed
+        self._told: set[bytes] | None = None
+        self._ends_at: dict[bytes, float] = {}  # by key, on the view model's clock
+        self._again_at = math.inf  # when to reload the expiry times
+        # By key: the change marker and when it disappears; None until it is first drawn.
         self._marks: dict[bytes, tuple[str, float | None]] = {}
 
     @property
     def current(self) -> ListedKey | None:
-        """What the cursor is on."""
+        """The entry under the cursor."""
         return self.entries[self.cursor.at] if 0 <= self.cursor.at < len(self.entries) else None
 
     def open(self, prefix: bytes, seek: bytes | None = None) -> None:
-        """List what begins with this, the cursor on a key if it is among the first."""
+        """List a prefix, with the cursor on ``seek`` if that key is on the first page."""
         if prefix != self.prefix:
             self.entries = []
             self._marks.clear()
@@ -75,11 +76,11 @@ class Listing:
         self._load()
 
     def reload(self) -> None:
-        """Read it anew, the cursor where it is."""
+        """Reload from the start, keeping the cursor on its key."""
         self.open(self.prefix, self.current.key if self.current else None)
 
     def look_ahead(self) -> None:
-        """Read the next page before the cursor comes to the end."""
+        """Load the next page if the cursor is near the end."""
         near = self.cursor.at >= len(self.entries) - AHEAD_KEYS
         if near and not self.is_complete and not self.is_loading and not self.error:
             self._load()
@@ -116,22 +117,22 @@ class Listing:
             self._seek = None
         self.cursor.at = max(0, min(self.cursor.at, len(self.entries) - 1))
 
-    # ----------------------------------------------------------------- as they change
+    # ----------------------------------------------------------------- live updates
 
     @property
     def has_changed(self) -> bool:
-        """Whether something did since it was read."""
+        """Whether anything has changed since the last load."""
         return self._told is not None
 
     def note(self, keys: Sequence[bytes]) -> None:
-        """Take in that something changed: these keys, or others too."""
+        """Record that these keys, and possibly others, have changed."""
         self._told = self._told or set()
         for key in keys:
             end = key.find(DELIMITER, len(self.prefix))
             self._told.add(key if end < 0 else key[: end + len(DELIMITER)])
 
     def keep_up(self, now: float) -> None:
-        """Read what is on the screen anew, if it may have changed."""
+        """Reload the visible keys if they may be stale."""
         self._marks = {
             key: (sign, until or now + MARK_SECONDS)
             for key, (sign, until) in self._marks.items()
@@ -157,14 +158,14 @@ class Listing:
         def take(page: KeyPage | Exception) -> None:
             self._is_rereading = False
             if isinstance(page, Exception):
-                self.note(tuple(told))  # once more, later
+                self.note(tuple(told))  # retry later
             elif times_opened == self._times_opened:
                 self._put(start, page, told)
 
         self._desk.errands.run("changes", read, take)
 
     def _put(self, start: int, page: KeyPage, told: set[bytes]) -> None:
-        """Have these in the place of all from there on, the cursor and the screen on their keys."""
+        """Replace the entries from ``start`` on, keeping the cursor and scroll on their keys."""
         entries, cursor = self.entries, self.cursor
         self._mark(entries[start:], page, told)
         at, top = (
@@ -182,7 +183,7 @@ class Listing:
         cursor.top = self._row_of(top) if cursor.top else 0
 
     def _count_down(self, kept: Sequence[ListedKey], read: Sequence[ListedKey]) -> None:
-        """Remember when keys end that were read just now, and those that are kept."""
+        """Record the expiry times of newly loaded entries, and retain those of ``kept``."""
         now = self._desk.report.now
         before = self._ends_at
         self._ends_at = {
@@ -194,32 +195,32 @@ class Listing:
                 self._again_at = min(self._again_at, now + again_after(entry.seconds_left))
 
     def seconds_left(self, entry: ListedKey) -> float | None:
-        """Say in how many seconds a key ends; None if it stays."""
+        """Return the seconds until a key expires, or None if it does not."""
         if entry.seconds_left is None:
             return None
         return self._ends_at[entry.key] - self._desk.report.now
 
     def _mark(self, before: Sequence[ListedKey], page: KeyPage, told: set[bytes]) -> None:
-        """Remember for a moment what is new, and what is not as it was."""
+        """Mark the new and the changed keys for a few seconds."""
         known = {entry.key: entry for entry in before}
         last = before[-1].key if before else b""
         for entry in page.entries:
             if entry.key not in known:
-                if self.is_complete or entry.key < last:  # else it was only not read yet
+                if self.is_complete or entry.key < last:  # otherwise it just had not been loaded
                     self._marks[entry.key] = NEW, None
             elif entry != known[entry.key] or entry.key in told:
                 self._marks[entry.key] = CHANGED, None
 
     def mark_of(self, key: bytes) -> str:
-        """Give the sign of what changed a moment ago; empty if it did not."""
+        """Return the marker of a recently changed key, or ""."""
         return self._marks.get(key, ("",))[0]
 
     def _row_of(self, key: bytes) -> int:
-        """Find where a key is, or where it would be."""
+        """Return the row of a key, or of its successor if it is gone."""
         row = bisect_left(self.entries, key, key=lambda entry: entry.key)
         return max(0, min(row, len(self.entries) - 1))
 
 
 def parent_of(prefix: bytes) -> bytes:
-    """Go up one level: ``a/b/`` is in ``a/``."""
+    """Return the parent prefix: ``a/`` for ``a/b/``."""
     return prefix[: prefix.rstrip(DELIMITER).rfind(DELIMITER) + 1]

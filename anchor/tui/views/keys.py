@@ -1,4 +1,4 @@
-"""The screen of keys: a tree of prefixes on the left, the value on the right."""
+"""The keys screen: a tree of prefixes on the left and the selected value on the right."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
 HEADING_ROWS = 2
 SIZE_CELLS = 10
-"""Room for the size of a value, so that what stands before it stands in a column."""
+"""The width reserved for value sizes, so that the column before them is aligned."""
 
 
 class KeysView:
-    """Browses keys as if they were files: what ends in a slash can be opened."""
+    """Browses keys like files: a prefix that ends in a slash opens like a directory."""
 
     def __init__(self, desk: Desk) -> None:
         self._desk = desk
@@ -33,13 +33,13 @@ class KeysView:
         self._ages = Ages()
         self._value = ValuePane(desk, self._ages)
         self._filter: Line | None = None
-        self._base = b""  # where one was when the filter was begun
-        self._reads_value = False  # whether keys move through the value
+        self._base = b""  # the prefix at which the filter was started
+        self._reads_value = False  # whether key presses scroll the value
         self._is_open = False
         self._shown_key: bytes | None = None
 
     def open(self, prefix: bytes, key: bytes | None = None) -> None:
-        """List what begins with a prefix, and show one of the keys."""
+        """List a prefix, and optionally show one key's value."""
         self._is_open = True
         self._reads_value = key is not None
         self._listing.open(prefix, key)
@@ -48,23 +48,23 @@ class KeysView:
             self._value.open(key)
 
     def refresh(self) -> None:
-        """Read all of it anew."""
+        """Reload the list and the value."""
         self._listing.reload()
         if self._shown_key is not None and not self._value.is_editing:
             self._value.open(self._shown_key)
 
     @property
     def prefix(self) -> bytes:
-        """What all keys begin with that are shown."""
+        """The prefix of the listed keys."""
         return self._listing.prefix
 
     @property
     def is_behind(self) -> bool:
-        """Whether something changed that was not read since."""
+        """Whether something has changed since it was loaded."""
         return self._listing.has_changed or self._value.is_behind
 
     def note(self, changed: Changed) -> None:
-        """Take in that keys changed: they are read anew when they are drawn."""
+        """Record that keys have changed; they are reloaded before the next frame."""
         self._ages.note(changed.revision, self._desk.report.now)
         if changed.prefix != self.prefix or changed.keys == ():
             return
@@ -72,10 +72,9 @@ class KeysView:
         if changed.keys is None or self._shown_key in changed.keys:
             self._value.note()
 
-    # ----------------------------------------------------------------- keys
+    # ----------------------------------------------------------------- input
 
     def press(self, key: str) -> bool:
-        """Move, open, filter, edit, delete."""
         if self._value.is_editing:
             self._value.press(key)
             return True
@@ -160,7 +159,7 @@ class KeysView:
             self._reads_value = False
             self.refresh()
 
-        what = f"Its {size(len(entry.value))} are gone then, unless it was changed meanwhile"
+        what = f"This deletes {size(len(entry.value))}, unless the key has changed meanwhile"
         question = Question(
             f"Delete {name}?", [(what, Ink.WARN)], "yes",
             lambda: self._desk.errands.run("save", delete, take),
@@ -168,7 +167,7 @@ class KeysView:
         self._desk.ask(question)
 
     def click(self, _x: int, y: int) -> None:
-        """Go to a key, or open it."""
+        """Move the cursor to the clicked key, or open it if the cursor is already there."""
         at = self._listing.cursor.top + y - HEADING_ROWS
         if y < HEADING_ROWS or at >= len(self._listing.entries) or self._value.is_editing:
             return
@@ -178,9 +177,8 @@ class KeysView:
         self._listing.cursor.at = at
 
     def hints(self) -> list[Hint]:
-        """Say which keys there are."""
         if self._value.is_editing:
-            return [("Ctrl-S", "save"), ("Esc", "leave it")]
+            return [("Ctrl-S", "save"), ("Esc", "cancel")]
         if self._filter is not None:
             return [("↵", "keep"), ("Esc", "all keys")]
         if self._value.is_looking_back:
@@ -194,7 +192,7 @@ class KeysView:
     # ----------------------------------------------------------------- drawing
 
     def draw(self, picture: Picture) -> None:
-        """Draw the keys, and beside them or in their place the value."""
+        """Draw the list and the value side by side, or only one of them on a narrow terminal."""
         if not self._is_open:
             self.open(b"")
         self._listing.look_ahead()
@@ -212,7 +210,7 @@ class KeysView:
             self._draw_keys(picture)
 
     def _follow_cursor(self) -> None:
-        """Have the value read of the key that the cursor has come to."""
+        """Load the value of the key under the cursor."""
         if self._reads_value or self._listing.is_loading:
             return
         current = self._listing.current
@@ -241,7 +239,7 @@ class KeysView:
         rows.mark(0, listing.cursor.at - shown.start, rows.width)
 
     def _draw_key(self, picture: Picture, y: int, entry: ListedKey) -> None:
-        """Draw its name without what all have in common."""
+        """Draw one key's row, without the parent prefix."""
         below = parent_of(self._listing.prefix + b"." + DELIMITER)
         name = entry.key[len(below) :].decode(errors="backslashreplace")
         sign = self._listing.mark_of(entry.key)

@@ -1,4 +1,4 @@
-"""The screen of locks: who holds each, and below that one who waits, in order."""
+"""The locks screen: each lock's holder, followed by its waiters in order."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ if TYPE_CHECKING:
 
 REREAD_SECONDS = 1.0
 REREAD_SHARE = 1 / 20
-"""Of its time may a node spend on this, however many sessions it has to look at."""
+"""The share of a node's time that polling may use, however many sessions it has."""
 
 HEADING_ROWS = 2
 
 
 class LocksView:
-    """Read again and again while it is shown: no node tells by itself that a session was used."""
+    """Polls the locks while it is visible, because session renewals produce no watch events."""
 
     def __init__(self, desk: Desk, show_key: Callable[[bytes], None]) -> None:
         self._desk = desk
@@ -43,7 +43,7 @@ class LocksView:
         self._again_at = 0.0
 
     def refresh(self) -> None:
-        """Read it anew as soon as it is drawn."""
+        """Reload before the next frame."""
         self._again_at = 0.0
 
     def _keep_up(self, now: float) -> None:
@@ -67,17 +67,17 @@ class LocksView:
             if prefix != self._filter.text.encode(errors="surrogateescape"):
                 self._again_at = 0.0
             elif page is None:
-                self._trouble = "This cluster is of a version that tells of no locks"
+                self._trouble = "This cluster's version cannot list locks"
             else:
                 self._take(page)
 
         self._desk.errands.run("locks", read, take)
 
     def _take(self, page: LockPage) -> None:
-        """Have these, the cursor on the place where it was."""
+        """Show a new page, keeping the cursor on the same entry."""
         current = self._current
         self._places, self._has_more = page
-        self._trouble = "" if self._places else "Nobody holds a lock"
+        self._trouble = "" if self._places else "No locks are held"
         self._read_at = self._desk.report.now
         keys = [place.key for place in self._places]
         if current is not None and current.key in keys:
@@ -88,10 +88,9 @@ class LocksView:
         at = self._cursor.at
         return self._places[at] if 0 <= at < len(self._places) else None
 
-    # ----------------------------------------------------------------- keys
+    # ----------------------------------------------------------------- input
 
     def press(self, key: str) -> bool:
-        """Move, find, open."""
         if self._is_typing:
             self._type(key)
         elif key == "/":
@@ -113,12 +112,12 @@ class LocksView:
         self.refresh()
 
     def _open(self) -> None:
-        """Show the key that keeps the place: who deletes it takes the place away."""
+        """Show the entry's key. Deleting that key removes the entry from the lock's queue."""
         if self._current is not None:
             self._show_key(self._current.key)
 
     def click(self, _x: int, y: int) -> None:
-        """Go to a place, or open it."""
+        """Move the cursor to the clicked entry, or open it if the cursor is already there."""
         at = self._cursor.top + y - HEADING_ROWS - 1
         if y <= HEADING_ROWS or at >= len(self._places):
             return
@@ -127,7 +126,6 @@ class LocksView:
         self._cursor.at = at
 
     def hints(self) -> list[Hint]:
-        """Say which keys there are."""
         if self._is_typing:
             return [("↵", "keep"), ("Esc", "all locks")]
         return [("↵", "its key"), ("/", "find"), ("j k", "move")]
@@ -135,7 +133,7 @@ class LocksView:
     # ----------------------------------------------------------------- drawing
 
     def draw(self, picture: Picture) -> None:
-        """Draw a row for each who holds a lock or waits."""
+        """Draw one row for each holder and waiter."""
         if not self._desk.report.has_paused:
             self._keep_up(self._desk.report.now)
         x = picture.put(0, 0, "LOCKS", Ink.FAINT) + 2

@@ -1,4 +1,4 @@
-"""One member in depth: its log, its machine, its requests, and how it sees the others."""
+"""Draws the node screen: one member's log, machine, requests and view of its peers."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ CHART_ROWS_MAX = 4
 
 
 def draw_node(picture: Picture, report: Report, member_id: str) -> None:
-    """Draw all that is known of a member; the most telling comes first."""
+    """Draw everything known about a member, most important first."""
     member = report.cluster.member(member_id)
     if member is None:
         picture.put(0, 0, "No member is known yet", Ink.FAINT)
@@ -38,7 +38,7 @@ def draw_node(picture: Picture, report: Report, member_id: str) -> None:
     y = 1 + gap
     status = member.status
     if status is None:
-        picture.put(0, y, f"It does not answer at {member.endpoint or 'any address'}", Ink.FAINT)
+        picture.put(0, y, f"It does not respond at {member.endpoint or 'any address'}", Ink.FAINT)
         return
     y += _draw_facts(picture.part(0, y, picture.width, picture.height - y), status, report.clock)
     y += gap
@@ -66,11 +66,11 @@ def _draw_heading(picture: Picture, member: Member) -> None:
             picture.put_right(picture.width, 0, where, Ink.FAINT)
 
 
-# --------------------------------------------------------------------- facts
+# --------------------------------------------------------------------- details
 
 
 def _draw_facts(picture: Picture, status: Status, clock: dt.datetime) -> int:
-    """Draw them in two columns, or in one; returns how many rows they took."""
+    """Draw the details in one or two columns, and return the number of rows used."""
     groups = (("LOG", _of_log(status, clock)), ("MACHINE", _of_machine(status)))
     if picture.width >= ROOMY:
         for column, (heading, facts) in zip(halves(picture), groups, strict=True):
@@ -123,7 +123,7 @@ def _of_certificate(days_left: float | None) -> list[Fact]:
     return [("certificate", f"expires in {days_left:.0f} days" if days_left > 0 else "expired")]
 
 
-# --------------------------------------------------------------------- the others
+# --------------------------------------------------------------------- peers
 
 
 def _draw_peers(picture: Picture, status: Status) -> None:
@@ -135,15 +135,15 @@ def _draw_peers(picture: Picture, status: Status) -> None:
 
     connected = {True: ("yes", Ink.PLAIN), False: ("no", Ink.BAD), None: (UNKNOWN, Ink.FAINT)}
     columns = [
-        Column("IT SEES", texts(lambda peer: peer.id), 99, to_the_right=False, widest=16),
+        Column("PEER", texts(lambda peer: peer.id), 99, to_the_right=False, widest=16),
         Column("ROLE", texts(lambda peer: peer.role), 80, to_the_right=False),
         Column(
             "CONNECTED", [connected[peer.is_connected] for peer in peers], 90, to_the_right=False
         ),
         Column("MATCH", texts(lambda peer: count(peer.match_index)), 70),
-        Column("HEARD", texts(last_contact), 60, narrowest=5),
+        Column("SEEN", texts(last_contact), 60, narrowest=5),
         Column("RTT", texts(round_trip), 50, narrowest=6),
-        Column("FOR NODES", texts(lambda peer: peer.address), 20, to_the_right=False),
-        Column("FOR CLIENTS", texts(lambda peer: peer.http_address), 30, to_the_right=False),
+        Column("PEER ADDR", texts(lambda peer: peer.address), 20, to_the_right=False),
+        Column("CLIENT ADDR", texts(lambda peer: peer.http_address), 30, to_the_right=False),
     ]
     draw_table(picture, columns)

@@ -1,4 +1,4 @@
-"""The first two screens: the cluster, and one of its members in depth."""
+"""Input handling for the cluster screen and the node screen."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class ClusterView:
-    """All members; one is selected."""
+    """Shows all members, one of which is selected."""
 
     def __init__(self, desk: Desk) -> None:
         self._desk = desk
@@ -37,7 +37,7 @@ class ClusterView:
         return True
 
     def click(self, _x: int, y: int) -> None:
-        """Select a member; open the one that is selected."""
+        """Select the clicked member, or open it if it is already selected."""
         members = self._desk.report.cluster.members
         at = y - self._first_row
         if 0 <= at < len(members):
@@ -46,12 +46,11 @@ class ClusterView:
             self._desk.select(members[at].id)
 
     def hints(self) -> list[Hint]:
-        """Say which keys there are."""
         return [("↵", "open"), ("1-9", "node")]
 
 
 class NodeView:
-    """The selected member."""
+    """Shows the selected member."""
 
     def __init__(self, desk: Desk) -> None:
         self._desk = desk
@@ -66,8 +65,7 @@ class NodeView:
         return True
 
     def click(self, x: int, y: int) -> None:
-        """Nothing here can be clicked."""
+        """Ignore clicks."""
 
     def hints(self) -> list[Hint]:
-        """Say which keys there are."""
         return [("1-9", "node"), ("Tab", "next"), ("Esc", "back")]

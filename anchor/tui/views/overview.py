@@ -1,4 +1,4 @@
-"""The first screen: how the cluster is, who is in it, what it does, what happened."""
+"""Draws the cluster screen: the health banner, the member table and the panels below them."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.table import Text
 
 AIRY_ROWS = 14
-"""From this height on there are blank rows between what belongs to different things."""
+"""From this height on, sections are separated by blank rows."""
 
 GAP = 2
 ROOMY = 90
-"""From this width on there is always room for what each member writes."""
+"""From this width on, space is always reserved for each member's write sparkline."""
 
 SPARK_CELLS_MIN, SPARK_CELLS_MAX = 8, 60
-SPARK_SECONDS = 5  # of each cell
+SPARK_SECONDS = 5  # per cell
 
 NOW_MS = 500
 
 STATE_CELLS = 10
-"""Room for most states, so that nothing moves when a node fails."""
+"""Wide enough for most states, so that columns do not move when a node fails."""
 
 GLYPHS = {
     State.UP: ("●", Ink.GOOD),
@@ -50,12 +50,12 @@ GLYPHS = {
 
 
 def first_member_row(height: int) -> int:
-    """Say in which row the first member stands, on a picture so high."""
+    """Return the row of the first member on a canvas of this height."""
     return ROWS + 1 + int(height >= AIRY_ROWS)
 
 
 def draw_cluster(picture: Picture, report: Report, selected: str) -> None:
-    """Draw all of it; what does not fit is left out, the least important first."""
+    """Draw the screen, omitting the least important parts if they do not fit."""
     gap = int(picture.height >= AIRY_ROWS)
     draw_verdict(picture.part(0, 0, picture.width, ROWS), report)
     members = report.cluster.members
@@ -70,7 +70,7 @@ def draw_cluster(picture: Picture, report: Report, selected: str) -> None:
 
 
 def draw_members(picture: Picture, report: Report, selected: str) -> None:
-    """Draw the table of members, the selected one marked."""
+    """Draw the member table with the selected member highlighted."""
     members = report.cluster.members
     reserved = GAP + SPARK_CELLS_MIN if picture.width >= ROOMY else 0
     table = picture.part(0, 0, picture.width - reserved, picture.height)
@@ -94,7 +94,7 @@ def _columns(members: Sequence[Member]) -> list[Column]:
     def index(name: str) -> list[Text]:
         return texts(lambda each: count(getattr(each.status, name, None)))
 
-    # A gap of one is enough before what is mostly narrower than its column.
+    # A gap of one suffices next to a column that is usually wider than its content.
     return [
         Column("", [(str(at), Ink.FAINT) for at in range(1, len(members) + 1)], 97, gap=1),
         Column("", [GLYPHS[each.state] for each in members], 98, gap=1),
@@ -105,7 +105,7 @@ def _columns(members: Sequence[Member]) -> list[Column]:
         Column("COMMIT", index("commit_index"), 70),
         Column("APPLIED", index("applied_index"), 25, gap=1),
         Column("LAG", texts(lambda each: count(each.lag)), 80, narrowest=5, gap=1),
-        Column("HEARD", texts(_heard), 60, narrowest=5),
+        Column("SEEN", texts(_heard), 60, narrowest=5),
         Column("RTT", texts(_trip), 55, narrowest=6, gap=1),
         Column("DISK", texts(_disk), 45, narrowest=8),
         Column("VERSION", texts(lambda each: each.status.version if each.status else ""), 20),
@@ -113,14 +113,14 @@ def _columns(members: Sequence[Member]) -> list[Column]:
 
 
 def role_text(member: Member) -> Text:
-    """Say what a member is."""
+    """Return a member's role and its style."""
     if member.role == "leader":
         return "leader", Ink.STRONG
     return member.role.replace("_", "-") or UNKNOWN, Ink.PLAIN if member.is_up else Ink.FAINT
 
 
 def state_text(member: Member) -> Text:
-    """Say how a member is."""
+    """Return a member's state and its style."""
     ink = GLYPHS[member.state][1]
     if member.state is State.UP:
         return member.state.value, Ink.FAINT
@@ -138,17 +138,17 @@ def _trip(member: Member) -> str:
 
 
 def last_contact(peer: Peer | None) -> str:
-    """Say when the leader heard of it last; between two heartbeats that is no news."""
+    """Format the time since the last message from a peer; within a heartbeat it is "now"."""
     heard_ms = peer.last_contact_ms if peer else None
     return "now" if heard_ms is not None and heard_ms < NOW_MS else milliseconds(heard_ms)
 
 
 def round_trip(peer: Peer | None) -> str:
-    """Say how long a message and its answer take."""
+    """Format the round-trip time to a peer."""
     trip_ms = peer.round_trip_ms if peer else None
     if trip_ms is None or trip_ms >= 100:
         return milliseconds(trip_ms)
-    return f"{trip_ms:.{1 if trip_ms < 0.95 else 0}f} ms"  # more would only flicker
+    return f"{trip_ms:.{1 if trip_ms < 0.95 else 0}f} ms"  # more digits would flicker
 
 
 def _disk(member: Member) -> str:
@@ -156,7 +156,7 @@ def _disk(member: Member) -> str:
 
 
 def _sparks(report: Report, cells: int) -> list[str]:
-    """Draw the writes at each member, all on one scale."""
+    """Return a sparkline of each member's writes, all on the same scale."""
     flows = [report.traffic.writes.get(member.id) for member in report.cluster.members]
     rates = [
         flow.rates.columns(report.now, cells, SPARK_SECONDS) if flow else [None] * cells

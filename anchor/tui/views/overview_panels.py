@@ -1,4 +1,4 @@
-"""What stands below the members on the first screen: replication, traffic, events."""
+"""The panels below the member table: replication, request rates and events."""
 
 from __future__ import annotations
 
@@ -21,37 +21,37 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.canvas import Picture
 
 BAR_ENTRIES = 1000
-"""Replication bars show at least so much of the end of the log."""
+"""Replication bars cover at least this many entries at the end of the log."""
 
 UNDER_WAY_ENTRIES = 10
-"""Who lacks fewer is in step: some are always on their way."""
+"""A smaller lag is shown as none, because some entries are always in flight."""
 
 ROOMY = 76
-"""From this width on panels have two columns."""
+"""From this width on, panels have two columns."""
 
 GUTTER = 4
 LAG_CELLS = 9
 LATENCIES_CELLS = 44
-"""From this width on a chart's heading has the median beside the 99th percentile."""
+"""From this width on, a chart's heading also shows the median latency."""
 
-EVENT_ROWS_ENOUGH = 10  # beyond these, charts grow too
+EVENT_ROWS_ENOUGH = 10  # further rows are shared with the charts
 TRAFFIC_ROWS_MAX = 4
-LATEST_CONSIDERED = 200  # events, of which the telling ones are shown
+LATEST_CONSIDERED = 200  # events examined before duplicates are dropped
 EVENT_ROWS_MIN = 3
 
 
 @frozen
 class Panel:
-    """Something to draw, and in how many rows."""
+    """A drawing function and its height in rows."""
 
     draw: Callable[[Picture, Report], None]
     rows: int
 
 
 def panels_for(report: Report, width: int, rows: int, gap: int) -> list[Panel]:
-    """Choose what fits into so many rows, with so many blank ones before each panel.
+    """Choose the panels that fit into ``rows``, with ``gap`` blank rows before each.
 
-    Traffic comes first, then events, then replication; what is left over makes them larger.
+    Request rates have priority, then events, then replication. Spare rows enlarge the panels.
     """
     followers = len(report.cluster.replicas) - 1
     replication = 1 + (-(-followers // 2) if width >= ROOMY else followers)
@@ -76,7 +76,7 @@ def panels_for(report: Report, width: int, rows: int, gap: int) -> list[Panel]:
 
 
 def halves(picture: Picture) -> tuple[Picture, Picture]:
-    """Give two columns with a gutter between them."""
+    """Split a canvas into two columns with a gutter between them."""
     half = (picture.width - GUTTER) // 2
     return (
         picture.part(0, 0, half, picture.height),
@@ -88,7 +88,7 @@ def halves(picture: Picture) -> tuple[Picture, Picture]:
 
 
 def draw_replication(picture: Picture, report: Report) -> None:
-    """Draw how much of the end of the leader's log each of the others has."""
+    """Draw a bar for each follower that shows how much of the leader's recent log it has."""
     if report.cluster.leader_id is None:
         picture.put(0, 0, "REPLICATION  waits for a leader", Ink.FAINT)
         return
@@ -118,7 +118,7 @@ def _draw_bar(picture: Picture, member: Member, name_cells: int, entries: int) -
     there, missing = bar(1 - lag / entries, width)
     x = picture.put(left, 0, there, Ink.ACCENT if member.is_up else Ink.FAINT)
     picture.put(x, 0, missing, Ink.FAINT)
-    text = f"-{count(lag)}" if lag else "in step" if member.is_up else "down"
+    text = f"-{count(lag)}" if lag else "in sync" if member.is_up else "down"
     picture.put_right(picture.width, 0, text, Ink.PLAIN if lag else Ink.FAINT)
 
 
@@ -126,12 +126,12 @@ def _draw_bar(picture: Picture, member: Member, name_cells: int, entries: int) -
 
 
 def draw_traffic(picture: Picture, report: Report) -> None:
-    """Draw what the whole cluster answers."""
+    """Draw the request rates of the whole cluster."""
     draw_flows(picture, report.traffic, report.now)
 
 
 def draw_flows(picture: Picture, traffic: Traffic, now: float) -> None:
-    """Draw writes and reads: side by side as charts, or each in one row."""
+    """Draw writes and reads as two charts, or as one row each on a narrow canvas."""
     flows = (("WRITES", traffic.writes), ("READS", traffic.reads))
     if picture.width >= ROOMY:
         for half, (name, flow) in zip(halves(picture), flows, strict=True):
@@ -163,7 +163,7 @@ def _draw_flow(picture: Picture, name: str, flows: Mapping[str, Flow], now: floa
     if has_slowness:
         picture.put(0, rows, "p99", Ink.FAINT)
         values = slowness_of(flows, now, picture.width - 4)
-        # What is usual stays low, so that the unusual stands out.
+        # Scale so that typical values stay low and spikes stand out.
         usual = median([value for value in values if value is not None] or [0.0])
         highest = max([3 * usual, *(value for value in values if value is not None)])
         picture.put(4, rows, sparkline(values, highest * BELOW_ANOTHER), Ink.FAINT)
@@ -173,7 +173,7 @@ def _draw_flow(picture: Picture, name: str, flows: Mapping[str, Flow], now: floa
 
 
 def draw_latest(picture: Picture, report: Report) -> None:
-    """Draw the newest events, the last one at the bottom."""
+    """Draw the latest events, newest at the bottom."""
     picture.put(0, 0, "EVENTS", Ink.FAINT)
     rows = picture.height - 1
     telling = first_told(report.events[-LATEST_CONSIDERED:])

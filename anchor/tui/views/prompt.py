@@ -1,4 +1,4 @@
-"""The line where commands are typed: with a history, and completion by Tab."""
+"""The command prompt, with history and Tab completion."""
 
 from __future__ import annotations
 
@@ -22,19 +22,19 @@ _TAKE_MEMBERS = ("member remove", "transfer")
 
 
 class Prompt:
-    """Runs a line when it is entered."""
+    """Edits a command line and runs it on Enter."""
 
     def __init__(self, desk: Desk, run: Callable[[str], None]) -> None:
         self._desk = desk
         self._run = run
         self._line = Line()
         self._history: list[str] = []
-        self._back = 0  # how far back in the history
+        self._back = 0  # the position in the history, counted from the end
         self._choices = ""
         self.is_open = False
 
     def open(self) -> None:
-        """Begin with an empty line."""
+        """Open the prompt with an empty line."""
         self.is_open = True
         self._line = Line()
         self._back = 0
@@ -55,7 +55,7 @@ class Prompt:
             self._line.press(key)
 
     def draw(self, picture: Picture) -> None:
-        """Draw it in the last row, and above it what Tab found."""
+        """Draw the prompt in the last row, and any completions above it."""
         row = picture.height - 1
         picture.part(0, row, picture.width, 1).clear()
         self._line.draw(picture, row, ":")
@@ -102,11 +102,11 @@ class Prompt:
         self._desk.errands.run("completion", read, take, latest=True)
 
     def _offer(self, text: str, lines: Iterable[str]) -> None:
-        """Go on as far as all that begins so has it in common, and show what there is then."""
+        """Extend the line to the common prefix of its completions, and list them if several."""
         fitting = [line for line in lines if line.startswith(text)]
         if not fitting:
             return
-        first, last = min(fitting), max(fitting)  # what these have in common, all between have
+        first, last = min(fitting), max(fitting)  # their common prefix is that of all
         length = next(
             (at for at, pair in enumerate(zip(first, last, strict=False)) if pair[0] != pair[1]),
             len(first),

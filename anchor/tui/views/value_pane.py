@@ -1,6 +1,6 @@
-"""The value of one key: read, shown in one form or another, edited, and saved with care.
+"""Shows one key's value, and edits it with compare-and-swap.
 
-Below it is what the key was before. What is looked at there is shown in the value's place.
+The key's history is listed below the value. A version selected there is shown in its place.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
     from anchor.tui.widgets.table import Text
 
 REREAD_SECONDS = 0.5
-"""A value that changes all the time is not read more often than this."""
+"""The minimum interval between reloads."""
 
 
 class ValuePane:
-    """Nothing, or a key's value, perhaps being edited."""
+    """Loads, displays and edits the value of the selected key, if there is one."""
 
     def __init__(self, desk: Desk, ages: Ages) -> None:
         self._desk = desk
@@ -40,21 +40,21 @@ class ValuePane:
         self._entry: Entry | None = None
         self._ending: Ending | None = None
         self._looked_at = 0.0
-        self._again_at = math.inf  # when to ask whether it ends
-        self._looks = 0  # how often it was read
+        self._again_at = math.inf  # when to reload the expiry
+        self._looks = 0
         self._trouble = ""
         self._form = ""
         self._form_is_of: Entry | None = None
         self._has_chosen_form = False
         self._top = 0
         self._editor: Editor | None = None
-        self._expected = 0  # the mod_index that a save takes for granted
+        self._expected = 0  # the mod_index that a save must match
         self._has_changed = False
         self._reread_at = 0.0
 
     @property
     def is_editing(self) -> bool:
-        """Whether keys go into the text."""
+        """Whether key presses go to the editor."""
         return self._editor is not None
 
     @property
@@ -62,7 +62,7 @@ class ValuePane:
         return self._entry
 
     def open(self, key: bytes | None) -> None:
-        """Show the value of a key, or of none."""
+        """Load and show the value of a key, or show nothing for None."""
         if key != self._key:
             self._entry, self._ending, self._top, self._trouble = None, None, 0, ""
             self._form, self._has_chosen_form, self._looks = "", False, 0
@@ -97,20 +97,20 @@ class ValuePane:
         self._desk.errands.run("value", read, take, latest=True)
 
     def note(self) -> None:
-        """Take in that the value is another."""
+        """Record that the value has changed."""
         self._has_changed = True
 
     @property
     def is_behind(self) -> bool:
-        """Whether it changed and is to be read anew.
+        """Whether the value has changed and should be reloaded.
 
-        Not while it is edited, or an earlier value looked at: what is saved then should not take
-        the place of one that nobody has seen.
+        It is not reloaded while it is being edited or an earlier version is shown, so that a save
+        cannot overwrite a value that the user has not seen.
         """
         return self._has_changed and not self.is_editing and not self.is_looking_back
 
     def keep_up(self, now: float) -> None:
-        """Read it anew if it changed."""
+        """Reload the value if it has changed or its expiry needs checking."""
         if now >= self._again_at:
             self._again_at = math.inf
             self._has_changed = True
@@ -119,20 +119,20 @@ class ValuePane:
             self.open(self._key)
 
     def scroll(self, rows: int) -> None:
-        """Move through a long value."""
+        """Scroll the value by this many rows."""
         self._top = max(0, self._top + rows)
 
     def change_form(self) -> None:
-        """Show it as text instead of JSON, as bytes instead of text, and so on."""
+        """Switch to the next display format: JSON, text or hex."""
         if self._form:
             self._form = FORMS[(FORMS.index(self._form) + 1) % len(FORMS)]
             self._has_chosen_form = True
 
-    # ----------------------------------------------------------------- what it was
+    # ----------------------------------------------------------------- history
 
     @property
     def has_past(self) -> bool:
-        """Whether one can look at what it was before."""
+        """Whether the key's history is available."""
         return self._past.is_told
 
     @property
@@ -141,38 +141,38 @@ class ValuePane:
         return self._past.shown is not None
 
     def go_back(self) -> None:
-        """Show what the key was before."""
+        """Show the next older version."""
         self._past.go_back()
         self._top = 0
 
     def go_forward(self) -> None:
-        """Show what it was after that."""
+        """Show the next newer version."""
         self._past.go_forward()
         self._top = 0
 
     def return_to_now(self) -> None:
-        """Show what it is."""
+        """Show the current version."""
         self._past.return_to_now()
         self._top = 0
 
     # ----------------------------------------------------------------- editing
 
     def edit(self) -> None:
-        """Begin to change the value that is shown, if it is text: an earlier one can come back."""
+        """Start editing the displayed value if it is text. This can restore an earlier version."""
         entry = self._past.shown_entry if self.is_looking_back else self._entry
         if entry is None or not self._past.is_whole or not self._desk.may_write():
             return
         try:
             text = entry.value.decode()
         except UnicodeDecodeError:
-            self._desk.say("This value is no text, and cannot be edited here", Ink.WARN)
+            self._desk.say("This value is not text and cannot be edited here", Ink.WARN)
             return
         self._editor = Editor(text)
         self._expected = self._entry.mod_index if self._entry else 0
         self.return_to_now()
 
     def press(self, key: str) -> None:
-        """Take a key while it is edited."""
+        """Handle a key press in the editor."""
         if self._editor is None:
             return
         if key == "ctrl-s":
@@ -196,14 +196,14 @@ class ValuePane:
                 self._expected = saved.mod_index or 0
                 what = "deleted" if saved.mod_index is None else "changed"
                 self._desk.say(
-                    f"Somebody {what} it meanwhile, and nothing was saved. "
-                    "Ctrl-S again writes over that, Esc gives up", Ink.WARN,
+                    f"Another client {what} it, so nothing was saved. "
+                    "Ctrl-S again overwrites, Esc cancels", Ink.WARN,
                 )  # fmt: skip
             elif isinstance(saved, Exception):
                 self._desk.say(f"Not saved: {saved}", Ink.BAD)
             else:
                 self._expected = saved
-                if self._editor is not None and self._editor.text == text:  # nobody typed meanwhile
+                if self._editor is not None and self._editor.text == text:  # nothing typed since
                     self._editor = None
                 self._desk.say(f"Saved at index {count(saved)}", Ink.GOOD)
                 self.open(key)
@@ -213,7 +213,7 @@ class ValuePane:
     # ----------------------------------------------------------------- drawing
 
     def draw(self, picture: Picture) -> None:
-        """Draw the key, what is known of it, the value, and what it was before."""
+        """Draw the key, its metadata, its value and its history."""
         if self._key is None:
             return
         name = self._key.decode(errors="backslashreplace")
@@ -237,7 +237,7 @@ class ValuePane:
             self._draw_value(picture.part(0, top, picture.width, rows), entry)
 
     def _facts(self, entry: Entry | None, width: int) -> list[Text]:
-        """Say what is known of what is shown."""
+        """Return the metadata lines for the displayed version."""
         stage = self._past.shown
         if entry is None:
             facts = [("deleted" if stage else self._trouble or "reading…", Ink.FAINT)]
@@ -252,8 +252,8 @@ class ValuePane:
             facts.append((f"as of {self._moment(stage.revision)}", Ink.WARN))
         elif entry is not None and self.has_past:
             changed = self._moment(entry.mod_revision)
-            made = f"made at {count(entry.create_revision)}"
-            whole = f"{changed}  {made}"  # of long numbers after a restore
+            made = f"created at {count(entry.create_revision)}"
+            whole = f"{changed}  {made}"  # revisions can be long after a restore
             lines = [whole] if len(whole) <= width else [changed, made]
             facts += [(line, Ink.FAINT) for line in lines]
         elif self._past.deleted_at:
@@ -261,7 +261,7 @@ class ValuePane:
         return facts
 
     def _moment(self, revision: int) -> str:
-        """Name a revision, and say how long ago it was if that is known."""
+        """Format a revision, with its age if that is known."""
         age = self._ages.of(revision, self._desk.report.now)
         return f"revision {count(revision)}" + ("" if age is None else f"  {span(age)} ago")
 

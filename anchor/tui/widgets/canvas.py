@@ -1,8 +1,7 @@
-"""A picture made of cells: what all screens draw on, without a terminal in sight.
+"""A grid of cells that all screens draw on, independent of any terminal.
 
-Each cell has a character, an ink, and whether it is marked (the row under the cursor, the open
-tab). An ink says what something means; which colour that is, if any, is for
-:mod:`anchor.tui.widgets.themes` to say.
+Each cell has a character, a style and a highlight flag (for the cursor row or the open tab). A
+style expresses meaning; :mod:`anchor.tui.widgets.themes` maps it to a colour.
 """
 
 from __future__ import annotations
@@ -14,25 +13,25 @@ from anchor.tui.widgets.text import cells_of, shown
 
 
 class Ink(enum.Enum):
-    """What a cell means."""
+    """The meaning of a cell."""
 
     PLAIN = "text"
-    FAINT = "what is there if one looks for it: headings, units, old values"
-    STRONG = "what matters most"
-    ACCENT = "a quantity that is drawn"
-    GOOD = "all is well"
-    WARN = "look at this soon"
-    BAD = "look at this now"
+    FAINT = "secondary text: headings, units, old values"
+    STRONG = "emphasized text"
+    ACCENT = "charts"
+    GOOD = "healthy"
+    WARN = "warning"
+    BAD = "error"
 
 
 Cell: TypeAlias = tuple[str, Ink, bool]
-"""A character, its ink, whether it is marked. After a wide character comes an empty one."""
+"""A character, its style and whether it is highlighted. An empty one follows a wide character."""
 
 BLANK: Cell = (" ", Ink.PLAIN, False)
 
 
 class Picture:
-    """A rectangle of cells. What does not fit is cut off, so that drawing never fails."""
+    """A rectangle of cells. Drawing outside it is clipped and never fails."""
 
     def __init__(self, width: int, height: int) -> None:
         self.width = max(0, width)
@@ -42,7 +41,7 @@ class Picture:
         self._top = 0
 
     def part(self, x: int, y: int, width: int, height: int) -> Picture:
-        """Give a rectangle of this one: what is drawn on it appears here."""
+        """Return a sub-canvas that shares its cells with this one."""
         part = Picture(0, 0)
         part.rows = self.rows
         part.width = max(0, min(width, self.width - x))
@@ -51,7 +50,7 @@ class Picture:
         return part
 
     def put(self, x: int, y: int, text: str, ink: Ink = Ink.PLAIN) -> int:
-        """Write text from a cell on, and return where the next one would go."""
+        """Write text starting at a cell, and return the column after it."""
         end = x
         if not 0 <= y < self.height:
             return x + sum(width for _, width in cells_of(shown(text)))
@@ -67,13 +66,13 @@ class Picture:
         return end
 
     def put_right(self, x: int, y: int, text: str, ink: Ink = Ink.PLAIN) -> int:
-        """Write text that ends before a cell, and return where it begins."""
+        """Write text that ends just before column ``x``, and return its first column."""
         begin = x - sum(width for _, width in cells_of(shown(text)))
         self.put(begin, y, text, ink)
         return begin
 
     def mark(self, x: int, y: int, width: int) -> None:
-        """Mark cells, whatever is written on them before or after."""
+        """Highlight cells. The highlight stays when they are overwritten."""
         if 0 <= y < self.height:
             row = self.rows[self._top + y]
             for at in range(max(0, x), min(x + width, self.width)):
@@ -81,7 +80,7 @@ class Picture:
                 row[self._left + at] = (character, ink, True)
 
     def fade(self, x: int, y: int, width: int) -> None:
-        """Make cells faint: what they say is old."""
+        """Dim cells to show that their content is stale."""
         if 0 <= y < self.height:
             row = self.rows[self._top + y]
             for at in range(max(0, x), min(x + width, self.width)):
@@ -89,12 +88,12 @@ class Picture:
                 row[self._left + at] = (character, Ink.FAINT, marked)
 
     def clear(self) -> None:
-        """Make all of it blank again."""
+        """Reset all cells to blank."""
         for row in self.rows[self._top : self._top + self.height]:
             row[self._left : self._left + self.width] = [BLANK] * self.width
 
     def lines(self) -> list[str]:
-        """Give the characters alone, each row without the blanks at its end."""
+        """Return the rows as plain text without trailing spaces."""
         rows = self.rows[self._top : self._top + self.height]
         return [
             "".join(cell[0] for cell in row[self._left : self._left + self.width]).rstrip()

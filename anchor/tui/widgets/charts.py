@@ -1,4 +1,4 @@
-"""Small drawings made of text: sparklines, charts of several rows, bars and large numerals."""
+"""Text graphics: sparklines, multi-row charts, progress bars and large numerals."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 _EIGHTHS = " ▁▂▃▄▅▆▇█"
 
 BELOW_ANOTHER = 8 / 6
-"""Times the highest value, this keeps a drawing from touching the one above."""
+"""Multiply a chart's maximum by this to keep it from touching the row above."""
 
 NUMERALS: Mapping[str, tuple[str, str, str]] = {
     "0": ("█▀█", "█ █", "█▄█"),
@@ -22,13 +22,13 @@ NUMERALS: Mapping[str, tuple[str, str, str]] = {
     "?": ("▀▀█", " █▀", " ▄ "),
     "+": ("   ", "▄█▄", " ▀ "),
 }
-"""Figures three cells wide and three rows high."""
+"""Glyphs three cells wide and three rows high."""
 
 
 def chart(values: Sequence[float | None], rows: int, highest: float | None = None) -> list[str]:
-    """Draw values as columns, over several rows; the top row comes first.
+    """Return a column chart as rows of text, top row first.
 
-    What is not known leaves a gap. Anything above zero shows, however little it is.
+    None leaves a gap. Any positive value is visible, however small.
     """
     known = [value for value in values if value is not None]
     top = highest if highest is not None else max(known, default=0.0)
@@ -40,7 +40,7 @@ def chart(values: Sequence[float | None], rows: int, highest: float | None = Non
 
 
 def sparkline(values: Sequence[float | None], highest: float | None = None) -> str:
-    """Draw values in one row."""
+    """Return a chart of one row."""
     return chart(values, 1, highest)[0]
 
 
@@ -51,8 +51,8 @@ def _height(value: float | None, top: float, steps: int) -> int:
 
 
 def bar(share: float, width: int) -> tuple[str, str]:
-    """Draw a share from 0 to 1 as two lines: what is there, and what is missing."""
+    """Return the filled and the empty part of a bar for a share from 0 to 1."""
     filled = round(min(1.0, max(0.0, share)) * width)
     if filled == width and share < 1:
-        filled -= 1  # only what is complete looks complete
+        filled -= 1  # only 100% may look full
     return "━" * filled, "─" * (width - filled)

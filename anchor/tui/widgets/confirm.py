@@ -1,4 +1,4 @@
-"""A question before something is done that cannot be undone."""
+"""The confirmation dialog for irreversible actions."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class Question:
-    """Shows what will happen; goes on only if exactly the right word is typed."""
+    """Shows the consequences of an action, and runs it only if the user types ``word``."""
 
     def __init__(
         self, title: str, consequences: Sequence[Text], word: str, then: Callable[[], None]
@@ -28,7 +28,7 @@ class Question:
         self._line = Line()
 
     def press(self, key: str) -> bool:
-        """Take a key; returns whether the question is settled."""
+        """Handle a key press; return True if the dialog should close."""
         if key == "esc":
             return True
         if key == "enter":
@@ -40,7 +40,7 @@ class Question:
         return False
 
     def draw(self, picture: Picture) -> None:
-        """Draw it above the last rows of what is there."""
+        """Draw the dialog over the last rows of the canvas."""
         rows = len(self._consequences) + 4
         top = max(0, picture.height - rows)
         box = picture.part(0, top, picture.width, rows)
@@ -51,5 +51,5 @@ class Question:
             box.put(1, y, clip(text, box.width - 2), ink)
         x = box.put(1, rows - 2, "Type ", Ink.FAINT)
         x = box.put(x, rows - 2, self._word, Ink.STRONG)
-        box.put(x, rows - 2, " to go on, Esc to leave it", Ink.FAINT)
+        box.put(x, rows - 2, " to confirm, Esc to cancel", Ink.FAINT)
         self._line.draw(box.part(1, rows - 1, box.width - 2, 1), 0, "> ")

@@ -1,4 +1,4 @@
-"""A place in a list that may be longer than the screen."""
+"""The position in a scrolling list."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ PAGE_ROWS = 10
 
 
 class Cursor:
-    """The row that is looked at, and the first one that is shown."""
+    """The selected row and the first visible row."""
 
     def __init__(self) -> None:
         self.at = 0
         self.top = 0
 
     def press(self, key: str, count: int) -> bool:
-        """Move through a list of so many rows; returns whether the key does that."""
+        """Move within a list of ``count`` rows; return False if this is not a movement key."""
         steps = {
             "j": 1, "down": 1, "k": -1, "up": -1, "pagedown": PAGE_ROWS, "pageup": -PAGE_ROWS,
             "ctrl-f": PAGE_ROWS, "ctrl-b": -PAGE_ROWS, "g": -count, "home": -count, "G": count,
@@ -25,7 +25,7 @@ class Cursor:
         return True
 
     def window(self, count: int, rows: int) -> range:
-        """Say which rows to show, so that the cursor is among them."""
+        """Scroll so that the cursor is visible, and return the visible rows."""
         self.at = max(0, min(count - 1, self.at))
         self.top = max(self.at - rows + 1, min(self.top, self.at))
         self.top = max(0, min(self.top, count - rows))

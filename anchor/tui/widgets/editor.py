@@ -1,4 +1,4 @@
-"""Text of several lines that is being edited."""
+"""A multi-line text editor."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ TAB = "    "
 
 
 class Editor:
-    """Lines, one of them with the cursor."""
+    """Holds the lines of a text. A ``LineInput`` edits the one with the cursor."""
 
     def __init__(self, text: str) -> None:
         self._lines = text.split("\n")
@@ -57,7 +57,7 @@ class Editor:
         self._line.cursor = cursor
 
     def draw(self, picture: Picture) -> None:
-        """Draw the part around the cursor."""
+        """Draw the lines around the cursor."""
         self._lines[self._at] = self._line.text
         self._top = max(self._at - picture.height + 1, min(self._top, self._at))
         for y, text in enumerate(self._lines[self._top : self._top + picture.height]):

@@ -1,4 +1,4 @@
-"""Keys by name: a character as it is typed, or a word such as ``enter``, ``up`` and ``ctrl-u``."""
+"""Key names: a printable character, or a word such as ``enter``, ``up`` or ``ctrl-u``."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _NAMES = {
 
 
 def name_of(code: int) -> str:
-    """Name a key by the code that asciimatics gives it; empty if it means nothing here."""
+    """Return the name for an asciimatics key code, or "" if the dashboard does not use it."""
     if code in _NAMES:
         return _NAMES[code]
     if 0 < code < 27:

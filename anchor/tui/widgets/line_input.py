@@ -1,4 +1,4 @@
-"""A line that is being typed."""
+"""A single-line text input."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ if TYPE_CHECKING:
 
 
 class Line:
-    """Text with a cursor, edited as in a shell."""
+    """Text with a cursor and shell-style editing keys."""
 
     def __init__(self, text: str = "") -> None:
         self.text = text
         self.cursor = len(text)
 
     def press(self, key: str) -> bool:
-        """Edit; returns whether the key was one of those that do."""
+        """Handle a key press; return False if it is not an editing key."""
         places = {
             "left": self.cursor - 1, "right": self.cursor + 1, "home": 0, "end": len(self.text),
             "ctrl-a": 0, "ctrl-e": len(self.text),
@@ -50,11 +50,11 @@ class Line:
         self.cursor = len(before)
 
     def replace(self, text: str) -> None:
-        """Have another text, the cursor at its end."""
+        """Replace the text and move the cursor to its end."""
         self._set(text, "")
 
     def draw(self, picture: Picture, y: int = 0, label: str = "") -> None:
-        """Draw it in one row, the part around the cursor if it is too long."""
+        """Draw the text in one row, scrolled so that the cursor is visible."""
         x = picture.put(0, y, label, Ink.STRONG)
         text = self.text
         skipped = 0

@@ -1,4 +1,4 @@
-"""Tables: columns as wide as what is in them, the least important left out where space is short."""
+"""Tables whose columns fit their content. The least important are dropped if space is short."""
 
 from __future__ import annotations
 
@@ -18,27 +18,27 @@ Text = tuple[str, Ink]
 
 @frozen
 class Column:
-    """One column. Of those that do not fit, the one of the least ``worth`` goes first."""
+    """One column. If the table is too wide, the column with the lowest ``priority`` goes first."""
 
     heading: str
     cells: Sequence[Text]
     worth: int
     to_the_right: bool = True
     narrowest: int = 0
-    """For what changes all the time: the columns beside it should stay where they are."""
+    """Keeps the neighbouring columns in place when this one's content changes often."""
     widest: int = 32
     gap: int = 2
-    """How many blank cells follow."""
+    """The blank cells after the column."""
 
     @property
     def width(self) -> int:
-        """How many cells it takes."""
+        """The column's width in cells."""
         widest = max((width_of(text) for text, _ in self.cells), default=0)
         return min(self.widest, max(widest, width_of(self.heading), self.narrowest))
 
 
 def fitting(columns: Sequence[Column], width: int) -> list[Column]:
-    """Choose the columns that fit, in their order."""
+    """Return the columns that fit into the width, in their original order."""
     kept = list(columns)
     while len(kept) > 1 and sum(each.width + each.gap for each in kept) - kept[-1].gap > width:
         kept.remove(min(kept, key=lambda column: column.worth))
@@ -46,7 +46,7 @@ def fitting(columns: Sequence[Column], width: int) -> list[Column]:
 
 
 def draw_table(picture: Picture, columns: Sequence[Column]) -> int:
-    """Draw headings in the first row, and what is below them; returns how wide it is."""
+    """Draw the headings and rows, and return the table's width."""
     x = end = 0
     for column in fitting(columns, picture.width):
         _put(picture, x, 0, (column.heading, Ink.FAINT), column)

@@ -1,24 +1,24 @@
-"""Text for a terminal: what may be shown, how many cells it takes, and numbers for people."""
+"""Escapes, measures and clips text for a terminal, and formats numbers."""
 
 from __future__ import annotations
 
 import functools
 from typing import TYPE_CHECKING
 
-from wcwidth import wcwidth  # what asciimatics measures with: both have to agree
+from wcwidth import wcwidth  # asciimatics uses it too, and the widths must agree
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 UNKNOWN = "\N{EN DASH}"
-"""What stands for a value that is not known."""
+"""The placeholder for an unknown value."""
 
 _SIZE_UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 _ESCAPES = {"\n": "\\n", "\r": "\\r", "\t": "\\t"}
 
 
 def shown(text: str) -> str:
-    """Make text harmless: control characters, overrides of direction and the like are escaped."""
+    """Escape control characters, direction overrides and other unprintable characters."""
     return text if text.isprintable() else "".join(map(_shown, text))
 
 
@@ -34,7 +34,7 @@ def _shown(character: str) -> str:
 
 
 def cells_of(text: str) -> Iterator[tuple[str, int]]:
-    """Take text apart into characters and the cells that each needs: one or two."""
+    """Yield each visible character with its width in cells, which is 1 or 2."""
     if text.isascii():
         return ((character, 1) for character in text)
     return ((character, width) for character in text if (width := _width(character)) > 0)
@@ -46,12 +46,12 @@ def _width(character: str) -> int:
 
 
 def width_of(text: str) -> int:
-    """Count the cells that text takes."""
+    """Return the width of text in cells."""
     return len(text) if text.isascii() else sum(width for _, width in cells_of(text))
 
 
 def clip(text: str, width: int) -> str:
-    """Cut text to so many cells, and say so with an ellipsis."""
+    """Escape text and truncate it to ``width`` cells, ending with an ellipsis if cut."""
     text = shown(text)
     if width_of(text) <= width:
         return text
@@ -65,12 +65,12 @@ def clip(text: str, width: int) -> str:
 
 
 def count(number: float | None) -> str:
-    """Write a whole number: ``1,234,567``."""
+    """Format an integer: ``1,234,567``."""
     return UNKNOWN if number is None else f"{number:,.0f}"
 
 
 def size(size_bytes: float | None) -> str:
-    """Write a number of bytes: ``512 B``, ``1.5 MiB``, ``120 GiB``."""
+    """Format a size: ``512 B``, ``1.5 MiB``, ``120 GiB``."""
     if size_bytes is None:
         return UNKNOWN
     unit = 0
@@ -81,7 +81,7 @@ def size(size_bytes: float | None) -> str:
 
 
 def milliseconds(duration_ms: float | None) -> str:
-    """Write a short time: ``0.35 ms``, ``4.2 ms``, ``120 ms``, ``2.5 s``."""
+    """Format a latency: ``0.35 ms``, ``4.2 ms``, ``120 ms``, ``2.5 s``."""
     if duration_ms is None:
         return UNKNOWN
     if duration_ms >= 999.5:
@@ -91,7 +91,7 @@ def milliseconds(duration_ms: float | None) -> str:
 
 
 def span(seconds: float | None) -> str:
-    """Write a longer time in its largest unit: ``12 s``, ``4 min``, ``5 h``, ``3 days``."""
+    """Format a duration in one unit: ``12 s``, ``4 min``, ``5 h``, ``3 days``."""
     if seconds is None:
         return UNKNOWN
     whole = max(0, int(seconds))

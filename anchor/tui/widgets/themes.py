@@ -1,7 +1,7 @@
-"""What inks look like on a terminal, and what stands for characters that it lacks.
+"""Maps styles to terminal colours, and other characters to ASCII for terminals that need it.
 
-The background is the terminal's own. A theme names colours by xterm's numbers; on a terminal with
-fewer than 256 the nearest of its eight serve.
+The background is the terminal's default. Themes use xterm colour numbers; a terminal with fewer
+than 256 colours gets the nearest of the basic eight.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ Look = tuple[int, int, int]
 
 @frozen
 class Theme:
-    """Foreground and attribute of each ink, and the background of what is marked."""
+    """The foreground and attribute of each style, and the background of highlighted cells."""
 
     inks: Mapping[Ink, tuple[int, int]]
-    marked: int | None  # None: it is reversed instead
+    marked: int | None  # None means reverse video
 
     def look(self, ink: Ink, *, marked: bool) -> Look:
-        """Say how to draw a cell."""
+        """Return the colours for a cell."""
         colour, attribute = self.inks[ink]
         if not marked:
             return colour, attribute, DEFAULT
@@ -89,7 +89,7 @@ THEMES = (*_MANY_COLOURS, "mono")
 
 
 def theme_of(name: str, colours: int) -> Theme:
-    """Choose what a terminal with so many colours can show of a theme."""
+    """Return the variant of a theme for a terminal with this many colours."""
     if name == "mono" or colours < 8:
         return MONOCHROME
     return _MANY_COLOURS[name] if colours >= 256 else _FEW_COLOURS
@@ -103,7 +103,7 @@ _ASCII = {
 
 
 def in_ascii(character: str) -> str:
-    """Give what stands for a character of one or two cells where there is only ASCII."""
+    """Return an ASCII replacement with the same width as the character."""
     if character.isascii():
         return character
     return _ASCII.get(character, "?" * width_of(character))

@@ -1,4 +1,4 @@
-"""A value as a person can read it: JSON laid out, text as it is, anything else as bytes."""
+"""Formats a value for display as indented JSON, plain text or a hex dump."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 FORMS = ("JSON", "text", "hex")
 
 SHOWN_BYTES_MAX = 64 << 10
-"""Nobody reads more of a value than this on a terminal."""
+"""Longer values are truncated for display."""
 
-_HEX_BYTES = 8  # in a group
+_HEX_BYTES = 8  # per group
 
 
 def form_of(value: bytes) -> str:
-    """Choose how to show a value."""
+    """Return the most suitable display format for a value."""
     try:
         text = value.decode()
     except UnicodeDecodeError:
@@ -31,7 +31,7 @@ def form_of(value: bytes) -> str:
 
 
 def lines_of(value: bytes, form: str, width: int) -> list[str]:
-    """Lay a value out in lines that are no wider than this."""
+    """Format a value as lines of at most ``width`` cells."""
     value = value[:SHOWN_BYTES_MAX]
     if form == "hex":
         return list(_hex(value, width))
@@ -61,7 +61,7 @@ def _wrapped(line: str, width: int) -> Iterator[str]:
 
 
 def _hex(value: bytes, width: int) -> Iterator[str]:
-    """Write it like ``hexdump -C``, as many groups of eight bytes in a line as fit."""
+    """Format like ``hexdump -C``, with as many 8-byte groups per line as fit."""
     groups = max(1, (width - 8) // (4 * _HEX_BYTES + 2))
     step = _HEX_BYTES * groups
     for start in range(0, len(value), step):
