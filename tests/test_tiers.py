@@ -35,7 +35,7 @@ def run_suite(tmp_path):
     def run(*arguments, **variables):
         environment = {k: v for k, v in os.environ.items() if not k.startswith(("PYTEST", "CI"))}
         environment |= variables | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(ROOT)}
-        command = [sys.executable, "-m", "pytest", "-vp", "tests.tiers", *arguments]
+        command = [sys.executable, "-m", "pytest", "-v", "-p", "tests.tiers", *arguments]
         result = subprocess.run(
             command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False
         )

@@ -338,7 +338,7 @@ class StagedEntries:
         execute: Callable[[_Deduplicated, EntryContext], ResultFields],
         context: EntryContext,
     ) -> ResultFields:
-        dedup = command.once
+        dedup = command.dedup
         if dedup is None:
             return execute(command, context)
         if isinstance(dedup, SessionSequence):

@@ -132,7 +132,7 @@ class InboundStream(Generic[R]):
         if not self._ended:
             self._ended = True  # set first, because the calls below may re-enter this method
             self.rejection = rejection
-            self._call.is_ending()
+            self._call.mark_closing()
             self.outbox.close(discard=True)
             self._notify_ended()
 
