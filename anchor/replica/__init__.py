@@ -1,17 +1,18 @@
-"""One member's replica of log and state: carries out what the core decides.
+"""One member's replica of the log and state. It executes the Raft core's output.
 
-====================  ==============================================================================
-``replica.py``        takes each Ready of the core to the log, the other members, the state machine
-``writes.py``         clients' writes: gathered into batches, until they are applied
-``reads.py``          clients' reads: held until this member may answer them
-``back_pressure.py``  which writes wait while the disk is behind
-``batch_policy.py``           when the next round of either begins
-``auth_revision.py``        whether writes were judged by all rights that count
-``leader_clock.py``   the time that a leader puts into its entries: sessions end by it
-``step_down.py``      how a leader with a hung disk hands over
-``auto_compaction.py``     when changes are counted, and when old ones are forgotten
-``errors.py``         what clients are told instead of a result
-====================  ==============================================================================
+======================  ============================================================================
+``replica.py``          processes each Ready: appends to the log, sends messages, applies entries
+``writes.py``           batches client writes and tracks them until they are applied
+``reads.py``            holds linearizable and lease reads until this member may serve them
+``back_pressure.py``    decides which writes wait while the disk is behind
+``batch_policy.py``     the interface that decides when the next batch starts
+``auth_revision.py``    rejects writes that were authorized under outdated permissions
+``leader_clock.py``     the time that a leader puts into entries, which drives lease and key expiry
+``step_down.py``        how a leader with a hung disk gives up leadership
+``auto_compaction.py``  enables revisions and compacts the MVCC history
+``errors.py``           the errors that a node returns to clients
+======================  ============================================================================
 
-No greenlets and no clock: the simulation drives the same code as :mod:`anchor.node`.
+The package uses no greenlets and no clock, so the simulation runs the same code as
+:mod:`anchor.node`.
 """

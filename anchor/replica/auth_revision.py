@@ -1,11 +1,12 @@
-"""Whether a write was judged by all rights that count: who may do what is judged where it enters.
+"""Rejects writes that were authorized under outdated permissions.
 
-That node may be behind, and not know yet that a right was taken back. So each batch says by which
-version of the access records its writes were judged, and the leader takes none that was judged by
-an older version than its own: it is sent back, to be judged anew. A leader knows the newest once it
-has applied an entry of its own term, and all that is committed.
+A write is authorized by the node that receives it, and that node may not have applied a revocation
+yet. Each batch therefore carries the version of the access records (its *auth revision*) under
+which it was authorized. The leader rejects a batch with an older version than its own, and the
+sender authorizes it again. A leader knows the newest version once it has applied an entry of its
+own term and everything that is committed.
 
-Where there are no access records, nothing of this happens.
+Without access records, none of these checks apply.
 """
 
 from __future__ import annotations
@@ -23,30 +24,30 @@ if TYPE_CHECKING:
 
 
 class StaleAuthRevisionError(RejectedError):
-    """Somebody's rights have changed since these writes were judged."""
+    """Permissions have changed since these writes were authorized."""
 
 
 def has_current_permissions(raft: Raft, machine: StateMachine) -> bool:
-    """Whether this leader can tell which rights there are."""
+    """Return whether this leader has applied all committed permission changes."""
     if not machine.access_version:
         return True
     return machine.applied_term == raft.term and machine.applied_index >= raft.commit_index
 
 
 def check_auth_revision(auth_revision: int, raft: Raft, machine: StateMachine) -> None:
-    """As leader: raise Refused for writes that were judged by this version, if it is too old."""
+    """As leader, raise ``Refused`` unless ``auth_revision`` is known to be current."""
     if not has_current_permissions(raft, machine):
-        raise RejectedError("this leader does not know all that is committed yet")
+        raise RejectedError("this leader has not applied all committed entries yet")
     if auth_revision < machine.access_version:
-        raise StaleAuthRevisionError("rights have changed since these writes were judged")
+        raise StaleAuthRevisionError("permissions have changed since these writes were authorized")
 
 
 def stamp_auth_revision(batches: Iterable[Batch], version: int) -> None:
-    """Note that these were judged by this version, unless they were handed out before."""
+    """Set the auth revision of the batches that are being sent for the first time."""
     for batch in batches:
         batch.auth_revision = batch.auth_revision or version
 
 
 def oldest_auth_revision(batches: Iterable[Batch]) -> int:
-    """Give the oldest version by which any of these was judged."""
+    """Return the oldest auth revision of the batches."""
     return min(batch.auth_revision for batch in batches)

@@ -1,6 +1,6 @@
-"""As leader: has the state machine count its changes, and forget those that are too old.
+"""The leader's automatic compaction of the MVCC history. It also enables revisions.
 
-What is forgotten is decided in the log, by one leader's limits, so that all members have the same.
+Compactions go through the log and use the leader's limits, so all members keep the same history.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ if TYPE_CHECKING:
 
 
 MIN_REVISIONS_KEPT = 10_000
-"""The newest stay, however old they are: whoever looks at a quiet store finds what it was."""
+"""This many recent revisions are kept regardless of age, so a quiet store keeps its history."""
 
 
 class AutoCompactor:
-    """What one member proposes about the past, while it leads."""
+    """Produces the history-related proposals of a leader."""
 
     def __init__(
         self,
@@ -46,9 +46,10 @@ class AutoCompactor:
         self.limits = limits
 
     def suffix(self) -> bytes:
-        """Give what to put behind a batch: that changes are counted from there on, if need be.
+        """Return the history flags to append to a batch, if any.
 
-        Or that what they replace is not kept: with the disk of a member full, deletions make room.
+        One flag enables revisions. The other skips the history while a member's disk is full, so
+        that deletions free space.
         """
         raft = self._raft
         if self._machine.revision:
@@ -58,13 +59,13 @@ class AutoCompactor:
                 if progress.free_space < FreeSpace.PLENTY and progress.recently_active:
                     return no_history_suffix()
             return b""
-        # In its log the entry that says so comes before the batch, committed or not.
+        # The entry that sets the protocol version precedes the batch, so it need not be committed.
         if raft.configuration.protocol_version >= HISTORY_PROTOCOL:
             return revisions_suffix(revision_by_clock(self._wall_clock()))
         return b""
 
     def next_proposal(self) -> bytes | None:
-        """Give the batch to propose now; None while there is none. Tell ``proposed`` of it."""
+        """Return the batch to propose now, or None. Call ``proposed`` after proposing it."""
         machine = self._machine
         if self._raft.role is not Role.LEADER or machine.applied_index < self._proposed_index:
             return None
@@ -75,5 +76,5 @@ class AutoCompactor:
         return encode_batch(0, 0, [encode_command(self.limits)])
 
     def proposed(self, index: int) -> None:
-        """Wait with the next one until this entry is applied."""
+        """Propose nothing further until this entry is applied."""
         self._proposed_index = index

@@ -1,8 +1,8 @@
-"""When clients' writes and reads begin their way to the leader.
+"""The interface that decides when queued writes or reads are sent to the leader.
 
-Those of many clients go together, in rounds: writes as batches, reads as one question for a read
-index. While a round is under way the next one gathers. To wait a moment longer may bring more
-clients into it: a ``Pace`` decides that. Where the way is long, several are under way at once.
+Requests are sent in *rounds*: writes as batches, and reads as one ReadIndex request. The next round
+accumulates while one is in flight. Waiting a little longer may add more requests to it, and a
+``BatchPolicy`` makes that choice. On high-latency links, several rounds are in flight.
 """
 
 from __future__ import annotations
@@ -11,20 +11,20 @@ from typing import Protocol
 
 
 class BatchPolicy(Protocol):
-    """Says when a round begins, once there is room for one; :mod:`anchor.node.batching.policy` has it."""
+    """Decides when a round starts. :mod:`anchor.node.batching.policy` implements it."""
 
     def round_ended(self, completed: int, waiting: int) -> None:
-        """Note how many clients were just answered, and how many wait already."""
+        """Record how many requests a round has completed, and how many are already waiting."""
 
     def may_begin(self, waiting: int) -> bool:
-        """Whether to begin with as many as wait now. It is asked again at every turn."""
+        """Return whether to start a round with the waiting requests. Called repeatedly."""
 
 
 class ImmediatePolicy:
-    """A round begins as soon as there is anything for it."""
+    """Starts a round as soon as any request is waiting."""
 
     def round_ended(self, completed: int, waiting: int) -> None:
-        """Make nothing of it."""
+        """Do nothing."""
 
-    def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - a Pace is told
+    def may_begin(self, waiting: int) -> bool:  # noqa: ARG002 - required by BatchPolicy
         return True

@@ -1,8 +1,7 @@
-"""What a node answers instead of a result.
+"""The errors that a node returns to clients.
 
-Each has a stable ``code`` for programs, an HTTP ``status``, and says whether the same request may
-simply be sent again (``retryable``): true only where it certainly had no effect, or where having
-it twice does no harm.
+Each has a stable ``code``, an HTTP ``status`` and a ``retryable`` flag. The flag is true only if
+the request certainly had no effect, or if repeating it is harmless.
 """
 
 from __future__ import annotations
@@ -15,16 +14,16 @@ if TYPE_CHECKING:
 
 
 class NodeError(Exception):
-    """The root; ``str()`` is one sentence for a person."""
+    """The base class. ``str()`` gives a one-sentence message."""
 
     code = "internal"
     status = 500
     retryable = False
-    details: Mapping[str, object] = MappingProxyType({})  # that programs may want to know
+    details: Mapping[str, object] = MappingProxyType({})  # extra fields for the error response
 
 
 class NoLeader(NodeError):  # noqa: N818 - named for what it is
-    """No leader was known, or reachable, until the request's time was up. Nothing was done."""
+    """No leader was known or reachable before the timeout. The request had no effect."""
 
     code = "no_leader"
     status = 503
@@ -32,7 +31,7 @@ class NoLeader(NodeError):  # noqa: N818 - named for what it is
 
 
 class RequestTimeout(NodeError):  # noqa: N818 - named for what it is
-    """A read, or a change of membership, was not done in time."""
+    """A read or a membership change timed out."""
 
     code = "timeout"
     status = 504
@@ -40,14 +39,14 @@ class RequestTimeout(NodeError):  # noqa: N818 - named for what it is
 
 
 class CommitUnknown(NodeError):  # noqa: N818 - named for what it is
-    """A write was handed to a leader and its fate is not known: it may yet happen, or never."""
+    """A write was sent to a leader and its outcome is unknown: it may still be committed."""
 
     code = "commit_unknown"
     status = 504
 
 
 class Overloaded(NodeError):  # noqa: N818 - named for what it is
-    """More is waiting than this node is willing to hold. Nothing was done."""
+    """The node's queues are full. The request had no effect."""
 
     code = "overloaded"
     status = 503
@@ -70,7 +69,7 @@ class StalledWrite(Stalled):
 
 
 class DiskFull(NodeError):  # noqa: N818 - named for what it is
-    """There is no room for a write, here or on too many nodes. Nothing was done."""
+    """This node, or too many members, lack the disk space for a write. It had no effect."""
 
     code = "disk_full"
     status = 507
@@ -78,14 +77,14 @@ class DiskFull(NodeError):  # noqa: N818 - named for what it is
 
 
 class QuotaExceeded(NodeError):  # noqa: N818 - named for what it is
-    """The data takes what it may: a write is refused until something is deleted."""
+    """The data exceeds the quota. Writes are rejected until keys are deleted."""
 
     code = "quota_exceeded"
     status = 507
 
 
 class Stopping(NodeError):  # noqa: N818 - named for what it is
-    """The node is on its way out. Nothing was done."""
+    """The node is shutting down. The request had no effect."""
 
     code = "stopping"
     status = 503
@@ -93,16 +92,16 @@ class Stopping(NodeError):  # noqa: N818 - named for what it is
 
 
 class Removed(NodeError):  # noqa: N818 - named for what it is
-    """This node was removed from its cluster; it has nothing true to say any more."""
+    """This node was removed from its cluster, and its data is no longer current."""
 
     code = "removed"
     status = 410
 
 
 class WrongCluster(NodeError):  # noqa: N818 - named for what it is
-    """This node is alone, and seems to belong to another cluster. Nothing was done.
+    """This single node seems to belong to another cluster. The request had no effect.
 
-    That lasts until a person acts, but clients that go by ``retryable`` ask the next node then.
+    The condition lasts until an operator acts. It is retryable so that clients try another node.
     """
 
     code = "wrong_cluster"
@@ -111,58 +110,58 @@ class WrongCluster(NodeError):  # noqa: N818 - named for what it is
 
 
 class Compacted(NodeError):  # noqa: N818 - named for what it is
-    """It is about a revision that is forgotten."""
+    """The requested revision has been compacted."""
 
     code = "compacted"
     status = 410
 
     def __init__(self, oldest_revision: int) -> None:
-        super().__init__(f"that is forgotten; the oldest revision here is {oldest_revision}")
+        super().__init__(f"that revision is compacted; the oldest one here is {oldest_revision}")
         self.details = {"oldest_revision": oldest_revision}
 
 
 class FutureRevision(NodeError):  # noqa: N818 - named for what it is
-    """It is about a revision that there is not yet."""
+    """The requested revision does not exist yet."""
 
     code = "future_revision"
     status = 400
 
 
 class PartialBatchError(NodeError):  # noqa: N818 - named for what it is
-    """Of many commands the one at ``place`` could not be done, for this reason; others were."""
+    """The command at ``index`` of a batch failed with code ``reason``; others were applied."""
 
     def __init__(self, index: int, reason: int) -> None:
-        super().__init__("one of many writes could not be done; others were")
+        super().__init__("one write of the batch failed; others were applied")
         self.index = index
         self.reason = reason
 
 
 class Unauthenticated(NodeError):  # noqa: N818 - named for what it is
-    """Nobody knows who asks. That is all there is to say, whatever was wrong. Nothing was done."""
+    """The caller could not be authenticated; the cause is not disclosed. Nothing was done."""
 
     code = "unauthenticated"
     status = 401
 
 
 class Forbidden(NodeError):  # noqa: N818 - named for what it is
-    """Whoever asks may not do this. Nothing was done."""
+    """The caller lacks permission. The request had no effect."""
 
     code = "forbidden"
     status = 403
 
 
 class ForeignSession(Forbidden):
-    """A write was to be the next one of another user's session. Nothing was done.
+    """A write used another user's session. The request had no effect.
 
-    Clients have this code for a session that is of no use to them any more: they open another one,
-    as who now has another user's token has to.
+    Clients react to this code by opening a new session, which is what a client must do after its
+    token has changed to another user's.
     """
 
     code = "session_foreign"
 
 
 class PermissionsChanged(NodeError):  # noqa: N818 - named for what it is
-    """Rights have changed while this was on its way: have it judged anew. Nothing was done."""
+    """Permissions changed while the request was queued. It had no effect; authorize it again."""
 
     code = "rights_changed"
     status = 503
@@ -170,18 +169,18 @@ class PermissionsChanged(NodeError):  # noqa: N818 - named for what it is
 
 
 class UpgradeInProgress(NodeError):  # noqa: N818 - named for what it is
-    """It is new, and not all members know it yet. Nothing was done."""
+    """Not all members support this feature yet. The request had no effect."""
 
     code = "upgrade_in_progress"
     status = 503
     retryable = True
 
     def __init__(self) -> None:
-        super().__init__("a member is of a version that does not know this yet; nothing was done")
+        super().__init__("a member runs a version without this feature; nothing was done")
 
 
 class MembershipError(NodeError):
-    """A change of membership was refused, and the configuration is as it was."""
+    """A membership change was rejected, and the configuration is unchanged."""
 
     def __init__(self, detail: str, code: str = "membership_conflict") -> None:
         super().__init__(detail)

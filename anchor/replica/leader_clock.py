@@ -1,9 +1,9 @@
-"""The time that a leader puts into its entries: the clock by which sessions end.
+"""The logical clock that a leader writes into its entries. It drives session and key expiry.
 
-It is nobody's wall clock. It goes on from where the state machine's stands when the leader has
-applied an entry of its own term, by the ticks that pass while it leads. So it stands still while
-nobody leads, and no host's clock, however wrong, and none that jumps, moves it. A leader that was
-paused counts no more of the pause than an election takes: its clients could not reach it.
+This is not a wall clock. Once a leader has applied an entry of its own term, it continues from the
+state machine's time and advances by its own ticks. The clock therefore stops while there is no
+leader, and wrong or jumping host clocks do not affect it. A pause of the leader counts for at most
+one election timeout, because clients could not renew during it.
 
 The clock also stands still while clients cannot renew: while the leader rejects all writes, and
 once it has had entries outstanding for an election timeout without applying any.
@@ -28,21 +28,21 @@ LIMITED_GRACE_PROTOCOL = 5  # the first in which an election does not restart ev
 
 
 class LeaderClock:
-    """One member's clock; it stands still unless that member leads."""
+    """One member's clock. It advances only while that member is the leader."""
 
     def __init__(self, raft: Raft, machine: StateMachine, tick_ms: float) -> None:
         self._raft = raft
         self._machine = machine
         self._tick_ms = tick_ms
         self._max_step_ticks = raft.options.election_timeout_ticks
-        self._term = 0  # in which it goes
+        self._term = 0  # the term in which the clock is running
         self._now_ms = 0.0
         # The time and term of the last applied entry, and the ticks with a leader since then.
         self._last_applied = (machine.clock_ms, machine.applied_term)
         self._ticks_since = 0
         self._applied_index = 0
         self._blocked_ticks = 0  # with entries outstanding and none applied
-        self._suffix = (0, b"")  # the last one, and its time
+        self._suffix = (0, b"")  # the last encoded suffix, with its time
 
     def tick(self, elapsed_ticks: int, *, rejects_writes: bool = False) -> None:
         if self.now_ms() is not None:
@@ -69,7 +69,7 @@ class LeaderClock:
         return True
 
     def estimated_ms(self) -> float:
-        """Give the time that the leader may have by now, for people: nothing is decided by it."""
+        """Estimate the leader's current time, for display only."""
         now_ms = self.now_ms()
         if now_ms is not None:
             return now_ms
@@ -77,16 +77,16 @@ class LeaderClock:
         return self._machine.clock_ms + self._ticks_since * self._tick_ms
 
     def now_ms(self) -> int | None:
-        """The time in ms, at least 1; None unless this member leads and may say it.
+        """Return the time in ms (at least 1), or None unless this member is an established leader.
 
-        It may once it has applied an entry of its own term, and all members know what the time is
-        for.
+        The leader must have applied an entry of its own term, and the cluster protocol must support
+        sessions.
         """
         raft = self._raft
         if raft.role is not Role.LEADER:
             return None
         if self._term != raft.term:
-            # Before that, entries of earlier leaders may be on their way that are further.
+            # Until then, unapplied entries of earlier leaders may carry a later time.
             if self._machine.applied_term != raft.term:
                 return None
             if not raft.cluster_supports(SESSIONS_PROTOCOL):
@@ -96,7 +96,7 @@ class LeaderClock:
         return int(self._now_ms)
 
     def suffix(self) -> bytes:
-        """Give the bytes to put behind a batch: the time, or nothing."""
+        """Return the encoded time to append to a batch, or no bytes if the clock is not running."""
         now_ms = self.now_ms()
         if now_ms is None:
             return b""
@@ -107,9 +107,10 @@ class LeaderClock:
         return self._suffix[1]
 
     def is_due(self) -> bool:
-        """Whether a key, a session or an idempotency key may have run out since the last entry.
+        """Return whether the leader should propose an entry just to advance the time.
 
-        Or that one has left some, or a checkpoint of the time is due.
+        That is the case if a key, session or idempotency key may have expired since the last entry,
+        if that entry left expired items behind, or if a checkpoint of the time is due.
         """
         now_ms, machine = self.now_ms(), self._machine
         if now_ms is None:

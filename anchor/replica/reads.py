@@ -1,11 +1,11 @@
-"""The linearizable and lease reads of this node's own clients, until they may be served.
+"""Holds this node's linearizable and lease reads until they may be served.
 
-A question (ReadIndex, thesis §6.4) is asked for all reads then waiting: of this member's own core
-where it leads, else of the leader. The answer is an index; once this member has applied that much,
-the reads are served from its own state machine. While questions are open, the next reads gather: an
-answer may be older than a read that came after its question.
+One ReadIndex request (thesis §6.4) covers all reads that are waiting when it is sent. It goes to
+the local Raft core on a leader, and to the leader otherwise. The response is an index, and the
+reads are served from the local state machine once that index is applied. Later reads wait for the
+next request, because a pending request may return an index that is too old for them.
 
-Nothing here knows greenlets or clocks: waiters are whatever has ``deadline`` and ``resolve``.
+The module uses no greenlets or clocks: a waiter is any object with ``deadline`` and ``resolve``.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
 
 class ReadIndexRequest(NamedTuple):
-    """A question for a read index, asked of ``leader`` for all ``waiters``."""
+    """A ReadIndex request to ``leader`` on behalf of all ``waiters``."""
 
     number: int
     leader: Hashable
@@ -33,13 +33,13 @@ class ReadIndexRequest(NamedTuple):
 
 
 class ReadQueue:
-    """Gathers reads, asks for a read index on behalf of all, and releases them once applied."""
+    """Batches reads into ReadIndex requests, and releases them once that index is applied."""
 
     def __init__(
         self, policy: BatchPolicy | None = None, lease_policy: BatchPolicy | None = None
     ) -> None:
-        self.max_rounds = 1  # questions that may be open at once, of either kind
-        self.bootstrap_reason = ""  # what the bootstrap waits for: the error of reads that time out
+        self.max_rounds = 1  # requests in flight at once; each kind of read may always have one
+        self.bootstrap_reason = ""  # what the bootstrap is waiting for, used in timeout errors
         self._policies: dict[bool, BatchPolicy] = {
             False: policy or ImmediatePolicy(),
             True: lease_policy or ImmediatePolicy(),
@@ -60,11 +60,11 @@ class ReadQueue:
 
     @property
     def waits_for_apply(self) -> bool:
-        """Whether any read is confirmed, and waits for something to be applied."""
+        """Whether any read has its index and waits for entries to be applied."""
         return bool(self._confirmed)
 
     def take_due(self, leader: Hashable) -> list[ReadIndexRequest]:
-        """The questions to ask of ``leader`` now; those asked of another are asked again."""
+        """Return the requests to send to ``leader`` now, repeating any sent to an earlier leader."""
         if not (self._in_flight or self._queued[False] or self._queued[True]):
             return []
         for request in [q for q in reversed(self._in_flight.values()) if q.leader != leader]:
@@ -82,7 +82,7 @@ class ReadQueue:
         return requests
 
     def confirmed(self, number: int, index: int, applied_index: int) -> None:
-        """The question's reads may be served by whoever has applied ``index``."""
+        """Handle a response: the request's reads may be served once ``index`` is applied."""
         request = self._in_flight.pop(number, None)
         if request is None:
             return
@@ -95,24 +95,24 @@ class ReadQueue:
             heapq.heappush(self._confirmed, (index, number, request.waiters))
 
     def aborted(self, number: int) -> None:
-        """This question gets no answer: its reads join the next one."""
+        """Handle a failed request: its reads join the next one."""
         request = self._in_flight.pop(number, None)
         if request is not None:
             self._queued[request.lease][:0] = request.waiters
 
     def connection_lost(self) -> None:
-        """The way to the leader broke: ask everything again."""
+        """Requeue all pending requests, because the connection to the leader was lost."""
         for number in reversed(list(self._in_flight)):
             self.aborted(number)
 
     def applied(self, applied_index: int) -> None:
-        """Release the reads that waited for this much to be applied."""
+        """Release the reads that waited for this index or an earlier one."""
         while self._confirmed and self._confirmed[0][0] <= applied_index:
             for waiter in heapq.heappop(self._confirmed)[2]:
                 waiter.resolve(None)
 
     def expire(self, now: float, leader_known: Callable[[], bool]) -> None:
-        """Answer the reads whose time is up."""
+        """Fail the reads whose deadline has passed."""
         if not (self._in_flight or self._confirmed or any(self._queued.values())):
             return
         waiting: list[list[Pending]] = list(self._queued.values())
@@ -124,7 +124,7 @@ class ReadQueue:
                     if waiter.deadline <= now:
                         waiter.resolve(self._timeout_error(leader_known))
                 waiters[:] = [waiter for waiter in waiters if waiter.deadline > now]
-        # One that is never answered must not keep the next ones from being asked.
+        # A request that never gets a response must not block later ones.
         self._in_flight = {n: request for n, request in self._in_flight.items() if request.waiters}
 
     def _timeout_error(self, leader_known: Callable[[], bool]) -> NodeError:
@@ -135,7 +135,7 @@ class ReadQueue:
         return NoLeader("no leader was known in time; nothing was read")
 
     def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
-        """Answer everything still waiting: the node stops."""
+        """Fail all waiting reads with ``error(message)``."""
         waiting = [
             *self._queued.values(),
             *(request.waiters for request in self._in_flight.values()),

@@ -1,16 +1,15 @@
-"""Carries out what the core decides: on the log, the state machine and the other members.
+"""Executes the Raft core's output on the log, the state machine and the network.
 
-The core decides, and hands out what it decided as a Ready; the replica carries it out in the order
-that ``anchor.raft`` demands, and no step of it blocks. Three things are left to whoever owns it:
+The core returns its decisions as a Ready. The replica processes each Ready in the order that
+``anchor.raft`` requires, without blocking. Its host must:
 
-- call ``tick`` as time passes, ``receive`` as messages arrive, the others as clients ask, and
-  ``sweep`` a few times a second;
-- after any of them, call ``work``;
-- whenever ``begin_sync`` says so (ask it when told that something was ``written``, and after each
-  sync), make the log durable: ``log.sync()``, elsewhere, it may take its time. Then call
-  ``end_sync``.
+1. call ``tick`` as time passes, ``receive`` for each message, ``write`` and ``read`` for client
+   requests, and ``sweep`` a few times a second;
+2. call ``work`` after any of these;
+3. call ``begin_sync`` after each ``written`` callback and after each sync. If it returns True, run
+   ``log.sync()`` in the background and then call ``end_sync``.
 
-There is no greenlet, no clock and no chance in here, so a simulation drives the very same code.
+The module uses no greenlets, clocks or randomness, so the simulation runs exactly this code.
 """
 
 from __future__ import annotations
@@ -57,10 +56,10 @@ if TYPE_CHECKING:
     from anchor.replica.errors import NodeError
 
 
-# With ``max_committed_bytes`` this bounds how long heartbeats may have to wait for a turn.
+# Together with ``max_committed_bytes``, this bounds how long one ``work`` call delays heartbeats.
 MAX_READYS_PER_CALL = 8
-# A turn applies no further entry once it has processed this many bytes of payloads and of replaced
-# or compacted records. It ends once it has read as much of the log for other members.
+# One ``work`` call applies no further entry once it has processed this many bytes of payloads and
+# of replaced or compacted records. It returns once it has read as much of the log for followers.
 MAX_WORK_BYTES = 1 << 20
 # With this many Readys waiting for a sync, messages are dropped: each could add another response.
 MAX_HELD_READYS = 4096
@@ -70,53 +69,53 @@ HUNG_ELECTION_TIMEOUTS = 5
 KEEP_ALL_HISTORY = Compact()
 NO_LOAD = NoLoad()
 
-# One round of writes at a time: what gathers meanwhile shares the next one's messages and fsync.
-# Two at a time were not faster with 64 clients, and send more messages. See ``let_overlap``.
+# One round of writes at a time, so that writes queued meanwhile share the next messages and fsync.
+# With 64 clients, two rounds were no faster and sent more messages. See ``set_max_rounds``.
 ROUNDS_IN_FLIGHT = 1
 
 
 class Log(Protocol):
-    """The writing half of a member's log; :mod:`anchor.storage` has two."""
+    """The write side of a member's log. :mod:`anchor.storage` has two implementations."""
 
     def append(self, entries: Sequence[Entry], hard_state: HardState | None = None) -> None:
-        """Write without a sync; drops what was there from the first of these entries on."""
+        """Write without syncing, replacing any entries from the first new index on."""
 
 
 class ReplicaHost(Protocol):
-    """What the replica asks of its owner, the node. No call blocks, none fails."""
+    """What the replica needs from the node. No method blocks or raises."""
 
     def catch_up_with_time(self) -> None:
-        """Call ``tick`` with all the time so far, if any has passed since it was called last."""
+        """Call ``tick`` for any time that has passed since the last tick."""
 
     def written(self, entries: Sequence[Entry]) -> None:
-        """These, a term or a vote are in the log and not durable yet: see ``begin_sync``."""
+        """Handle unsynced entries, or a term or vote, in the log: see ``begin_sync``."""
 
     def send(self, messages: Sequence[Message]) -> None:
         """Send each message to its recipient."""
 
     def forward_writes(self, leader_id: str, batches: Sequence[Batch]) -> None:
-        """Send batches to the leader; ``writes_rejected`` if it proposes none of them."""
+        """Send batches to the leader, and call ``writes_rejected`` if it proposes none of them."""
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
-        """Ask the leader for a read index; then ``read_confirmed`` or ``read_aborted``."""
+        """Request a read index from the leader; then call ``read_confirmed`` or ``read_aborted``."""
 
     def configuration_changed(self, configuration: Configuration) -> None:
-        """Another configuration is in force."""
+        """Handle a new current configuration."""
 
     def role_changed(self) -> None:
-        """Role, term or leader are not what they were."""
+        """Handle a change of role, term or leader."""
 
     def install(self, ready: Ready) -> None:
-        """Put a leader's snapshot in the place of state and log, together with the hard state.
+        """Replace the state and log with a leader's snapshot, together with the hard state.
 
-        The state machine has it when this returns; it is durable with whatever is written next.
+        The state machine uses the snapshot on return. It becomes durable with the next sync.
         """
 
 
 class Replica:
-    """One member: its core, its log and its state machine, and the clients that wait for them."""
+    """One member's Raft core, log and state machine, and the requests that wait for them."""
 
-    def __init__(  # noqa: PLR0913 - its four parts, and three facts about it
+    def __init__(  # noqa: PLR0913 - one argument per dependency or setting
         self,
         raft: Raft,
         log: Log,
@@ -134,9 +133,9 @@ class Replica:
         history: Compact = KEEP_ALL_HISTORY,
         load: StorageLoad = NO_LOAD,
     ) -> None:
-        """``paces`` are those of writes, reads and lease reads; ``history`` is what stays of it.
+        """``policies`` batch writes, reads and lease reads. ``history`` holds the retention limits.
 
-        ``wall_clock`` gives the seconds since 1970, and may be wrong: :mod:`anchor.fsm.mvcc.revision_bump`.
+        ``wall_clock`` returns Unix time and may be wrong; see :mod:`anchor.fsm.mvcc.revision_bump`.
         """
         self.raft = raft
         self.machine = machine
@@ -155,32 +154,33 @@ class Replica:
         self._log = log
         self._host = host
         self._origin = origin
-        self._written = 0  # the newest Ready that went into the log
+        self._written = 0  # the newest Ready that was written to the log
         self._synced = 0  # the newest one that is durable
-        self._syncing = 0  # the newest one that the sync under way covers; 0: there is none
+        self._syncing = 0  # the newest one that the running sync covers; 0 if none is running
         self._syncing_ticks = 0
         self._last_sync_ticks = 0
-        self._outpaced_ticks = 0  # of this sync, in which a majority was ahead of this disk
-        self._held: deque[tuple[int, list[Message]]] = deque()  # until their Ready is durable
-        self._postponed: Sequence[Entry] = ()  # committed, and applied once nobody waits for more
-        self._is_unfinished = False  # whether the postponed entries did not fit the last turn
-        self._last_appended: Sequence[Entry] = ()  # written last: the next to be applied, it may be
+        self._outpaced_ticks = 0  # ticks of this sync in which a majority was ahead of this disk
+        self._held: deque[tuple[int, list[Message]]] = deque()  # sent once their Ready is durable
+        self._postponed: Sequence[Entry] = ()  # committed but not applied yet
+        self._is_unfinished = False  # whether the postponed entries exceeded the last budget
+        # the last appended entries, probably the next to be applied
+        self._last_appended: Sequence[Entry] = ()
         self._configuration: Configuration | None = None
         self._read_handlers: dict[int, Callable[[int | None], None]] = {}
         self._read_contexts = 0
         self._retry_after_tick = False
         self._access_version = machine.access_version
-        self.trusts_leases = True  # false: another voter may elect a leader before they end
+        self.trusts_leases = True  # False if another voter could elect a leader within a lease
 
-    # ----------------------------------------------------------------- what happens to a node
+    # ----------------------------------------------------------------- inputs
 
     def receive(self, message: Message) -> None:
-        """Process a member's message. Raises InvalidMessage, and then nothing has changed."""
+        """Process a member's message. Raises InvalidMessage without changing any state."""
         if len(self._held) < MAX_HELD_READYS:
             self.raft.step(message)
 
     def tick(self, elapsed_ticks: int) -> None:
-        """Let time pass. What the leader refused is sent to it again from here on."""
+        """Advance time. Requests that the leader rejected may be sent again from now on."""
         self._retry_after_tick = False
         self._syncing_ticks += elapsed_ticks
         if self.raft.commit_index > self.raft.log.persisted_index:
@@ -190,9 +190,9 @@ class Replica:
         self.raft.tick(elapsed_ticks)
 
     def sweep(self, now: float) -> None:
-        """Answer requests whose time is up, end old sessions, stop leading if the disk stalls.
+        """Time out requests, propose expiry and compaction, and step down if the disk stalls.
 
-        ``now`` is of the clock that the waiters' deadlines are of.
+        ``now`` must come from the same clock as the waiters' deadlines.
         """
         self.writes.expire(now, self._leader_known)
         self.reads.expire(now, self._leader_known)
@@ -219,13 +219,13 @@ class Replica:
         return self.raft.leader_id is not None
 
     def propose_expiry(self) -> None:
-        """As leader: if anything may have run out, propose an empty entry with the time in it."""
+        """As leader, propose an empty entry with the current time if anything may have expired."""
         if self.machine.applied_index == self.raft.last_log_index and self.clock.is_due():
             with suppress(RejectedError):
                 self.raft.propose(self._with_suffixes([b""]), takes_space=False)
 
     def _propose_compaction(self) -> None:
-        """As leader: see to the past."""
+        """As leader, propose a history compaction if one is due."""
         batch = self.auto_compactor.next_proposal()
         if batch is not None:
             with suppress(RejectedError):
@@ -233,9 +233,9 @@ class Replica:
                 self.auto_compactor.proposed(proposed.last_index)
 
     def begin_sync(self) -> bool:
-        """Whether the log has to be synced now; if so, ``end_sync`` is owed.
+        """Return whether the log must be synced now; if so, the caller must call ``end_sync``.
 
-        What is written while the sync is under way may not be covered by it: it waits for the next.
+        Writes made during the sync may not be covered by it, and wait for the next one.
         """
         if self._syncing or self._written == self._synced:
             return False
@@ -243,7 +243,7 @@ class Replica:
         return True
 
     def end_sync(self) -> int:
-        """Send the votes and acknowledgements that this sync covers; gives the last Ready in it."""
+        """Send the votes and acknowledgements that the sync covers; return its last Ready number."""
         number, self._syncing = self._syncing, 0
         self._synced, self._last_sync_ticks = number, self._syncing_ticks
         self.raft.persisted(number)
@@ -256,25 +256,28 @@ class Replica:
 
     @property
     def disk_stalls(self) -> bool:
-        """Whether the sync under way has taken longer than an election timeout, or flushes hang."""
+        """Whether the running sync has taken longer than an election timeout, or flushes hang."""
         too_long = self._syncing_ticks > self.raft.options.election_timeout_ticks
         return (self._syncing > 0 and too_long) or self.back_pressure.is_stuck
 
-    # ----------------------------------------------------------------- what clients ask
+    # ----------------------------------------------------------------- client requests
 
     def write(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
-        """Add a client's command to the batch that gathers; raises Overloaded."""
+        """Queue a client's command for the next batch. Raises Overloaded."""
         self.writes.add(command, key, waiter)
 
     def read(self, waiter: Pending, *, lease: bool = False) -> None:
-        """Let a client's read wait until this member may serve it."""
+        """Resolve the waiter once this member may serve the read."""
         if self.raft.is_sole_member or (lease and self._lease_valid()):
             self.await_applied(waiter, self.raft.commit_index)
         else:
             self.reads.add(waiter, lease=lease)
 
     def lease_covers_now(self) -> bool:
-        """Whether a lease read may be served at once; ``tick`` has to know of all time so far."""
+        """Return whether a lease read may be served now.
+
+        Call ``tick`` for all elapsed time first.
+        """
         raft = self.raft
         return (
             raft.role is Role.LEADER
@@ -286,41 +289,41 @@ class Replica:
         return self.trusts_leases and self.raft.lease_valid()
 
     def await_applied(self, waiter: Pending, index: int) -> None:
-        """Resolve the waiter once the state machine has got so far."""
+        """Resolve the waiter once the state machine has applied ``index``."""
         if index <= self.machine.applied_index:
             waiter.resolve(None)
         else:
             self.reads.add_confirmed(waiter, index)
 
     def set_max_rounds(self, max_rounds: int) -> None:
-        """Let so many rounds of writes, and questions about reads, be under way at the same time.
+        """Set how many rounds of writes, and of ReadIndex requests, may be in flight at once.
 
-        More than one pays where they take long because members are far apart, and not because they
-        have much to do.
+        More than one helps if rounds are slow because of network latency, not because of load.
         """
         self.writes.max_rounds = self.reads.max_rounds = max_rounds
 
-    # ----------------------------------------------------------------- what other nodes forward
+    # ----------------------------------------------------------------- forwarded requests
 
     def propose_for(
         self, member_id: str, batches: Sequence[bytes], auth_revision: int = 0
     ) -> Proposed:
-        """Propose another node's batches; raises Refused, and then none was.
+        """Propose another node's batches, all or none. Raises ``Refused``.
 
-        ``judged_by`` is the version of the access records by which they were judged there.
+        ``auth_revision`` is the version of the access records under which that node authorized
+        them.
         """
         check_auth_revision(auth_revision, self.raft, self.machine)
         if self.raft.role is Role.LEADER:
             self.back_pressure.admit_forwarded(batches)
         proposed = self._append(batches)
-        # That node waits to see them applied: tell it as soon as they are committed.
+        # That node is waiting to apply them, so notify it as soon as they are committed.
         self.raft.notify_on_commit(member_id, proposed.last_index)
         return proposed
 
     def read_index_for(
         self, member_id: str, callback: Callable[[int | None], None], *, lease: bool
     ) -> None:
-        """Find a read index for another node; ``answer`` gets it, or None if this one cannot."""
+        """Get a read index for another node. ``callback`` receives it, or None on failure."""
 
         def respond(index: int | None) -> None:
             callback(index)
@@ -332,13 +335,13 @@ class Replica:
         else:
             self._request_read_index(respond)
 
-    # ----------------------------------------------------------------- what the leader answers
+    # ----------------------------------------------------------------- the leader's responses
 
     def writes_rejected(self, batches: Sequence[Batch], error: NodeError | None = None) -> None:
-        """The leader proposed none of these; it gets them again at the next tick.
+        """Handle batches that the leader did not propose: they are sent again after the next tick.
 
-        Unless there is a reason ``why`` that a tick does not mend: then their clients get it. It is
-        about what takes space, if any of them does; the others have another try.
+        With a persistent ``error``, the queued writes fail instead. If any of the rejected commands
+        adds data, only such writes fail, and the others are retried.
         """
         if isinstance(error, PermissionsChanged):
             self._reauthorize(batches)
@@ -359,24 +362,24 @@ class Replica:
         self.writes.reauthorize_queued()
 
     def read_confirmed(self, number: int, index: int) -> None:
-        """The leader answered a question of ``forward_read``."""
+        """Handle the leader's response to ``forward_read``."""
         self.reads.confirmed(number, index, self.machine.applied_index)
 
     def read_aborted(self, number: int) -> None:
-        """The leader will not answer; ask again at the next tick."""
+        """Handle a failed ``forward_read``: it is sent again after the next tick."""
         self.reads.aborted(number)
         self._retry_after_tick = True
 
     def connection_lost(self) -> None:
-        """The way to the leader broke: what is open is asked again at the next tick."""
+        """Handle a lost connection to the leader: requests are sent again after the next tick."""
         self.writes.connection_lost()
         self.reads.connection_lost()
         self._retry_after_tick = True
 
-    # ----------------------------------------------------------------- carrying it out
+    # ----------------------------------------------------------------- processing Readys
 
     def work(self) -> bool:
-        """Carry out what can be done now; True if there is more: let others have a turn first."""
+        """Do a bounded amount of work. If it returns True, yield and then call it again."""
         machine, back_pressure = self.machine, self.back_pressure
         work_limit_bytes = machine.work_bytes + MAX_WORK_BYTES
         read_limit_bytes = self.raft.log.read_bytes + MAX_WORK_BYTES
@@ -387,10 +390,10 @@ class Replica:
             self.raft.log.is_apply_paused = is_spent or self._is_unfinished or back_pressure.is_full
             is_leader = self.raft.role is Role.LEADER
             if is_leader:
-                self._dispatch_queued()  # what it proposes leaves with the next Ready
+                self._dispatch_queued()  # its proposals are sent with the next Ready
             if not self.raft.has_ready():
                 if not is_leader:
-                    self._dispatch_queued()  # its leader waited for the above, and has enough to do
+                    self._dispatch_queued()  # last, because the leader is waiting for the responses above
                 if is_spent or (self._is_unfinished and not back_pressure.is_full):
                     return True
                 if self._last_appended:
@@ -405,13 +408,13 @@ class Replica:
         return True
 
     def _process_ready(self, ready: Ready) -> None:
-        """One Ready, in the order of the duties in ``anchor.raft``."""
+        """Process one Ready, in the order that ``anchor.raft`` prescribes."""
         if ready.snapshot is not None:
             self._apply_postponed()
             self._postponed, self._is_unfinished = (), False  # the snapshot includes the rest
             self._install(ready)
         if ready.messages:
-            # Thesis §10.2.1: the others write while this member does. Theirs is the longer way.
+            # Thesis §10.2.1: send first, so that the followers write in parallel with this member.
             point("send.before")
             self._host.send(ready.messages)
             point("send.after")
@@ -435,9 +438,10 @@ class Replica:
             self._host.role_changed()
 
     def _prepare(self) -> None:
-        """As leader: work out what the newest entries will do, while others write them.
+        """As leader, precompute the effect of the newest entries while followers write them.
 
-        No more than is sure to be committed together: if less is, all is worked out anew.
+        Only entries that are sure to commit together are prepared, because a partial commit
+        discards the work.
         """
         entries, self._last_appended = self._last_appended, ()
         if self.raft.role is Role.LEADER:
@@ -461,13 +465,14 @@ class Replica:
         self._apply(entries)
 
     def _may_postpone(self) -> bool:
-        """Whether applying can wait: others need this member's disk, and no client its state.
+        """Return whether applying can wait, because a sync is running and no client needs the
+        state.
 
-        A follower hears what is committed together with what comes next. If it applied that while
-        the disk writes, it would be late to acknowledge the next.
+        A follower learns the commit index together with the next entries. Applying during the sync
+        would delay its acknowledgement of those entries.
         """
         if not self._held or not self._syncing or self._syncing_ticks or self._is_unfinished:
-            return False  # it owes no promise, or has owed it for long
+            return False  # no acknowledgement is pending, or the sync is already slow
         return not (self.writes or self.reads.waits_for_apply or self.raft.is_eager)
 
     def _apply_postponed(self) -> None:
@@ -476,7 +481,7 @@ class Replica:
             self._apply(entries)
 
     def _apply(self, entries: Sequence[Entry]) -> None:
-        """Apply as many of the entries as fit one turn, and postpone the rest."""
+        """Apply as many entries as fit the budget of one ``work`` call, and postpone the rest."""
         before_bytes = self.machine.work_bytes
         outcomes = self.machine.apply(entries)
         self._postponed = entries[len(outcomes) :]
@@ -492,13 +497,13 @@ class Replica:
         self.reads.applied(applied_index)
 
     def _check_access_version(self) -> None:
-        """See whether what gathers was judged by rights that are not the newest any more."""
+        """Return the queued writes for authorization again if the permissions have changed."""
         if self.machine.access_version != self._access_version:
             self._access_version = self.machine.access_version
             self.writes.reauthorize_queued()
 
     def _dispatch_queued(self) -> None:
-        """Give what has gathered to the leader: this member's core, or another node."""
+        """Send the queued writes and reads to the leader: the local core or another node."""
         leader_id = self.raft.leader_id
         if leader_id is None or self._retry_after_tick:
             return
@@ -538,7 +543,7 @@ class Replica:
             self.writes_rejected(batches)
 
     def _append(self, payloads: Sequence[bytes]) -> Proposed:
-        """Propose these; on a full disk only if none of them takes space. Raises Refused."""
+        """Propose the payloads; on a full disk, only if none adds data. Raises ``Refused``."""
         payloads = self._with_suffixes(payloads)
         try:
             return self.raft.propose(payloads)
@@ -548,12 +553,12 @@ class Replica:
             return self.raft.propose(payloads, takes_space=False)
 
     def _with_suffixes(self, payloads: Sequence[bytes]) -> Sequence[bytes]:
-        # After a pause the clock is late: sessions used now would seem unused since before it.
+        # After a pause the clock is behind, and sessions used now would get too early a timestamp.
         self._host.catch_up_with_time()
         suffix = self.clock.suffix() + self.auto_compactor.suffix()
         return [payload + suffix for payload in payloads] if suffix else payloads
 
-    # ----------------------------------------------------------------- questions to the own core
+    # ----------------------------------------------------------------- local ReadIndex requests
 
     def _request_read_index(self, callback: Callable[[int | None], None]) -> None:
         self._read_contexts += 1
@@ -574,5 +579,5 @@ class Replica:
         return callback
 
     def _on_read_index(self, context: object, index: int | None) -> None:
-        assert isinstance(context, int)  # noqa: S101 - narrows the type: contexts are drawn above
+        assert isinstance(context, int)  # noqa: S101 - narrows the type; contexts come from the counter
         self._read_handlers.pop(context)(index)

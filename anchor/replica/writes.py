@@ -1,33 +1,33 @@
-"""The writes of this node's own clients, from the moment they are gathered until they are applied.
+"""Batches this node's client writes and tracks them until they are applied.
 
 Theory of operation
 ===================
 
-While one round of batches is on its way, the next one gathers: group commit. A batch is one log
-entry. It carries this node's ``origin``, drawn anew at each start, and a number
-that rises; the state machine applies a batch only if its number is above the last one it applied
-of that origin. Three things follow.
+While one round of batches is in flight, the next one accumulates (group commit). A batch is one log
+entry. It carries this node's ``origin``, chosen randomly at each start, and an increasing number.
+The state machine applies a batch only if its number is above the last one that it applied from that
+origin. This has three consequences:
 
-- A batch may be handed out again, to the same leader or to the next, whenever its fate is in
-  doubt: the log may hold it twice, the state machine applies it once.
-- Whoever gathered a batch learns its fate by applying the log, as leader or as follower alike. The
-  leader need not answer at all, unless it refuses.
-- A batch that comes by as *replayed* while its clients still wait was overtaken by a higher number
-  of this node's own, was never applied, and never will be under its number: it is gathered anew.
+- A batch with an unknown outcome can be sent again, to the same leader or the next. The log may
+  then hold it twice, but the state machine applies it once.
+- The node learns a batch's outcome by applying the log, whether it is leader or follower. The
+  leader responds only to reject a batch.
+- A batch that is reported as *replayed* while its clients still wait was overtaken by a higher
+  number. It was not applied and never will be under its number, so it is queued again.
 
-A snapshot that takes the place of the log says the number of the last batch it includes. What
-comes after that goes on. What comes before was applied, or overtaken, and the snapshot does not say
-which: gathered anew it could be applied twice. So its clients are told that it is not known; those
-that write in a session, or with an idempotency key, may send it again and learn it.
+An installed snapshot records the number of the last batch that it includes. Later batches continue
+normally. An earlier one was either applied or overtaken, and queuing it again could apply it twice.
+Its clients therefore get ``commit_unknown``; those that use a session or an idempotency key can
+retry to learn the outcome.
 
-Small writes and *bulk* writes, which store or replace a large value, gather in separate lanes and
-travel in separate rounds. So a lease renewal never queues behind a burst of large values, and the
-caller can hold back bulk writes alone.
+Small writes and *bulk* writes, which store or replace a large value, are queued in separate lanes
+and travel in separate rounds. So a lease renewal never queues behind a burst of large values, and
+the caller can hold back bulk writes alone.
 
-A write that runs out of time answers ``commit_unknown`` if it was ever handed to a leader that did
-not refuse it, else ``no_leader``, which is a promise that nothing happened.
+A write that times out fails with ``commit_unknown`` if it was ever sent to a leader that did not
+reject it. Otherwise it fails with an error such as ``no_leader``, which guarantees no effect.
 
-Nothing here knows greenlets or clocks: waiters are whatever has ``deadline`` and ``resolve``.
+The module uses no greenlets or clocks: a waiter is any object with ``deadline`` and ``resolve``.
 """
 
 from __future__ import annotations
@@ -54,28 +54,28 @@ if TYPE_CHECKING:
 
 
 class Pending(Protocol):
-    """A request that waits: :class:`anchor.node.sync.Waiter`, or a test's stand-in."""
+    """A waiting request: :class:`anchor.node.sync.Waiter`, or a fake in tests."""
 
     deadline: float
 
     def resolve(self, outcome: object) -> None:
-        """Decide it; a NodeError means it failed. Called once."""
+        """Complete the request, exactly once. A NodeError as ``outcome`` means failure."""
 
 
 class _Expired:
-    """Stands where somebody waited until its time was up, while the others of its batch go on."""
+    """Replaces a waiter that has timed out while the rest of its batch is still waiting."""
 
     deadline = -math.inf
 
     def resolve(self, outcome: object) -> None:
-        """Tell nobody."""
+        """Discard the outcome."""
 
 
 _EXPIRED = _Expired()
 
 
 class _EveryKey(set[bytes]):
-    """Contains any key: so no other write joins the batch."""
+    """A set that contains every key, so that no other write joins the batch."""
 
     def __contains__(self, key: object) -> bool:
         return True
@@ -93,7 +93,7 @@ _SESSION_KEYS = b"\0keys of a session"
 
 
 MAX_ROUND_BYTES = 4 << 20
-"""What takes long to write, to send and to sync holds everything else up, heartbeats too."""
+"""Larger rounds take so long to write, send and sync that they delay heartbeats."""
 
 BULK_BYTES = 8 << 10
 """A write is bulk if its command and the values that it replaces are at least this large."""
@@ -103,7 +103,7 @@ BULK_SHARE = 7 / 8
 
 
 class Batch:
-    """Commands that travel as one log entry, and who waits for each."""
+    """The commands of one log entry, with their waiters."""
 
     __slots__ = (
         "auth_revision",
@@ -130,20 +130,20 @@ class Batch:
         self.keys: set[bytes] = set()
         self.waiters: list[Pending] = []
         self.size_bytes = 0
-        self.has_single_waiter = False  # one client waits for all of it
+        self.has_single_waiter = False  # a single waiter stands for all commands
         self.number = 0
         self.payload = b""
-        self.auth_revision = 0  # see judging.py; 0 until it is handed out
+        self.auth_revision = 0  # see auth_revision.py; 0 until the batch is first sent
         self.round = 0
-        self.since: float | None = None  # when ``expire`` first saw it gathering, or in flight
+        self.since: float | None = None  # when ``expire`` first saw it queued, or in flight
         self.sent_to: Hashable = None
-        # Handed to somebody who may have proposed it: its fate is unknown until applied.
+        # Sent to a leader that may have proposed it, so its outcome is unknown until it is applied.
         self.in_doubt = False
-        self.was_in_doubt = False  # before it was handed out last
+        self.was_in_doubt = False  # the value of ``in_doubt`` before the last send
 
     @classmethod
     def with_single_waiter(cls, commands: list[bytes], waiter: Pending) -> Batch:
-        """Make one that nothing is added to, and that one client waits for."""
+        """Create a closed batch with a single waiter."""
         batch = cls(is_bulk=max(map(len, commands), default=0) >= BULK_BYTES)
         batch.commands, batch.keys, batch.waiters = commands, _EVERY_KEY, [waiter]
         batch.size_bytes = sum(map(len, commands))
@@ -152,7 +152,7 @@ class Batch:
 
     @property
     def is_range_transaction(self) -> bool:
-        """Whether it is a transaction that may write any key."""
+        """Whether the batch is a transaction that may write any key."""
         return self.keys is _EVERY_KEY and not self.has_single_waiter
 
     def add(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
@@ -163,7 +163,7 @@ class Batch:
         self.size_bytes += len(command)
 
     def fail_matching(self, error_for: Callable[[bytes, Pending], NodeError | None]) -> int:
-        """Resolve whoever there is an answer for, and drop what they asked; give its size."""
+        """Fail and remove the commands for which ``error_for`` returns an error; return their size."""
         size_bytes, pairs = self.size_bytes, zip(self.commands, self.waiters, strict=True)
         self.commands, self.waiters, self.size_bytes = [], [], 0
         for command, waiter in pairs:
@@ -177,7 +177,7 @@ class Batch:
         return size_bytes - self.size_bytes
 
     def fail_whole(self, error: NodeError | None) -> int:
-        """Do the same where one client waits for all of it."""
+        """Fail a single-waiter batch if ``error`` is not None; return the size removed."""
         if error is None:
             return 0
         self.waiters.pop().resolve(error)
@@ -185,7 +185,7 @@ class Batch:
 
 
 class _Lane(deque[Batch]):
-    """The gathering batches of one kind, small or bulk, and how much of that kind is in flight."""
+    """The queued batches of one kind, small or bulk, and how much of that kind is in flight."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -194,15 +194,14 @@ class _Lane(deque[Batch]):
 
 
 class WriteQueue:
-    """Gathers commands into batches, numbers them, and keeps them until their fate is known.
+    """Groups commands into numbered batches, and keeps them until their outcome is known.
 
     The limits on what is in flight apply to small and to bulk writes separately.
 
-    At most ``max_rounds`` rounds are on their way at once: with more, batches get small and each
-    pays for its own messages and its own fsync. At most ``max_waiting_bytes`` wait, and all that is
-    on its way has at most :data:`MAX_ROUND_BYTES`, or a batch more. That has one transaction on a
-    range of keys at most: each may take a tenth of a second to apply, and all that is committed is
-    applied at once.
+    At most ``max_rounds`` rounds are in flight, because more rounds mean smaller batches, each with
+    its own messages and fsync. At most ``max_waiting_bytes`` are queued. At most
+    :data:`MAX_ROUND_BYTES` plus one batch are in flight, including at most one range transaction:
+    each may take 100 ms to apply, and everything committed is applied at once.
     """
 
     def __init__(  # noqa: PLR0913 - its limits and two collaborators
@@ -216,9 +215,7 @@ class WriteQueue:
         replaced_bytes: Callable[[bytes], int] = lambda _: 0,
     ) -> None:
         """``replaced_bytes`` estimates the size of the value that a write of a key replaces."""
-        self.bootstrap_reason = (
-            ""  # what the bootstrap waits for: the error of writes that time out
-        )
+        self.bootstrap_reason = ""  # what the bootstrap is waiting for, used in timeout errors
         self._replaced_bytes = replaced_bytes
         self._origin = origin
         self._max_batch_bytes = max_batch_bytes
@@ -227,10 +224,10 @@ class WriteQueue:
         self._policy = policy or ImmediatePolicy()
         self._small, self._bulk = _Lane(), _Lane()
         self._queued_bytes = 0
-        self._in_flight: dict[int, Batch] = {}  # by number, so in rising order
+        self._in_flight: dict[int, Batch] = {}  # by number, in increasing order
         self._round = 0
         self._batches_in_round: dict[int, int] = {}
-        self._completed = 0  # since a round ended
+        self._completed = 0  # commands completed since the last round ended
         self._last_number = 0
         self._now = 0.0  # of the last ``expire``
         self._bulk_round_seconds = 0.0  # how long the last bulk batch was in flight
@@ -245,11 +242,11 @@ class WriteQueue:
 
     @property
     def waiting(self) -> int:
-        """How many commands are not applied yet."""
+        """The number of commands that are not applied yet."""
         return sum(len(batch.commands) for batch in (*self._queued, *self._in_flight.values()))
 
     def add(self, command: bytes, key: bytes | None, waiter: Pending) -> None:
-        """Take one serialized command that writes ``key``, if any; raises Overloaded.
+        """Queue an encoded command that writes ``key``, if any. Raises Overloaded.
 
         A second write of a key starts a new batch: ``mod_index`` is the entry's index, and two
         writes of one key must not share it.
@@ -263,7 +260,7 @@ class WriteQueue:
     def add_transaction(
         self, command: bytes, keys: frozenset[bytes] | None, waiter: Pending
     ) -> None:
-        """Take a serialized command that writes these keys, None for any; raises Overloaded."""
+        """Queue an encoded command that writes these keys (None: any key). Raises Overloaded."""
         replaced_bytes = sum(map(self._replaced_bytes, keys or ()))
         batch = self._batch_for(len(command), replaced_bytes, keys)
         if keys is None:
@@ -273,10 +270,10 @@ class WriteQueue:
         batch.add(command, None, waiter)
 
     def add_batch(self, commands: list[bytes], waiter: Pending) -> None:
-        """Take commands as a batch; raises Overloaded.
+        """Queue the commands as one batch, whose waiter gets the BatchOutcome. Raises Overloaded.
 
-        The waiter gets the BatchOutcome once they are applied. Two writes of a key share an index:
-        who minds does not put them together.
+        Two writes of one key in the batch share an index; the caller must separate them if that
+        matters.
         """
         batch = Batch.with_single_waiter(commands, waiter)
         self._reserve(batch.size_bytes, is_bulk=batch.is_bulk)
@@ -309,11 +306,11 @@ class WriteQueue:
         self._queued_bytes += size_bytes
 
     def take_due(self, leader: Hashable, *, with_bulk: bool = True) -> list[Batch]:
-        """All batches to hand to ``leader`` now, in the order of their numbers.
+        """Return the batches to send to ``leader`` now, in number order, and mark them as sent.
 
-        Those on their way to somebody else come first; new ones as far as the window allows.
-        They count as handed over: ``refused`` takes that back. Without ``with_bulk``, gathered bulk
-        writes continue to wait.
+        Batches that were sent to another leader come first, followed by as many new ones as the
+        limits allow. ``rejected`` undoes the mark. Without ``with_bulk``, queued bulk writes
+        continue to wait.
         """
         to_send: list[Batch] = []
         if leader != self._sent_to:
@@ -382,10 +379,10 @@ class WriteQueue:
         return taken
 
     def rejected(self, batches: Sequence[Batch]) -> None:
-        """The leader proposed none of these: they are due again.
+        """Handle batches that the leader did not propose: they become due again.
 
-        Those that no leader ever had gather again, so that their clients can still be told that
-        nothing happened.
+        Those that no leader may have proposed are requeued, so that a timeout can still guarantee
+        that they had no effect.
         """
         self._sent_to = None
         for batch in reversed(batches):
@@ -396,7 +393,7 @@ class WriteQueue:
                 self._requeue(batch)
 
     def reject_queued(self, error_for: Callable[[bytes], NodeError | None]) -> None:
-        """Refuse gathered writes for which ``refusal_of`` has an error; no leader had them."""
+        """Fail the queued writes for which ``error_for`` returns an error. No leader has them."""
         for batch in self._queued:
             if batch.has_single_waiter:
                 errors = filter(None, map(error_for, batch.commands))
@@ -406,27 +403,27 @@ class WriteQueue:
         self._drop_empty_batches()
 
     def reauthorize_queued(self) -> None:
-        """Have all gathered writes judged again: no leader had them."""
-        changed = PermissionsChanged("rights have changed meanwhile; nothing was written")
+        """Fail all queued writes with ``PermissionsChanged``, so that they are authorized again."""
+        changed = PermissionsChanged("permissions have changed meanwhile; nothing was written")
         self.reject_queued(lambda _: changed)
 
     def abandon(self, batches: Sequence[Batch]) -> None:
-        """Answer those of these that a leader may have proposed: no leader will take them again."""
+        """Fail those batches with CommitUnknown that are in doubt and cannot be sent again."""
         for batch in batches:
             if self._in_flight.pop(batch.number, None) is not None:
                 self._leave_round(batch)
-                message = "leader and rights have changed; whether the write was done is not known"
+                message = "the leader and permissions have changed; the write's outcome is unknown"
                 for waiter in batch.waiters:
                     waiter.resolve(CommitUnknown(message))
 
     def connection_lost(self) -> None:
-        """The way to the leader broke: what was handed over may or may not have arrived."""
+        """Mark all batches in flight for resending, because the leader connection was lost."""
         for batch in self._in_flight.values():
             batch.sent_to = None
         self._sent_to = None
 
     def applied(self, outcome: BatchOutcome) -> None:
-        """A batch of this node's was applied, or skipped as replayed: answer its clients."""
+        """Resolve the waiters of an applied batch, or requeue one that was skipped as replayed."""
         batch = self._in_flight.pop(outcome.number, None)
         if batch is None:
             return
@@ -438,7 +435,7 @@ class WriteQueue:
         if batch.is_bulk:
             self._bulk_round_seconds = 0.0 if batch.since is None else self._now - batch.since
         self._completed += len(batch.commands)
-        # Who handed it on may remember it for long: not with all its values.
+        # The sender may hold on to the batch for long, so release its values.
         batch.commands, batch.payload = [], b""
         for waiter, result in zip(batch.waiters, results, strict=True):
             waiter.resolve(result)
@@ -447,13 +444,13 @@ class WriteQueue:
             self._completed = 0
 
     def snapshot_installed(self, last_number: int) -> None:
-        """A snapshot took the place of entries up to this batch: what they did is not known."""
+        """Fail the batches up to this number, whose outcome an installed snapshot has hidden."""
         for batch in [b for b in self._in_flight.values() if b.number <= last_number]:
             del self._in_flight[batch.number]
             self._leave_round(batch)
             for waiter in batch.waiters:
                 waiter.resolve(
-                    CommitUnknown("this node got a snapshot; whether it has the write is not known")
+                    CommitUnknown("this node installed a snapshot; the write's outcome is unknown")
                 )
         self.connection_lost()
 
@@ -468,7 +465,7 @@ class WriteQueue:
             lane.rounds -= 1
 
     def _requeue(self, batch: Batch) -> None:
-        # Its number is spent; its order among the others was never promised.
+        # Its number cannot be reused. Its order among the other batches was never guaranteed.
         fresh = Batch(is_bulk=batch.is_bulk)
         fresh.commands, fresh.waiters = batch.commands, batch.waiters
         fresh.keys, fresh.replaced_bytes = batch.keys, batch.replaced_bytes
@@ -478,7 +475,7 @@ class WriteQueue:
         self._queued_bytes += fresh.size_bytes
 
     def expire(self, now: float, leader_known: Callable[[], bool]) -> None:
-        """Answer the writes whose time is up, and forget batches nobody waits for any more."""
+        """Fail the writes whose deadline has passed, and drop batches without waiters."""
         if not self:
             return
         self._now = now
@@ -492,7 +489,7 @@ class WriteQueue:
         self._drop_empty_batches()
         late = [b for b in self._in_flight.values() if b.waiters[0].deadline <= now]
         for batch in late:
-            # What is doubtful is done as a whole or not at all: it stays while anybody waits.
+            # A batch in flight is applied as a whole, so it stays while any waiter remains.
             if max(waiter.deadline for waiter in batch.waiters) <= now:
                 del self._in_flight[batch.number]
                 self._leave_round(batch)
@@ -502,7 +499,7 @@ class WriteQueue:
                     batch.waiters[index] = _EXPIRED
 
     def _margin_seconds(self, batch: Batch) -> float:
-        """Return how long before their deadline the writes of a gathering batch fail.
+        """Return how long before their deadline the writes of a queued batch fail.
 
         A bulk write that left with less time than a round takes would load the slow disk, and its
         client would get ``commit_unknown`` instead of an error that it can simply retry.
@@ -528,15 +525,15 @@ class WriteQueue:
 
     def _timeout_error(self, batch: Batch, leader_known: Callable[[], bool]) -> NodeError:
         if batch.in_doubt:
-            return CommitUnknown("the write was handed to the leader, and its fate is not known")
+            return CommitUnknown("the write was sent to the leader, and its outcome is unknown")
         if self.bootstrap_reason:
             return NoLeader(f"{self.bootstrap_reason}; nothing was written")
         if leader_known():
-            return Overloaded("the leader did not take the write in time; nothing was written")
+            return Overloaded("the leader did not accept the write in time; nothing was written")
         return NoLeader("no leader was known in time; nothing was written")
 
     def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
-        """Answer everything still waiting: the node stops."""
+        """Fail all waiting writes with ``error(message)``, or CommitUnknown if they are in doubt."""
         for batch in (*self._in_flight.values(), *self._queued):
             for waiter in batch.waiters:
                 waiter.resolve(CommitUnknown(message) if batch.in_doubt else error(message))

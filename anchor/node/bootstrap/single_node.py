@@ -104,7 +104,7 @@ class SingleNodeGuard:
         return not (self._parts.peers or has_data)
 
     def run(self) -> None:
-        """Bootstrap, unless an existing cluster makes contact; then wait to be added to that one."""
+        """Bootstrap, unless an existing cluster makes contact; then wait to be added to it."""
         _log.info(
             "no peers configured; bootstrapping a new cluster unless an existing one contacts "
             "this node"

@@ -1,7 +1,7 @@
-"""Counts durations where they happen, in plain lists that are read when somebody asks.
+"""Latency histograms, stored as plain lists of counts.
 
-To count costs some 0.2 µs, so it may be done for each request. The buckets are fine enough for
-quantiles, four to each doubling; whoever wants fewer takes every fourth bound.
+Recording a sample takes about 0.2 µs, so it can be done for every request. There are four buckets
+per doubling, which is fine enough for quantiles; ``/metrics`` exports every fourth bound.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ RECENT_SECONDS = 10
 
 
 class Histogram:
-    """All durations of one kind since the start."""
+    """A histogram of durations since the node started."""
 
     __slots__ = ("counts", "sum_seconds")
 
@@ -32,7 +32,7 @@ class Histogram:
         self.sum_seconds = 0.0
 
     def add(self, seconds: float, times: int = 1) -> None:
-        """Count one, or some that took so long each."""
+        """Record ``times`` samples of this duration."""
         self.counts[bisect_left(BOUNDS, seconds)] += times
         self.sum_seconds += seconds * times
 
@@ -41,7 +41,7 @@ class Histogram:
         return sum(self.counts)
 
     def cumulative(self) -> Iterator[tuple[float, int]]:
-        """How many took at most so long, for each doubling; the last bound is infinite."""
+        """Yield (upper bound, cumulative count) for each doubling; the last bound is infinite."""
         total = 0
         for bucket, count in enumerate(self.counts[:-1]):
             total += count
@@ -51,7 +51,7 @@ class Histogram:
 
 
 class RecentQuantiles:
-    """Quantiles of the last ten seconds or so. Call ``rotate`` once a second."""
+    """Quantiles of about the last ten seconds. Call ``rotate`` once a second."""
 
     def __init__(self, histogram: Histogram) -> None:
         self._histogram = histogram
@@ -61,7 +61,7 @@ class RecentQuantiles:
         self._earlier_counts.append(self._histogram.counts[:])
 
     def quantile_ms(self, quantile: float) -> float | None:
-        """What this share of them took at most; None if there were none."""
+        """Return the given quantile (0 to 1) in ms, or None if there were no samples."""
         counts = [
             now - before
             for now, before in zip(self._histogram.counts, self._earlier_counts[0], strict=True)

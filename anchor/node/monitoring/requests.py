@@ -1,7 +1,7 @@
-"""Counts clients' reads and writes: how many, how long they took, why they failed.
+"""Counts client reads and writes, with their latencies and errors.
 
-A duration is what the node took, from the request to its outcome; HTTP comes on top. A read that
-could be served at once took next to nothing, and that is how it is counted.
+A latency covers the node's part of a request and excludes HTTP processing. A read that is served
+without waiting is counted in the lowest bucket.
 """
 
 from __future__ import annotations
@@ -16,19 +16,19 @@ if TYPE_CHECKING:
 
 
 class RequestStats:
-    """Counts reads and writes. Call ``rotate`` once a second."""
+    """Request statistics. Call ``rotate`` once a second."""
 
     def __init__(self) -> None:
         self.writes = Histogram()
         self.reads = Histogram()
-        self.failed_writes: Counter[str] = Counter()  # by the code of the error
+        self.failed_writes: Counter[str] = Counter()  # by error code
         self._recent = {
             "write_ms": RecentQuantiles(self.writes),
             "read_ms": RecentQuantiles(self.reads),
         }
 
     def write_failed(self, error: NodeError, times: int = 1) -> None:
-        """Count a write that was not done, or may not have been; or some together."""
+        """Count ``times`` writes that failed or whose outcome is unknown."""
         self.failed_writes[error.code] += times
 
     def count_immediate_read(self) -> None:
@@ -40,7 +40,7 @@ class RequestStats:
             recent.rotate()
 
     def status(self) -> dict[str, object]:
-        """What ``/status`` says of them."""
+        """Return the ``requests`` object of ``/status``."""
         return {
             "writes": self.writes.count,
             "reads": self.reads.count,

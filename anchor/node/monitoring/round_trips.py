@@ -1,9 +1,8 @@
-"""How long members take to answer, and how far the leader has committed.
+"""Derives round-trip times and the leader's commit index from ordinary Raft messages.
 
-Learned from the messages that members exchange anyway. As leader: how long each member takes to
-answer a heartbeat. That is the way there and back, and what stands before it in either program;
-where there are writes, part of the member's fsync too. As follower: how far the leader has
-committed, which may be further than this node's log goes.
+A leader times each member's heartbeat responses. That includes the network, queueing in both
+processes and, under write load, part of the member's fsync. A follower records the leader's commit
+index, which may be beyond the end of its own log.
 """
 
 from __future__ import annotations
@@ -23,30 +22,30 @@ SMOOTHING = 1 / 8  # RFC 6298 §2.3: how much a new sample changes the estimate
 
 
 class RoundTrips:
-    """The round trips of one node, to each of the others."""
+    """The round-trip times from this node to each other member."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._pending: dict[str, tuple[int, float]] = {}  # by member: a heartbeat's round, and when
-        self._rounds: dict[str, int] = {}  # by member: the newest that anything sent was of
+        self._pending: dict[str, tuple[int, float]] = {}  # by member: heartbeat round, send time
+        self._rounds: dict[str, int] = {}  # by member: the newest round in any sent message
         self._smoothed_seconds: dict[str, float] = {}
         self.durations: dict[str, Histogram] = {}
         self.leader_commit_index = 0
 
     def sent(self, messages: Sequence[Message]) -> None:
-        """Note when heartbeats leave."""
+        """Record the send time of heartbeats."""
         for message in messages:
             if type(message) is not AppendEntries:
                 continue
             recipient, read_round = message.recipient, message.read_round
             if read_round == self._rounds.get(recipient):
-                continue  # an answer may be to what was sent before
+                continue  # a response could belong to an earlier message of this round
             self._rounds[recipient] = read_round
             if not message.entries and recipient not in self._pending:
                 self._pending[recipient] = (read_round, self._clock())
 
     def received(self, message: Message) -> None:
-        """See whether this answers a heartbeat, or says how far the leader has committed."""
+        """Record a heartbeat response, or the commit index in a leader's message."""
         kind = type(message)
         if kind is AppendEntriesResponse:
             pending = self._pending.get(message.sender)
@@ -64,16 +63,16 @@ class RoundTrips:
         self.durations[member_id].add(seconds)
 
     def seconds_to(self, member_id: str) -> float | None:
-        """How long it takes to this member and back, of late; None if that is not known."""
+        """Return the smoothed round-trip time to the member, or None if it is unknown."""
         return self._smoothed_seconds.get(member_id)
 
     def disconnected(self, member_id: str) -> None:
-        """What was asked of this member will not be answered."""
+        """Drop the member's pending heartbeat and its estimate."""
         self._pending.pop(member_id, None)
         self._smoothed_seconds.pop(member_id, None)
 
     def reset(self) -> None:
-        """Forget what was measured: another leader, or another term."""
+        """Drop all estimates, because the leader or term has changed."""
         self._pending.clear()
         self._rounds.clear()
         self._smoothed_seconds.clear()

@@ -1,6 +1,6 @@
-"""All that a node measures of itself while it works, for ``/status``, ``/metrics`` and ``/readyz``.
+"""A node's runtime statistics, for ``/status``, ``/metrics`` and ``/readyz``.
 
-The node calls in here as things happen; nothing here changes what it does.
+The node reports events to this module, which only observes them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ SWEEPS_PER_SECOND = 10
 
 
 class NodeStats:
-    """Owns all that measures one node. Call ``sweep`` ten times a second."""
+    """Owns all statistics of one node. Call ``sweep`` ten times a second."""
 
     def __init__(
         self,
@@ -48,7 +48,7 @@ class NodeStats:
         self._sweeps = 0
 
     def sweep(self) -> bool:
-        """Look at what only shows over time; gives whether another second has passed."""
+        """Update the time-based statistics; return True once per second."""
         self._sweeps += 1
         is_second = self._sweeps % SWEEPS_PER_SECOND == 0
         if is_second:
@@ -68,13 +68,13 @@ class NodeStats:
 
     @property
     def leader_commit_index(self) -> int:
-        """How far the leader has committed, as far as this node has heard; 0 if it has not."""
+        """The leader's commit index as last received, or 0 if none was."""
         if self._raft.role is Role.LEADER:
             return self._raft.commit_index
         return self.round_trips.leader_commit_index
 
     def round_trip_seconds(self, member_id: str) -> float | None:
-        """How long it takes to this member and back, of late; None if that is not known."""
+        """Return the recent round-trip time to the member, or None if it is unknown."""
         if not self._transport.connected(member_id):
             return None
         seconds = self.round_trips.seconds_to(member_id)

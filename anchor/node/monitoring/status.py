@@ -1,4 +1,4 @@
-"""What ``GET /status`` says of a node."""
+"""The response body of ``GET /status``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def build_status(node: Node, transport: Transport, version: str) -> dict[str, object]:
-    """A JSON-ready object; ``anchor/manual/monitoring.md`` says what each field means."""
+    """Return the status as a JSON object. ``anchor/manual/monitoring.md`` documents the fields."""
     raft = node.raft
     local = node.membership.local
     return {
@@ -27,7 +27,7 @@ def build_status(node: Node, transport: Transport, version: str) -> dict[str, ob
         "peers": [_peer(node, transport, member_id) for member_id in _other_member_ids(node)],
         "replication_lag": _replication_lag(node),
         "cluster_id": node.membership.cluster_id,
-        # Why it serves no clients, if others know better: then they know who the members are, too.
+        # Set if the node seems to belong to another cluster; its member list is then wrong too.
         "wrong_cluster": node.membership.single_node.reason or None,
         "applied_index": node.applied_index,
         "last_log_index": raft.last_log_index,
@@ -50,7 +50,7 @@ def build_status(node: Node, transport: Transport, version: str) -> dict[str, ob
 
 
 def _backup(node: Node) -> dict[str, object]:
-    """The newest good one in the folder of this node, and what is wrong there."""
+    """Describe the newest backup in this node's backup directory, and any current failure."""
     newest, failure = node.archivist.newest, str(node.archivist.failures) or None
     if newest is None:
         return {"time": None, "age_seconds": None, "size_bytes": None, "failure": failure}
@@ -75,7 +75,7 @@ def _peer(node: Node, transport: Transport, member_id: str) -> dict[str, object]
         "connected": transport.connected(member_id),
         "last_contact_ms": _ms(transport.silent_seconds(member_id)),
         "round_trip_ms": _ms(node.vitals.round_trip_seconds(member_id)),
-        # Only the leader knows how far the others are.
+        # Only the leader knows the other members' progress.
         "match_index": progress.match_index if progress is not None else None,
         "address": member.address,
         "http_address": member.http_address,

@@ -1,13 +1,13 @@
-"""Whether the election timeout suits the cluster: how far its voters are, and what they go by.
+"""Warns if the election timeout is too short for the network, or differs between members.
 
-An election is two rounds of questions and the leader's first heartbeat, and each of them has to be
-back before somebody loses patience. Where a round trip takes a good part of the timeout, elections
-fail now and then; where it takes all of it, for ever, and nobody would guess why. A link that is
-full makes members look far away, too. So it is said as soon as there is trouble with leaders, and
-else only once it has been so for long.
+An election takes two rounds of requests and the leader's first heartbeat, and each must complete
+before another node times out. If a round trip takes a large part of the timeout, elections fail
+occasionally; if it takes all of it, they always fail, for no visible reason. A congested link also
+inflates round trips. The warning is therefore logged at once if there is no stable leader, and
+otherwise only after the condition has persisted.
 
-And each member counts on the others to wait as long as it does itself: a leader answers lease reads
-for as long as nobody can have elected another (thesis §6.4.1).
+Lease reads also rely on equal timeouts: a leader serves them only for as long as no other leader
+can have been elected (thesis §6.4.1).
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ if TYPE_CHECKING:
     from anchor.raft import Raft
     from anchor.transport import Transport
 
-MIN_ROUND_TRIPS = 3  # in an election timeout, or elections fail now and then
+MIN_ROUND_TRIPS = 3  # per election timeout; with fewer, elections fail occasionally
 ADVISED_ROUND_TRIPS = 5
 WARN_AFTER_SECONDS = 600.0
 ADVISED_MS = (500, 1000, 1500, 2000, 3000, 4000, 5000, 7000, 10_000, 20_000, 30_000, 60_000)
 
 
 class TimeoutAdvisor:
-    """Compares round trips and the others' timeouts with this node's. ``look`` now and then."""
+    """Compares the election timeout with round trips and peers' timeouts. Poll periodically."""
 
     def __init__(
         self,
@@ -41,19 +41,19 @@ class TimeoutAdvisor:
         clock: Callable[[], float] = time.monotonic,
     ) -> None:
         self._clock = clock
-        self._last_ok_at = clock()  # when all were last near enough
+        self._last_ok_at = clock()  # when all round trips were last short enough
         self._raft = raft
         self._transport = transport
         self._events = events
         self._own_ms = election_timeout_ms
         self._logged: set[str] = set()
-        self.advice = ""  # what an operator should change, and why; empty if all is well
-        self.leases_are_safe = True  # as long as this node, as far as they have said
+        self.advice = ""  # what the operator should change and why; empty if nothing
+        self.leases_are_safe = True  # no peer has reported a shorter timeout than this node's
 
     def poll(self, *, lacks_leader: bool) -> None:
-        """See what the others have said, and how long that took; say it if it asks for a change.
+        """Update the advice, and log it if it is new.
 
-        ``lacks_leader``: this node looks for one in vain.
+        ``lacks_leader`` means that the node has been without a stable leader for a while.
         """
         configuration = self._raft.configuration
         voters = (configuration.voters | configuration.voters_outgoing) - {self._raft.id}
@@ -64,8 +64,8 @@ class TimeoutAdvisor:
             different
         )
 
-    def _check_round_trips(self, voters: Collection[str], is_urgent: bool) -> str:  # noqa: FBT001 - one fact
-        """Give advice if one of them is too far away."""
+    def _check_round_trips(self, voters: Collection[str], is_urgent: bool) -> str:  # noqa: FBT001 - a single flag
+        """Return advice if the round trip to a voter is too long for the timeout."""
         round_trips_ms = {voter: self._transport.min_rtt_seconds(voter) * 1000 for voter in voters}
         slowest = max(round_trips_ms, key=round_trips_ms.__getitem__, default="")
         if not slowest or self._own_ms >= MIN_ROUND_TRIPS * round_trips_ms[slowest]:
@@ -77,12 +77,12 @@ class TimeoutAdvisor:
         advised = _format_duration(next((ms for ms in ADVISED_MS if ms >= needed), ADVISED_MS[-1]))
         return self._warn_once(
             advised,
-            f"{slowest} takes {round_trips_ms[slowest]:.0f}ms to answer, too long for an "
-            f"--election-timeout of {_format_duration(self._own_ms)}: give all members {advised}",
+            f"{slowest} takes {round_trips_ms[slowest]:.0f}ms to respond, too long for an "
+            f"--election-timeout of {_format_duration(self._own_ms)}: set it to {advised} on all members",
         )
 
     def _check_peer_timeouts(self, different: Mapping[str, int]) -> str:
-        """Give advice if others go by something else."""
+        """Return advice if other voters use a different timeout."""
         if not different:
             return ""
         peer_timeouts = ", ".join(
@@ -90,12 +90,12 @@ class TimeoutAdvisor:
         )
         return self._warn_once(
             peer_timeouts,
-            f"the --election-timeout is {peer_timeouts} and {_format_duration(self._own_ms)} here: give all members "
-            "the same",
+            f"the --election-timeout is {peer_timeouts} and {_format_duration(self._own_ms)} here: set the same "
+            "value on all members",
         )
 
     def _warn_once(self, key: str, advice: str) -> str:
-        """Let everybody know, once: figures in it may change all the time."""
+        """Log the advice once per ``key``, because the measurements in its text keep changing."""
         if key not in self._logged:
             self._logged.add(key)
             self._events.emit("election", advice, logging.WARNING)
@@ -103,5 +103,5 @@ class TimeoutAdvisor:
 
 
 def _format_duration(milliseconds: int) -> str:
-    """Write a time as the command line takes it."""
+    """Format a duration as a command-line value."""
     return f"{milliseconds / 1000:g}s" if milliseconds >= 1000 else f"{milliseconds}ms"

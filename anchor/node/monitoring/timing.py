@@ -1,6 +1,6 @@
-"""How long log, state machine and disk take, measured from outside: they know no clock.
+"""Times commits, applies and fsyncs per batch, and measures event-loop lag.
 
-All of it is per batch, however many writes share it. Also how late the hub is.
+The log and the state machine have no clock, so they are timed from outside.
 """
 
 from __future__ import annotations
@@ -19,19 +19,19 @@ if TYPE_CHECKING:
     from anchor.fsm import AppliedEntry, BatchOutcome, StateStore
     from anchor.node.events import Events
 
-WARNING_INTERVAL_SECONDS = 10.0  # between two complaints about the same
+WARNING_INTERVAL_SECONDS = 10.0  # minimum interval between warnings of one kind
 
 
 class CommitTimer:
-    """How long entries take from this node's log until they are committed."""
+    """Measures the time from appending entries to the local log until they are committed."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
-        self._pending: deque[tuple[int, float]] = deque()  # the last index of an append, and when
+        self._pending: deque[tuple[int, float]] = deque()  # last index and time of each append
         self.durations = Histogram()
 
     def written(self, first_index: int, last_index: int) -> None:
-        """These are in the log; what was there from the first on is not any more."""
+        """Record an append, which replaces any entries from ``first_index`` on."""
         while self._pending and self._pending[-1][0] >= first_index:
             self._pending.pop()
         self._pending.append((last_index, self._clock()))
@@ -42,7 +42,7 @@ class CommitTimer:
 
 
 class TimedMachine(StateMachine):
-    """A state machine that tells how long it takes to apply what is committed."""
+    """A state machine that measures how long applying takes."""
 
     def __init__(self, store: StateStore, entries_per_write: int = 1) -> None:
         self.commits = CommitTimer()
@@ -67,7 +67,7 @@ class TimedMachine(StateMachine):
 
 
 class SyncTimer:
-    """How long the disk takes to make the log durable; says so when that is too long."""
+    """Records fsync latencies of the log, and warns about slow ones."""
 
     def __init__(
         self, events: Events, slow_seconds: float, clock: Callable[[], float] = time.monotonic
@@ -76,11 +76,11 @@ class SyncTimer:
         self._slow_seconds = slow_seconds
         self._clock = clock
         self._quiet_until = float("-inf")
-        self._slow: list[float] = []  # since the last complaint
+        self._slow: list[float] = []  # since the last warning
         self.durations = Histogram()
 
     def record(self, seconds: float) -> None:
-        """Count a sync that took so long."""
+        """Record a finished sync."""
         self.durations.add(seconds)
         if seconds >= self._slow_seconds:
             self._slow.append(seconds)
@@ -91,14 +91,14 @@ class SyncTimer:
         worst, others = max(self._slow), len(self._slow) - 1
         self._quiet_until = self._clock() + WARNING_INTERVAL_SECONDS
         self._slow.clear()
-        message = f"the disk is slow: it took {worst:.2f} s to make the log durable"
+        message = f"the disk is slow: syncing the log took {worst:.2f} s"
         if others:
-            message += f", and nearly as long {others} times more"
+            message += f", and {others} more syncs were slow"
         self._events.emit("disk", message, logging.WARNING, seconds=round(worst, 3))
 
 
 class LoopLag(Histogram):
-    """How late the hub gets to what is due; says so when others may have given this node up."""
+    """A histogram of timer delays. Warns if a delay was long enough for peers to time out."""
 
     __slots__ = ("_clock", "_events", "_quiet_until", "_warn_seconds")
 
@@ -115,5 +115,5 @@ class LoopLag(Histogram):
         super().add(seconds, times)
         if seconds >= self._warn_seconds and self._clock() >= self._quiet_until:
             self._quiet_until = self._clock() + WARNING_INTERVAL_SECONDS
-            message = f"came {seconds:.2f} s late to its work: it was paused, or is starved"
+            message = f"the event loop ran {seconds:.2f} s late: the process was paused or starved"
             self._events.emit("node", message, logging.WARNING, seconds=round(seconds, 3))

@@ -1,8 +1,8 @@
-"""Lists the keys of a node as of one moment, a few at a time.
+"""Lists keys and locks from a consistent view of the state, a page or a chunk at a time.
 
-The binding keeps the GIL while it reads, so a native thread would hold the others up all the same.
-So this runs on the hub, in turns (:mod:`anchor.system.yielding`); what was written meanwhile is not
-seen.
+The RocksDB binding holds the GIL while it reads, so a native thread would not help. Listings
+therefore run on the hub and yield regularly (:mod:`anchor.system.yielding`). They do not see writes
+that are applied meanwhile.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _T = TypeVar("_T")
 
 CHUNK_BYTES = 64 << 10
 PAGE_BYTES = 16 << 20
-"""The values that a page passes over, at most: to get to a key costs reading what it holds."""
+"""A page ends after this many bytes of values, because listing a key reads its value."""
 
 
 class ReadPosition(NamedTuple):
-    """What this node had applied when it was asked; ``as_of``: an earlier revision, or 0."""
+    """The node's applied position at a read. ``as_of`` is a requested earlier revision, or 0."""
 
     applied_index: int
     revision: int = 0
@@ -46,7 +46,7 @@ class ReadPosition(NamedTuple):
 
 
 class KeyPage(NamedTuple):
-    """Some keys in order, as of one moment; ``next_after`` is None at the end of all."""
+    """A page of keys in order. ``next_after`` is None on the last page."""
 
     keys: list[ListedKey | CommonPrefix]
     next_after: bytes | None
@@ -56,7 +56,7 @@ class KeyPage(NamedTuple):
 def page_of(
     keys: Iterable[ListedKey | CommonPrefix], limit: int, position: ReadPosition
 ) -> KeyPage:
-    """Take ``limit`` of the keys, or fewer where the values are large."""
+    """Take up to ``limit`` keys, or fewer if their values are large."""
     page: list[ListedKey | CommonPrefix] = []
     value_bytes = 0
     for item in keys:
@@ -69,7 +69,7 @@ def page_of(
 
 
 class LockPage(NamedTuple):
-    """Some locks in the order of their names; the rest as in a KeyPage."""
+    """A page of locks in name order. ``next_after`` is None on the last page."""
 
     locks: list[Lock]
     next_after: bytes | None
@@ -77,7 +77,7 @@ class LockPage(NamedTuple):
 
 
 def page_of_locks(locks: Iterable[Lock | None], limit: int, position: ReadPosition) -> LockPage:
-    """Take ``limit`` of them."""
+    """Take up to ``limit`` locks."""
     page: list[Lock] = []
     for lock in locks:
         if lock is not None:
@@ -88,13 +88,13 @@ def page_of_locks(locks: Iterable[Lock | None], limit: int, position: ReadPositi
 
 
 class KeysView:
-    """The keys below a prefix as they are now, or as they were, however they go on. ``close`` it.
+    """The keys with a prefix, now or at revision ``as_of``, unaffected by later writes.
 
-    What it sees stays on the disk until then. ``look_back`` before anything else.
+    Exhaust ``load_history`` before iterating. The view pins its data on disk until ``close``.
     """
 
     def __init__(self, state: RocksState, prefix: bytes, as_of: int) -> None:
-        # Of one moment, as nothing is written between; each iterates once at a time.
+        # Both views see the same state, as no write intervenes. Each supports one iteration.
         self._views = [StateView(state) for _ in range(2 if as_of else 1)]
         self._history_keys: KeysAtRevision | None = None
         if as_of:
@@ -104,15 +104,15 @@ class KeysView:
             )
 
     def load_history(self) -> Iterator[None]:
-        """Find what has changed since, a little at a time."""
+        """Find the keys that have changed since the revision, yielding after each step."""
         return iter(()) if self._history_keys is None else self._history_keys.scan_changes()
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all keys that start with ``prefix``, from ``start`` on, in order, with records."""
+        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         return (self._history_keys or self._views[0]).iterate(prefix, start)
 
     def close(self) -> None:
-        """Let go of the state."""
+        """Release the views of the state."""
         self._history_keys = None
         for view in self._views:
             view.close()
@@ -125,7 +125,7 @@ def read_page(
     position: ReadPosition,
     check_serving: Callable[[], None],
 ) -> KeyPage:
-    """Read a page of the state as it is now, or as it was."""
+    """Read a page of keys at the current revision, or at ``position.as_of``."""
     with closing(KeysView(directory.state, query.prefix, position.as_of)) as keys:
         for _ in with_yields(keys.load_history(), check_serving):
             pass
@@ -139,15 +139,15 @@ def read_locks(
     position: ReadPosition,
     check_serving: Callable[[], None],
 ) -> LockPage:
-    """Read a page of the locks there are now."""
+    """Read a page of the current locks."""
     with closing(StateView(directory.state)) as view:
         return page_of_locks(with_yields(list_locks(view, query), check_serving), limit, position)
 
 
 def with_yields(items: Iterable[_T], check_serving: Callable[[], None]) -> Iterator[_T]:
-    """Give them all, with turns for others between; ends with an error when the node stops.
+    """Yield the items, letting other greenlets run regularly. Raises if the node stops.
 
-    A stopping node lets everybody have a turn before it closes its files.
+    A stopping node lets every greenlet run once before it closes its files.
     """
     yielder = Turns()
     for item in items:
@@ -157,9 +157,9 @@ def with_yields(items: Iterable[_T], check_serving: Callable[[], None]) -> Itera
 
 
 class EntryStream:
-    """All keys below a prefix with their values, as of one moment, some of them at a time.
+    """Iterates in chunks over all keys with a prefix and their values, at one revision.
 
-    What it sees stays on the disk until it is closed: ``close`` it, whatever happens.
+    The stream pins its data on disk, so always ``close`` it.
     """
 
     def __init__(
@@ -175,17 +175,17 @@ class EntryStream:
         self._on_close = on_close
 
     def load_history(self) -> Iterator[None]:
-        """Find what has changed since the moment, a little at a time; before anything is read."""
+        """Find the keys that have changed since the revision. Exhaust this before reading."""
         return self._keys.load_history()
 
     def __iter__(self) -> Iterator[list[tuple[bytes, bytes]]]:
         return self
 
     def __next__(self) -> list[tuple[bytes, bytes]]:
-        """Give the next ones, after a turn for others; raises a StorageError."""
+        """Yield to other greenlets, then return the next chunk. Raises StorageError."""
         give_way()
         if self._entries is None:
-            raise StorageError("the node stops, and its data is read no further")
+            raise StorageError("the read was aborted because the node is stopping")
         chunk: list[tuple[bytes, bytes]] = []
         size_bytes, deadline = 0, time.perf_counter() + TURN_SECONDS
         for entry in self._entries:
@@ -198,12 +198,12 @@ class EntryStream:
         return chunk
 
     def close(self) -> None:
-        """Let go of the state; may be called again."""
+        """Release the state. This is idempotent."""
         if self._entries is not None:
-            self._entries = None  # it has an iterator, which refers to the state too
+            self._entries = None  # its iterator also refers to the state
             self._keys.close()
         self._on_close(self)
 
     def abort(self, _deadline: float) -> None:
-        """Close it from another greenlet."""
+        """Close the stream from another greenlet."""
         self.close()

@@ -1,10 +1,10 @@
-"""Snapshots of a node's state, and what clients read of the whole state.
+"""Raft snapshots, log compaction, and full reads of the state for clients.
 
 =================  =================================================================================
-``snapshots.py``   takes them, keeps those that are being read, and drops the log before them
-``compaction.py``  when one is due, and how much of the log goes then
-``sending.py``     sends one to a member that needs entries the log no longer has
-``receiving.py``   receives and checks one that a leader sends
-``backups.py``     backups and exports that clients are reading
+``snapshots.py``   takes snapshots, keeps those in use, and truncates the log
+``compaction.py``  when a snapshot is due, and how much of the log is kept
+``sending.py``     sends a snapshot to a member that needs entries which the log has dropped
+``receiving.py``   receives and verifies a snapshot from the leader
+``backups.py``     backups and exports that clients are downloading
 =================  =================================================================================
 """

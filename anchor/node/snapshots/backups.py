@@ -1,4 +1,4 @@
-"""Backups and exports that clients are reading: a few at a time, ended before the node is."""
+"""Backup and export downloads. Their number is limited, and they end before the node stops."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
     from anchor.storage import DataDirectory
 
 MAX_BACKUPS = 4
-"""Each keeps on the disk what it sees, however often that is overwritten meanwhile."""
+"""Each download pins the data that it sees on disk, even after that is overwritten."""
 
 
 class Downloads:
-    """All backups that are being read from this node."""
+    """The backups and exports that clients are downloading from this node."""
 
     def __init__(self, directory: DataDirectory, version: str) -> None:
         self._directory = directory
@@ -46,20 +46,20 @@ class Downloads:
         closed.set()
 
     def begin(self) -> BackupStream:
-        """Begin a backup of what is applied now. Hub-safe; raises a NodeError."""
+        """Start a backup of the currently applied state. Hub-safe; raises a NodeError."""
         self._check_capacity()
         directory = self._directory
         created = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         backup = Backup(directory.state, directory.identity, created=created, version=self._version)
         if not backup.header.last_included_index:
             backup.close()
-            raise NoLeader("this node knows nothing of its cluster's data yet")
+            raise NoLeader("this node has not received any of the cluster's data yet")
         stream = BackupStream(backup, self._on_close)
         self._open.add(stream)
         return stream
 
     def begin_entries(self, prefix: bytes, position: ReadPosition) -> EntryStream:
-        """Begin to read what is below a prefix. Hub-safe; raises a NodeError."""
+        """Start an export of the keys with a prefix. Hub-safe; raises a NodeError."""
         self._check_capacity()
         stream = EntryStream(self._directory.state, prefix, position, self._on_close)
         self._open.add(stream)
@@ -67,17 +67,17 @@ class Downloads:
 
     def _check_capacity(self) -> None:
         if self.is_full:
-            raise Overloaded(f"{MAX_BACKUPS} backups are being read from this node already")
+            raise Overloaded(f"{MAX_BACKUPS} backups are already being downloaded from this node")
 
     def abort_all(self, timeout_seconds: float) -> None:
-        """End all of them: their readers get an error. Before the directory is closed."""
+        """Abort all streams, whose readers get an error. Call before closing the directory."""
         deadline = time.monotonic() + timeout_seconds
         for stream in list(self._open):
             stream.abort(deadline)
 
 
 class BackupStream:
-    """The pieces of one backup, 64 KiB or one record each. ``close`` it, whatever happens."""
+    """Iterates over one backup in chunks of 64 KiB or one record. Always ``close`` it."""
 
     def __init__(self, backup: Backup, on_close: Callable[[BackupStream], None]) -> None:
         self.header = backup.header
@@ -89,7 +89,7 @@ class BackupStream:
         return self
 
     def __next__(self) -> bytes:
-        """Read a piece in a native thread; raises a StorageError."""
+        """Read a chunk in a native thread. Raises StorageError."""
         self._reading = True
         try:
             chunk: bytes = gevent.get_hub().threadpool.apply(self._backup.read)
@@ -100,12 +100,12 @@ class BackupStream:
         return chunk
 
     def close(self) -> None:
-        """Let go of the state; may be called again. From the greenlet that reads."""
+        """Release the state. This is idempotent. Call it from the reading greenlet."""
         self._backup.close()
         self._on_close(self)
 
     def abort(self, deadline: float) -> None:
-        """Close it from another greenlet, once the piece that is being read has been read."""
+        """Close the stream from another greenlet, after any read in progress has finished."""
         while self._reading and time.monotonic() < deadline:
             gevent.sleep(0.002)
         if not self._reading:

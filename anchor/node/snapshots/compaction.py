@@ -1,8 +1,8 @@
-"""When a member takes a snapshot, and how much of the log it drops then.
+"""Decides when a member takes a snapshot, and how much of the log it keeps.
 
-Each does so by itself, at its own turn: the members of a cluster apply the same entries, so by
-their places among the others they spread their turns evenly over ``entries``. By bytes they differ
-by up to a quarter.
+All members apply the same entries, so they would all take snapshots at the same time. Each one
+therefore offsets its schedule by its rank among the members. The offsets spread evenly over the
+entry threshold, and over a quarter of the byte threshold.
 """
 
 from __future__ import annotations
@@ -15,50 +15,50 @@ from anchor.frozen import frozen
 if TYPE_CHECKING:
     from anchor.raft import Configuration
 
-# Of what lies between two snapshots this much stays in the log behind the newest, for members that
-# are slow: they need no snapshot then.
+# This fraction of a threshold stays in the log before the newest snapshot, so that slow members can
+# catch up without a snapshot.
 TAIL_SHARE = 0.25
-_SPREAD = 0.25  # of the bytes
+_SPREAD = 0.25  # of the byte threshold
 FREE_SPACE_DIVISOR = (
-    8  # the log may take one in so many of the bytes that are free beside the reserve
+    8  # the log may use 1/N of the free space above the reserve
 )
 MIN_LOG_BYTES = 1 << 20
 
 
 def max_log_bytes(spare_bytes: int) -> int:
-    """Give how much the log may take on a disk on which so much is free beside the reserve.
+    """Return the size limit of the log for this much free space above the reserve.
 
-    What it took of the reserve itself would have values refused that there is room for.
+    A log that grew into the reserve would cause writes to be rejected needlessly.
     """
     return max(MIN_LOG_BYTES, spare_bytes // FREE_SPACE_DIVISOR)
 
 
 @frozen
 class Thresholds:
-    """How much of the log may lie after a snapshot before the next is due."""
+    """How much log may follow a snapshot before the next one is due."""
 
     entries: int
     size_bytes: int
 
     @property
     def tail_entries(self) -> int:
-        """How many entries stay for those who are slow."""
+        """The number of entries that are kept for slow members."""
         return int(self.entries * TAIL_SHARE)
 
     @property
     def tail_bytes(self) -> int:
-        """How large those may be."""
+        """The size limit of the entries that are kept for slow members."""
         return int(self.size_bytes * TAIL_SHARE)
 
     def within(self, spare_bytes: int) -> Thresholds:
-        """Give those for a disk with so much to spare: a short log makes room there."""
+        """Return these thresholds, lowered if necessary to fit the spare disk space."""
         max_bytes = max_log_bytes(spare_bytes)
         return self if self.size_bytes <= max_bytes else replace(self, size_bytes=max_bytes)
 
     def are_exceeded(
         self, stagger: float, snapshot_index: int, applied_index: int, size_bytes: int
     ) -> bool:
-        """Whether the next snapshot is due; ``size_bytes`` of log follow the last one."""
+        """Return whether a snapshot is due. ``size_bytes`` is the log size since the last one."""
         if applied_index <= snapshot_index:
             return False
         phase = int(self.entries * stagger)
@@ -69,6 +69,6 @@ class Thresholds:
 
 
 def stagger_of(member_id: str, configuration: Configuration) -> float:
-    """Give where this member stands among all: 0 for the first, below 1 for the last."""
+    """Return the member's rank as a fraction: 0 for the first, below 1 for the last."""
     ids = sorted(configuration.members)
     return ids.index(member_id) / len(ids) if member_id in ids else 0.0

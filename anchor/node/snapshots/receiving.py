@@ -1,8 +1,8 @@
-"""Snapshots that a leader sends: kept, verified, and made ready to be the state.
+"""Receives a leader's snapshot, verifies it and prepares it for installation.
 
-All that takes time is done before the core hears of the snapshot: when it decides that this is the
-state from now on, the files are here, verified and durable, in a generation of their own with an
-open database, and what is left is one write (``Node.install``).
+All slow work happens before the Raft core learns of the snapshot. By then the files are verified
+and durable, and open as a database in a new generation directory. Installing it takes a single
+write (``Node.install``).
 """
 
 from __future__ import annotations
@@ -31,22 +31,22 @@ if TYPE_CHECKING:
 
 _T = TypeVar("_T")
 
-SPACE_CHECK_BYTES = 1 << 20  # so much is written between two looks at what is free on the disk
+SPACE_CHECK_BYTES = 1 << 20  # free space is checked after this many bytes were written
 
 
 class SnapshotInbox:
-    """The ``transport.SnapshotReceiver`` of a node: one transfer at a time."""
+    """A node's ``transport.SnapshotReceiver``. It handles one transfer at a time."""
 
     def __init__(self, directory: DataDirectory) -> None:
         self._directory = directory
         self._sink: IncomingSnapshot | None = None
-        # Old snapshots go when nothing else works on them: ``Snapshots.alone``, of a whole node.
+        # The node sets this to ``Snapshots.run_exclusive``, which serializes file operations.
         self.run_exclusive: Callable[[Callable[[], None]], None] = _in_thread
 
     def receive(
         self, message: InstallSnapshot, manifest: transport.SnapshotManifest
     ) -> IncomingSnapshot:
-        """Begin, or go on with what was begun. Raises SnapshotRefused."""
+        """Start a transfer, or resume the same one. Raises ``SnapshotRefused``."""
         parsed = self._parse_manifest(message.snapshot, manifest)
         sink = self._sink
         snapshots = self._directory.snapshots
@@ -69,7 +69,7 @@ class SnapshotInbox:
         return self._sink
 
     def _available_bytes(self) -> int:
-        """How much may come and leave the reserve free."""
+        """Return the free bytes above the reserve."""
         return max(0, self._directory.free_bytes() - self._directory.room.reserve_bytes())
 
     def _has_space(self, needed: int) -> bool:
@@ -77,13 +77,13 @@ class SnapshotInbox:
 
     def _no_space_error(self, needed: int) -> SnapshotRejected:
         available = self._available_bytes()
-        return SnapshotRejected(f"it takes {needed} bytes, and there is room for {available}")
+        return SnapshotRejected(f"the snapshot needs {needed} bytes, but only {available} are available")
 
     def _parse_manifest(
         self, metadata: SnapshotMetadata, manifest: transport.SnapshotManifest
     ) -> SnapshotManifest:
         if manifest.format_version != SNAPSHOT_FORMAT:
-            raise SnapshotRejected(f"format {manifest.format_version} is not known here")
+            raise SnapshotRejected(f"format {manifest.format_version} is not supported")
         try:
             files = tuple(
                 checked_file(file.name, file.size_bytes, file.sha256.hex())
@@ -96,21 +96,21 @@ class SnapshotInbox:
         return SnapshotManifest(self._directory.identity.cluster_id, metadata, files)
 
     def take(self, metadata: SnapshotMetadata) -> Installation:
-        """Give what was made of this snapshot, once. Hub-safe; raises StorageError."""
+        """Hand over the prepared snapshot, once. Hub-safe; raises StorageError."""
         sink = self._sink
         if sink is None or sink.installation is None or sink.manifest.metadata != metadata:
-            raise StorageError(f"the snapshot of entry {metadata.last_included_index} is not here")
+            raise StorageError(f"the snapshot of entry {metadata.last_included_index} is missing")
         self._sink = None
         return sink.installation
 
     def discard(self) -> None:
-        """Remove what has come, if the core has not taken it. Blocks this greenlet."""
+        """Delete the received files unless the core has taken them. Blocks this greenlet."""
         sink, self._sink = self._sink, None
         if sink is not None:
             sink.discard()
 
     def discard_if_overtaken(self, applied_index: int) -> None:
-        """Remove a snapshot that the core had no use for. Blocks this greenlet."""
+        """Delete a prepared snapshot that the applied log has overtaken. Blocks this greenlet."""
         sink = self._sink
         if (
             sink is not None
@@ -121,15 +121,15 @@ class SnapshotInbox:
 
 
 class IncomingSnapshot:
-    """The ``transport.SnapshotSink`` of one snapshot, through however many streams it takes."""
+    """The ``transport.SnapshotSink`` of one snapshot. It survives reconnections."""
 
     def __init__(self, directory: DataDirectory, manifest: SnapshotManifest) -> None:
         self.manifest = manifest
         self.installation: Installation | None = None
         self.is_usable = True
         self._directory = directory
-        self._unchecked_bytes = 0  # written since the last look at the disk
-        self._published: SnapshotMetadata | None = None  # a snapshot that was made of this
+        self._unchecked_bytes = 0  # written since free space was last checked
+        self._published: SnapshotMetadata | None = None  # the snapshot that this transfer created
         if directory.raise_format(manifest.metadata.configuration.protocol_version):
             _in_thread(directory.sync_format)
         self._staging = _in_thread(lambda: Reception(directory.snapshots, manifest))
@@ -141,35 +141,35 @@ class IncomingSnapshot:
 
     @property
     def needed_bytes(self) -> int:
-        """How much what has still to come will take, and the state that is made of it all."""
+        """The disk space needed for the remaining files and for the state built from them."""
         if self.installation is not None:
             return 0
         install_bytes = self._directory.snapshots.placing_bytes(self.manifest)
         return self._staging.missing_bytes + install_bytes
 
-    def write(self, position: SnapshotPosition, content: bytes) -> None:  # noqa: ARG002 - the next
-        """Keep this. Raises SnapshotRefused: damaged on its way, or no room for it."""
+    def write(self, position: SnapshotPosition, content: bytes) -> None:  # noqa: ARG002 - always the next byte
+        """Append the chunk. Raises ``SnapshotRefused`` if it is corrupt or the disk is full."""
         self._unchecked_bytes += len(content)
         if self._unchecked_bytes >= SPACE_CHECK_BYTES:
             self._unchecked_bytes = 0
             self._check_reserve()
         try:
             _in_thread(lambda: self._staging.write(content))
-        except CorruptionError as error:  # that file is sent again
+        except CorruptionError as error:  # the leader sends that file again
             raise SnapshotRejected(f"{error.path.name} {error.detail}") from None
         except StorageError as error:
             self.discard()
             raise SnapshotRejected(str(error)) from None
 
     def _check_reserve(self) -> None:
-        """Others may have filled the disk meanwhile, and this node needs some for itself."""
+        """Abort if the disk has filled up meanwhile, because the node needs some space itself."""
         free = self._directory.free_bytes()
         if free < self._directory.room.least_bytes:
             self.discard()
             raise SnapshotRejected(f"the disk has filled up: {free} bytes are free")
 
     def finish(self) -> None:
-        """Make it a snapshot, and a state that may go live. Raises SnapshotRefused."""
+        """Publish the snapshot and prepare a state from it. Raises ``SnapshotRefused``."""
         if self.installation is None:
             try:
                 with self._directory.snapshots.keeping(self.manifest.metadata):
@@ -179,10 +179,10 @@ class IncomingSnapshot:
                 raise SnapshotRejected(str(error)) from None
 
     def suspend(self) -> None:
-        """Keep what has come: the transfer may go on."""
+        """Keep the received data, so that the transfer can be resumed."""
 
     def discard(self) -> None:
-        """Remove it all: the core has not taken it, and will not. Blocks this greenlet."""
+        """Delete everything of a transfer that will not be installed. Blocks this greenlet."""
         self.is_usable = False
         installation = self.installation
         if installation is not None:
@@ -194,19 +194,19 @@ class IncomingSnapshot:
         snapshots = self._directory.snapshots
         is_new = snapshots.find(self.manifest.metadata) is None
         snapshot = self._staging.finish()
-        if is_new:  # else this node has one of its own, which stays
+        if is_new:  # otherwise it is this node's own snapshot, which must stay
             self._published = snapshot.metadata
         try:
             return self._directory.prepare(snapshot)
         except CorruptionError:
-            snapshots.discard(snapshot.metadata)  # for nobody else
+            snapshots.discard(snapshot.metadata)  # so that it is not sent to another member
             raise
-        except BaseException:  # want of room, say: a second try needs what this takes
+        except BaseException:  # such as a full disk; a retry needs the space
             self._unpublish()
             raise
 
     def _unpublish(self) -> None:
-        """Remove the snapshot that was made of this, unless this node has made it its own."""
+        """Delete the snapshot that this transfer created, unless the log now refers to it."""
         published, self._published = self._published, None
         if published is not None and published != self._directory.log.snapshot():
             self._directory.snapshots.discard(published)

@@ -1,13 +1,14 @@
-"""Snapshots for members that are behind the log: sent while this node leads and goes on serving.
+"""Sends snapshots to members that are behind the start of the log, while the leader keeps serving.
 
-A transfer reads files that stay as they are, in a native thread, chunk by chunk; few chunks are
-read at once, and nobody waits for a member whose link is slow.
-Meanwhile, and until the member has caught up with the log as it was at the end of the transfer,
-the log keeps what it will need next; a member that gets no further loses that, and so does one for
-which it would grow larger than the state.
+A transfer reads immutable files chunk by chunk in a native thread. Only a few chunks are read at
+once, and a slow link delays no other transfer.
 
-Over a slow link a transfer may take hours, and links fail now and then. So what has begun to arrive
-is kept for a while for a member that went away, and goes on when it is back.
+The log retains the entries that the member needs next, until the member has reached the log's end
+as of the end of the transfer. The member loses this retention if it stops making progress, or if
+the retained log would grow larger than the state.
+
+A transfer over a slow link may take hours, and links fail occasionally. An interrupted transfer is
+therefore kept for a while, and resumes when the member reconnects.
 """
 
 from __future__ import annotations
@@ -47,41 +48,41 @@ if TYPE_CHECKING:
     from anchor.storage import Snapshot
     from anchor.transport import Transport
 
-MAX_CONCURRENT_READS = 2  # chunks, of all transfers
+MAX_CONCURRENT_READS = 2  # chunks, across all transfers
 POLL_SECONDS = 0.1
-RENEWAL_SECONDS = 10.0  # a snapshot is not taken for a member more often than this
-CATCH_UP_TIMEOUT_SECONDS = 10.0  # for a member that gets no further with the log after its snapshot
-RECONNECT_TIMEOUT_SECONDS = 600.0  # of a member that has part of a snapshot
-MIN_BACKOFF_SECONDS = 1.0  # after a transfer that failed; then twice as long, and so on
+RENEWAL_SECONDS = 10.0  # minimum interval between snapshots taken for a transfer
+CATCH_UP_TIMEOUT_SECONDS = 10.0  # without log progress after a snapshot, retention ends
+RECONNECT_TIMEOUT_SECONDS = 600.0  # how long an interrupted transfer waits for the member
+MIN_BACKOFF_SECONDS = 1.0  # after a failed transfer; doubles with each failure
 MAX_BACKOFF_SECONDS = 30.0
-# While clients wait for writes, a transfer rests for so many times as long as a chunk has taken:
-# the processors and the disk are theirs for most of the time, however fast those are.
+# While client writes are pending, a transfer pauses for this multiple of the last chunk's duration.
+# Clients thus get most of the CPU and disk time on any hardware.
 BUSY_PAUSE_FACTOR = 3.0
 MAX_BUSY_PAUSE_SECONDS = 0.1
 
 
 class SenderHost(Protocol):
-    """What the sender needs of the node."""
+    """What the sender needs from the node."""
 
     raft: Raft
     events: Events
 
     def wake(self) -> None:
-        """The core was told something."""
+        """Process the Raft core's new output soon."""
 
     def is_busy(self) -> bool:
-        """Whether clients wait for writes."""
+        """Return whether client writes are pending."""
 
     def die(self, why: str) -> None:
-        """Something is wrong that no retry can mend."""
+        """Stop the node because of an unrecoverable error."""
 
 
 class _ObsoleteError(Exception):
-    """This node leads no more, or the member needs another snapshot by now."""
+    """This node is no longer the leader, or the member now needs another snapshot."""
 
 
 class SnapshotSender:
-    """Sends what the core asks to be sent. ``send`` is hub-safe."""
+    """Sends the snapshots that the Raft core requests. ``send`` is hub-safe."""
 
     def __init__(
         self,
@@ -90,7 +91,7 @@ class SnapshotSender:
         host: SenderHost,
         rate: int,
     ) -> None:
-        """``rate`` is for all transfers together, in bytes a second; 0 for no limit."""
+        """``rate`` limits all transfers together, in bytes per second; 0 means no limit."""
         self._raft = host.raft
         self._transport = transport
         self._snapshots = snapshots
@@ -102,7 +103,7 @@ class SnapshotSender:
         self._renewed_at = -RENEWAL_SECONDS
 
     def send(self, message: InstallSnapshot) -> None:
-        """Send this snapshot to its recipient, in place of what was wanted for it before."""
+        """Queue the snapshot for its recipient, replacing any earlier request for that member."""
         self._requested[message.recipient] = message
         if message.recipient not in self._greenlets:
             self._greenlets[message.recipient] = gevent.spawn(self._serve, message.recipient)
@@ -116,14 +117,17 @@ class SnapshotSender:
                 if self._attempt(message):
                     self._failures.pop(recipient, None)
                     self._retain_log_for_catch_up(message)
-        except Exception as error:  # noqa: BLE001 - as with any other greenlet of the node
+        except Exception as error:  # noqa: BLE001 - fatal, as in every greenlet of the node
             self._host.die(f"{error}" or type(error).__name__)
         finally:
             del self._greenlets[recipient]
             self._snapshots.release_log(recipient)
 
     def _attempt(self, message: InstallSnapshot) -> bool:
-        """Whether it got there. If not, there was a pause, and the core has been told."""
+        """Attempt one transfer, report the result to the core and return it.
+
+        Backs off on errors.
+        """
         success = False
         try:
             self._await_connection(message)
@@ -140,7 +144,7 @@ class SnapshotSender:
             self._host.events.emit(
                 "snapshot",
                 f"could not send a snapshot to {message.recipient}: {error}; "
-                f"tries again in {pause:g} s",
+                f"retrying in {pause:g} s",
                 logging.WARNING,
             )
             self._snapshots.release_log(message.recipient)
@@ -163,17 +167,17 @@ class SnapshotSender:
             raise _ObsoleteError
 
     def _await_connection(self, message: InstallSnapshot) -> None:
-        """A member that is away gets its snapshot when it is back; the log waits for none."""
+        """Wait until the member is connected. No log is retained for it meanwhile."""
         while not self._transport.connected(message.recipient):
             self._check_current(message)
             gevent.sleep(POLL_SECONDS)
 
     def _transfer(self, message: InstallSnapshot) -> bool:
-        """Whether it got there; not if there is a newer one, which the core asks for next."""
+        """Return True if delivered, or False if the core must request a newer snapshot."""
         self._check_current(message)
         if self._snapshots.newest != message.snapshot or self._renew():
             return False
-        # At once: waiting for the snapshot's files, the log may be compacted.
+        # Retain the log first: it could be truncated during the wait for the files.
         self._snapshots.retain_log(message.recipient, message.snapshot.last_included_index)
         with self._snapshots.find(message.snapshot) or self._snapshots.take() as held:
             if held.snapshot.metadata != message.snapshot:
@@ -188,7 +192,7 @@ class SnapshotSender:
             except SnapshotRejected:
                 self._verify(held.snapshot)
                 raise
-            except CorruptionError:  # a file is missing, or ends too early
+            except CorruptionError:  # a file is missing or truncated
                 self._verify(held.snapshot)
                 return False
             finally:
@@ -201,7 +205,7 @@ class SnapshotSender:
         self._snapshots.limit_retained_log(message.recipient, source.size_bytes)
 
     def _send_all(self, message: InstallSnapshot, source: OutgoingSnapshot) -> None:
-        """Send it, however often the member goes away, unless it gets no further for too long."""
+        """Send all files, resuming after disconnections until progress stops for too long."""
         farthest, deadline = source.farthest, 0.0
         while True:
             try:
@@ -212,7 +216,7 @@ class SnapshotSender:
                         source.farthest,
                         time.monotonic() + RECONNECT_TIMEOUT_SECONDS,
                     )
-                    text = "went away amid its snapshot, which goes on once it is back"
+                    text = "disconnected during its snapshot transfer, which resumes on reconnect"
                     self._host.events.emit("snapshot", f"{message.recipient} {text}")
                 if not self._wait_for_reconnect(message, source, deadline):
                     raise
@@ -222,7 +226,7 @@ class SnapshotSender:
     def _wait_for_reconnect(
         self, message: InstallSnapshot, source: OutgoingSnapshot, deadline: float
     ) -> bool:
-        """Wait for a member that has part of a snapshot; false if that takes too long."""
+        """Wait for the member to reconnect; return False at the deadline."""
         while time.monotonic() < deadline:
             self._check(message, source)
             gevent.sleep(POLL_SECONDS)
@@ -235,13 +239,13 @@ class SnapshotSender:
         index = message.snapshot.last_included_index
         self._host.events.emit(
             "snapshot",
-            f"sent {message.recipient} the state as of entry {index}: "
+            f"sent a snapshot of entry {index} to {message.recipient}: "
             f"{size_bytes / 1e6:.1f} MB in {seconds:.1f} s",
             last_included_index=index,
         )
 
     def _renew(self) -> bool:
-        """Whether a fresh snapshot was taken: files travel faster than a long log is applied."""
+        """Replace an old snapshot; True if done. Sending files is faster than replaying the log."""
         if not self._snapshots.is_old() or time.monotonic() - self._renewed_at < RENEWAL_SECONDS:
             return False
         self._renewed_at = time.monotonic()
@@ -250,13 +254,16 @@ class SnapshotSender:
         return True
 
     def _verify(self, snapshot: Snapshot) -> None:
-        """Raises CorruptionError if a table is damaged that this node's own state may have too."""
+        """Verify the snapshot and discard it if corrupt.
+
+        Raises CorruptionError if the corrupt file is a table that the live state may share.
+        """
         try:
             gevent.get_hub().threadpool.apply(snapshot.verify)
         except CorruptionError as error:
             if error.path.suffix == TABLE_SUFFIX and _is_hard_linked(error.path):
                 raise
-            text = f"drops a damaged snapshot: {error.path}: {error.detail}"
+            text = f"discarding a corrupt snapshot: {error.path}: {error.detail}"
             self._host.events.emit("snapshot", text, logging.WARNING)
             self._snapshots.discard(snapshot.metadata)
 
@@ -269,7 +276,7 @@ class SnapshotSender:
                 best_index, progressed_at = match_index, time.monotonic()
                 self._snapshots.retain_log(message.recipient, match_index)
             elif self._transport.is_congested(message.recipient):
-                progressed_at = time.monotonic()  # one entry may take long
+                progressed_at = time.monotonic()  # a large entry may take long to send
             if (
                 best_index >= target_index
                 or time.monotonic() - progressed_at > CATCH_UP_TIMEOUT_SECONDS
@@ -279,10 +286,10 @@ class SnapshotSender:
 
 
 class RateLimiter:
-    """Lets bytes pass at a rate, and clients first."""
+    """Limits the transfer rate, and gives client writes priority."""
 
     def __init__(self, rate: int, is_busy: Callable[[], bool]) -> None:
-        """``is_busy`` says whether clients wait for anything."""
+        """``is_busy`` returns whether client writes are pending."""
         self._rate = rate
         self._is_busy = is_busy
         self.read_slots = BoundedSemaphore(MAX_CONCURRENT_READS)
@@ -290,7 +297,7 @@ class RateLimiter:
         self._passed_at = 0.0
 
     def wait(self, size_bytes: int) -> None:
-        """Sleep until so much may pass."""
+        """Sleep until this many bytes may be sent."""
         if self._is_busy():
             elapsed = time.monotonic() - self._passed_at
             gevent.sleep(min(BUSY_PAUSE_FACTOR * elapsed, MAX_BUSY_PAUSE_SECONDS))
@@ -307,15 +314,15 @@ class RateLimiter:
 
 
 class OutgoingSnapshot:
-    """The ``transport.SnapshotSource`` of a snapshot that is held."""
+    """The ``transport.SnapshotSource`` for a held snapshot."""
 
     def __init__(self, snapshot: Snapshot, limiter: RateLimiter, check: Callable[[], None]) -> None:
-        """``check`` raises whatever shall end the transfer."""
+        """``check`` is called before each read, and raises to abort the transfer."""
         self._snapshot = snapshot
         self._limiter = limiter
         self._check = check
-        self._open: tuple[int, int] | None = None  # place of a file in the manifest, its handle
-        self.farthest = SnapshotPosition()  # that was asked for
+        self._open: tuple[int, int] | None = None  # file index in the manifest, descriptor
+        self.farthest = SnapshotPosition()  # the furthest position requested so far
         files = snapshot.manifest.files
         self.size_bytes = sum(file.size_bytes for file in files)
         self.manifest = SnapshotManifest(
@@ -324,7 +331,7 @@ class OutgoingSnapshot:
         )
 
     def read(self, position: SnapshotPosition, size_bytes: int) -> bytes:
-        """Give that much; raises CorruptionError if the file is shorter than it was."""
+        """Return exactly ``size_bytes``. Raises CorruptionError if the file is truncated."""
         self._check()
         with self._limiter.read_slots:
             self._limiter.wait(size_bytes)
@@ -346,18 +353,18 @@ class OutgoingSnapshot:
         except OSError as error:
             raise translate_os(error, path) from None
         if len(content) < size_bytes:
-            raise CorruptionError(path, "is shorter than it was")
+            raise CorruptionError(path, "is truncated")
         return content
 
     def close(self) -> None:
-        """Close what is open."""
+        """Close the open file, if any."""
         if self._open is not None:
             os.close(self._open[1])
             self._open = None
 
 
 def _is_hard_linked(path: Path) -> bool:
-    """Whether the file is in other directories, too. A copy, or what is missing here, is not."""
+    """Return whether the file has hard links elsewhere; False if it is missing."""
     try:
         return path.stat().st_nlink > 1
     except OSError:

@@ -1,8 +1,8 @@
-"""Snapshots of this node's own state: taken when due, held while somebody reads them.
+"""Takes snapshots of this node's state, keeps them while they are read, and truncates the log.
 
-Whatever takes its time runs in a native thread, one thing at a time: making a snapshot, giving the
-space of dropped entries back, closing a state that was replaced, and the slices of the scrub. What
-changes the log is a few µs on the hub.
+Slow file operations run in a native thread, one at a time: creating a snapshot, reclaiming the
+space of dropped entries, closing a replaced state, and scrubbing. Changes to the log take a few µs
+on the hub.
 """
 
 from __future__ import annotations
@@ -34,28 +34,28 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 CHECK_SECONDS = 0.2
-# At most this share of the time goes into snapshots, unless they come more rarely than that anyway.
+# Snapshots take at most this fraction of the time, but the pause after one is capped.
 TIME_SHARE = 0.1
 MAX_REST_SECONDS = 30.0
-DISK_FULL_SECONDS = 10.0  # until it is tried again
-DEMAND_SECONDS = 10.0  # by far more than a heartbeat
-MIN_TAIL_BYTES = 4 << 20  # of the log, for slow members, however small the state is
+DISK_FULL_SECONDS = 10.0  # retry interval after a full disk
+DEMAND_SECONDS = 10.0  # much longer than a heartbeat interval
+MIN_TAIL_BYTES = 4 << 20  # log kept for slow members, however small the state is
 
 
 def rest_seconds(elapsed: float) -> float:
-    """Give how long to leave the files alone after work on them that took so long."""
+    """Return how long to pause after a file operation that took ``elapsed`` seconds."""
     return min(elapsed / TIME_SHARE, MAX_REST_SECONDS)
 
 
 class HeldSnapshot:
-    """A snapshot whose files stay until ``release``, or the end of a ``with``."""
+    """A snapshot whose files are kept until ``release`` or the end of a ``with`` block."""
 
     def __init__(self, snapshots: SnapshotManager, snapshot: Snapshot) -> None:
         self.snapshot = snapshot
         self._snapshots: SnapshotManager | None = snapshots
 
     def release(self) -> None:
-        """Let it go; may be called again."""
+        """Allow the snapshot to be deleted. This is idempotent."""
         if self._snapshots is not None:
             self._snapshots.release(self.snapshot)
             self._snapshots = None
@@ -68,7 +68,7 @@ class HeldSnapshot:
 
 
 class SnapshotManager:
-    """Takes snapshots and compacts the log. ``run`` is for a greenlet of its own."""
+    """Takes snapshots and compacts the log. Start ``run`` in its own greenlet."""
 
     def __init__(
         self,
@@ -79,7 +79,7 @@ class SnapshotManager:
         *,
         die: Callable[[StorageError], None],
     ) -> None:
-        """``die`` is called with what went wrong, if the node cannot go on after it."""
+        """``die`` is called with a storage error from which the node cannot recover."""
         self._directory = directory
         self._events = events
         self._die = die
@@ -87,24 +87,24 @@ class SnapshotManager:
         self._raft = raft
         self._configured_thresholds = thresholds
         self._lock = BoundedSemaphore(1)
-        self._thread_job: Any = None  # what the native thread does, or did last
+        self._thread_job: Any = None  # the current or last job in the native thread
         self._scrubber = directory.scrub()
-        self._retained_after: dict[str, int] = {}  # by member: the last entry it has, or gets
+        # by member: the index after which the log is retained
+        self._retained_after: dict[str, int] = {}
         self._rest_until = 0.0
         self._disk_was_full = False
-        self.before_taking: Callable[[], None] = lambda: None  # some µs or ms
+        self.before_taking: Callable[[], None] = lambda: None  # must take at most a few ms
         self._demand_until = 0.0
-        self._installed_by: int | None = None  # the Ready whose snapshot replaced the state
+        self._installed_by: int | None = None  # number of the Ready that installed a snapshot
         self.taken_at: float | None = self._read_time()
         self.save_durations = Histogram()
-        self.sent: Counter[str] = Counter()  # to others, by their ids
+        self.sent: Counter[str] = Counter()  # by recipient
         self.failed: Counter[str] = Counter()
 
     def take(self) -> HeldSnapshot:
-        """Give a snapshot of the state as it is now, or a little later.
+        """Return a held snapshot that includes everything applied so far. Blocks this greenlet.
 
-        Blocks this greenlet until it is made. Raises StorageError: DiskFullError, if that is why;
-        Stopping.
+        Raises StorageError (DiskFullError for a full disk) or Stopping.
         """
         with self._lock:
             newest, snapshot = self.newest, None
@@ -121,7 +121,7 @@ class SnapshotManager:
             return HeldSnapshot(self, snapshot)
 
     def find(self, metadata: SnapshotMetadata) -> HeldSnapshot | None:
-        """Give the snapshot that ends with this entry, if it is here. Blocks this greenlet."""
+        """Return and hold the snapshot with this metadata, if it exists. Blocks this greenlet."""
         with self._lock:
             snapshot = self._find(metadata)
             if snapshot is None:
@@ -130,11 +130,11 @@ class SnapshotManager:
             return HeldSnapshot(self, snapshot)
 
     def _find(self, metadata: SnapshotMetadata) -> Snapshot | None:
-        """Give a snapshot; one whose manifest is damaged is none, and goes."""
+        """Return the snapshot, or None. A snapshot with a corrupt manifest is discarded."""
         try:
             return self._directory.snapshots.find(metadata)
         except CorruptionError as error:
-            message = f"drops a damaged snapshot: {error.path}: {error.detail}"
+            message = f"discarding a corrupt snapshot: {error.path}: {error.detail}"
             self._events.emit("snapshot", message, logging.WARNING)
             self._directory.snapshots.discard(metadata)
             return None
@@ -143,15 +143,18 @@ class SnapshotManager:
         self._directory.snapshots.release(snapshot)
 
     def discard(self, metadata: SnapshotMetadata) -> None:
-        """Remove a damaged snapshot."""
+        """Delete a corrupt snapshot."""
         self._exclusively(lambda: self._directory.snapshots.discard(metadata))
 
     def run_exclusive(self, call: Callable[[], None]) -> None:
-        """Make a blocking call while nothing else here works on the files. Blocks this greenlet."""
+        """Run ``call`` in a native thread, excluding other file operations.
+
+        Blocks this greenlet.
+        """
         self._exclusively(call)
 
     def reopen_state(self) -> bool:
-        """Open the state anew, which takes the whole node some ms; False if somebody reads it."""
+        """Reopen the state, which blocks the node for a few ms; False if it is being read."""
         with self._lock:
             if self._thread_job is not None:
                 self._thread_job.wait()
@@ -160,25 +163,25 @@ class SnapshotManager:
             self._scrubber.close()
             self._directory.state.reopen()
             self._scrubber = self._directory.scrub()
-        self._events.emit("disk", "opened the state anew: a compaction had run out of room")
+        self._events.emit("disk", "reopened the state after a compaction ran out of disk space")
         return True
 
     def expect_demand(self) -> None:
-        """The core will ask for the newest at one of its next heartbeats: it has to stay."""
+        """Keep the newest snapshot for now, because the core will request it on a heartbeat."""
         self._demand_until = time.monotonic() + DEMAND_SECONDS
 
     def retain_log(self, member_id: str, index: int) -> None:
-        """Drop no entry after ``index``: the member will need it."""
+        """Retain the entries after ``index`` for this member."""
         self._retained_after[member_id] = index
 
     def release_log(self, member_id: str) -> None:
-        """The member has what it needs, or will never have it."""
+        """Stop retaining entries for this member."""
         self._retained_after.pop(member_id, None)
 
     def limit_retained_log(self, member_id: str, state_bytes: int) -> None:
-        """Keep no more log for a member than the state has bytes: that would get there sooner.
+        """Stop retaining entries for a member once they are larger than the state.
 
-        What a slow link cannot carry must not fill this disk.
+        A new snapshot would arrive sooner, and a slow link must not fill this disk.
         """
         index = self._retained_after.get(member_id)
         limit = max(state_bytes, self._thresholds.size_bytes)
@@ -191,11 +194,11 @@ class SnapshotManager:
 
     @property
     def newest(self) -> SnapshotMetadata | None:
-        """What the newest snapshot stands for."""
+        """The metadata of the newest snapshot."""
         return self._directory.log.snapshot()
 
     def is_old(self) -> bool:
-        """Whether so much of the log follows the newest that it is worth taking another one."""
+        """Return whether enough log follows the newest snapshot to justify a new one."""
         newest = self.newest
         index = newest.last_included_index if newest else 0
         return (
@@ -204,12 +207,12 @@ class SnapshotManager:
         )
 
     def _applied_bytes_after(self, index: int) -> int:
-        """The size of the log from there to the last applied entry."""
+        """Return the size of the applied entries after ``index``."""
         sizes = self._directory.log.sizes
         return sizes.bytes_after(index) - sizes.bytes_after(self._raft.last_applied)
 
     def status(self) -> dict[str, object]:
-        """What ``GET /status`` says of them."""
+        """Return the snapshot fields of ``GET /status``."""
         newest = self.newest
         taken_at = self.taken_at
         return {
@@ -222,7 +225,7 @@ class SnapshotManager:
     # ----------------------------------------------------------------- compaction
 
     def run(self) -> None:
-        """Take a snapshot whenever one is due, and drop what it stands for."""
+        """Take snapshots when they are due and truncate the log, until the node stops."""
         while not self._stopped:
             gevent.sleep(aligned_timers.until(CHECK_SECONDS))
             try:
@@ -235,7 +238,7 @@ class SnapshotManager:
 
     def _is_due(self) -> bool:
         if self._raft.is_removed:
-            return False  # the log is all that says so after a restart; and it grows no more
+            return False  # after a restart only the log shows the removal, and it no longer grows
         newest = self.newest
         snapshot_index = newest.last_included_index if newest else 0
         size_bytes = self._applied_bytes_after(snapshot_index)
@@ -247,7 +250,7 @@ class SnapshotManager:
         )
 
     def _may_begin(self, size_bytes: int) -> bool:
-        """Whether the files have rested, or a log of this size leaves no room to wait for that."""
+        """Return whether the pause is over, or the log is too large for the disk to wait."""
         if time.monotonic() >= self._rest_until:
             return True
         max_bytes = 2 * max_log_bytes(self._directory.spare_bytes())
@@ -275,9 +278,9 @@ class SnapshotManager:
             return held.snapshot.metadata
 
     def _flush(self) -> SnapshotMetadata:
-        """Make the state durable; so the log may begin there, though there is no snapshot.
+        """Flush the state, so that the log can be truncated without creating a snapshot.
 
-        One would hold all tables that a compaction replaces meanwhile.
+        A snapshot would pin all tables that compactions replace afterwards.
         """
         with self._lock:
             self._check_space()
@@ -289,7 +292,7 @@ class SnapshotManager:
 
     def _record(self, metadata: SnapshotMetadata) -> None:
         newest = self.newest
-        # It may be of a state that another one has replaced meanwhile.
+        # A leader's snapshot may have replaced the state meanwhile.
         if newest is None or metadata.last_included_index > newest.last_included_index:
             self._directory.log.record_snapshot(metadata)
             self.taken_at = time.time()
@@ -310,7 +313,7 @@ class SnapshotManager:
         self._drop_prefix(at_least=1, max_tail_bytes=tail_bytes)
 
     def _drop_prefix(self, *, at_least: int, max_tail_bytes: int = sys.maxsize) -> None:
-        """Drop what nobody near needs any more, if it is that many entries."""
+        """Drop the entries that no member needs, if there are at least ``at_least`` of them."""
         log, thresholds, newest = self._directory.log, self._thresholds, self.newest
         if newest is None:
             return
@@ -322,10 +325,10 @@ class SnapshotManager:
             self._exclusively(log.reclaim)
 
     def free_space(self) -> None:
-        """Where space is short, keep no snapshot unless a member is about to get it.
+        """If disk space is low, delete all snapshots that no member is about to receive.
 
-        Blocks this greenlet, but not for what else works on the files: whoever writes may wait for
-        this. One that is being made is not recorded yet, and stays.
+        Blocks this greenlet, but does not take the file lock, because writes may be waiting for
+        this. A snapshot that is being created is not recorded yet, and stays.
         """
         if self.newest is not None and self._directory.is_short_of_space():
             self.remove_unneeded()
@@ -341,7 +344,7 @@ class SnapshotManager:
         return bool(self._retained_after) or time.monotonic() < self._demand_until
 
     def _check_space(self) -> None:
-        """Raise DiskFullError if there is no room for the flush that a snapshot begins with."""
+        """Raise DiskFullError if there is no space for the flush that starts a snapshot."""
         if self._directory.free_bytes() < self._directory.room.least_bytes:
             raise DiskFullError(f"{self._directory.path}: almost no space left on the disk")
 
@@ -357,15 +360,15 @@ class SnapshotManager:
         snapshot = self._find(newest) if newest else None
         return snapshot.path.stat().st_mtime if snapshot else None
 
-    # ----------------------------------------------------------------- another state
+    # ----------------------------------------------------------------- installed snapshots
 
     def on_installed(self, number: int) -> None:
-        """The Ready of this number has put another state in the place of this node's."""
+        """Record that the Ready with this number replaced the state with a leader's snapshot."""
         self._installed_by = number
         self.taken_at = time.time()
 
     def on_synced(self, number: int) -> None:
-        """All up to the Ready of this number is durable."""
+        """Record that all Readys up to this number are durable; clean up after an installation."""
         if self._installed_by is not None and number >= self._installed_by:
             self._installed_by = None
             self._directory.switch_is_durable()
@@ -375,7 +378,7 @@ class SnapshotManager:
         try:
             self._exclusively(self._retire)
         except Stopping:
-            pass  # at the next start, then
+            pass  # the next start cleans up
         except StorageError as error:
             self._die(error)
 
@@ -383,14 +386,15 @@ class SnapshotManager:
         self._scrubber.close()
         self._directory.retire()
         self._scrubber = self._directory.scrub()
-        # A member that only ever gets snapshots makes none, and that is when the old ones go.
+        # A member that only receives snapshots never creates one, which is when old ones are
+        # deleted.
         self._directory.snapshots.remove_old()
         self._directory.log.reclaim()
 
     # ----------------------------------------------------------------- the native thread
 
     def scrub(self) -> bool:
-        """Read a slice of what is on the disk; True if that was the last one of a pass.
+        """Verify the next slice of the data on disk; return True at the end of a pass.
 
         Blocks this greenlet. Raises CorruptionError.
         """
@@ -400,11 +404,11 @@ class SnapshotManager:
         return self._scrubber.step()
 
     def halt(self) -> None:
-        """Begin nothing any more."""
+        """Start no further file operations."""
         self._stopped = True
 
     def stop(self, timeout_seconds: float) -> bool:
-        """Let go of the directory; False if something still works on it. Kill ``run`` first."""
+        """Release the directory; False if a file operation is still running. Kill ``run`` first."""
         self.halt()
         if self._thread_job is not None and not self._thread_job.ready():
             self._thread_job.wait(timeout_seconds)
@@ -418,7 +422,7 @@ class SnapshotManager:
             return self._in_thread(call)
 
     def _in_thread(self, call: Callable[[], _T]) -> _T:
-        # Whoever waited for the last thing may have been killed, and it goes on.
+        # The previous job may still be running if the greenlet that waited for it was killed.
         if self._thread_job is not None:
             self._thread_job.wait()
         if self._stopped:

@@ -1,15 +1,15 @@
-"""Tells those who follow changes what this node has applied.
+"""Fans applied changes out to watchers.
 
-Who keeps up is told of each change as it happens, from memory; all who follow the same keys in the
-same format get the same bytes, made once. Who does not take them at once is told no more: it reads
-on from the history, at its own pace, and joins again when it has got to the end. So a slow reader
-costs nobody else anything.
+A *synced* watcher receives each change from memory as it is applied. Watchers with the same keys
+and format form a group and share one encoded payload. A watcher that cannot accept a payload at
+once becomes *unsynced*: it reads from the history at its own speed and subscribes again when it has
+caught up. A slow watcher therefore delays no other.
 
 Encoding and delivery take ``SENDING_SECONDS`` per iteration of the event loop. Changes that arrive
 meanwhile are merged into the delivery that a group is waiting for. If deliveries fall further
-behind than the changes in memory reach, all followers continue from the history.
+behind than the changes in memory reach, all watchers continue from the history.
 
-Nothing here waits, and nothing knows HTTP: a follower is whoever takes bytes.
+Nothing here blocks or depends on a protocol: a watcher is any object that accepts bytes.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ if TYPE_CHECKING:
     from anchor.replica.errors import NodeError
 
 PROGRESS_SECONDS = 5.0
-"""How long it is quiet before followers are told that they have missed nothing."""
+"""Watchers receive a progress notification after this long without a change."""
 
-SENDING_SECONDS = 0.002  # in one turn: a thousand may follow a large value
+SENDING_SECONDS = 0.002  # per loop iteration; a thousand watchers may receive a large value
 
-CATCH_UP_BYTES = 64 << 10  # so much of the history is read in one turn, or
+CATCH_UP_BYTES = 64 << 10  # one history read ends after this many bytes, or after this time:
 CATCH_UP_SECONDS = 0.001
 
 _STEP_CHANGES, _STEP_BYTES = 64, 128 << 10  # are encoded without a pause
@@ -46,20 +46,20 @@ _CHANGE_BYTES = 50  # the approximate size of an encoded change without its valu
 
 
 class WatchScope(NamedTuple):
-    """What is followed: one key, or all that begin like this."""
+    """The watched keys: one key, or all keys with a prefix."""
 
     stored_key: bytes
     is_prefix: bool = False
 
     def contains(self, stored_key: bytes) -> bool:
-        """Whether a key is among them."""
+        """Return whether the key is watched."""
         if self.is_prefix:
             return stored_key.startswith(self.stored_key)
         return stored_key == self.stored_key
 
 
 class WatchFormat(Protocol):
-    """How followers are told. Two that are equal make the same bytes."""
+    """Encodes changes for watchers. Equal formats must produce the same bytes."""
 
     def changes(self, changes: Sequence[Change]) -> Iterator[bytes]:
         """Encode these changes, which are complete revisions, as pieces of one payload.
@@ -68,7 +68,7 @@ class WatchFormat(Protocol):
         """
 
     def progress(self, revision: int) -> bytes:
-        """Say that all changes up to there have been told."""
+        """Encode a progress notification: all changes up to ``revision`` have been sent."""
 
 
 def in_steps(changes: Sequence[Change]) -> Iterator[Sequence[Change]]:
@@ -86,35 +86,35 @@ def _size_of(change: Change) -> int:
 
 
 class Subscriber(Protocol):
-    """Somebody who is told."""
+    """The receiving end of a watch."""
 
     def deliver(self, payload: bytes, revision: int) -> bool:
-        """Take it now, after which all up to ``revision`` are told; False: tell no more."""
+        """Accept a payload that is complete up to ``revision``; return False to unsubscribe."""
 
     def fall_behind(self, revision: int) -> None:
-        """No more is told: read on from there."""
+        """Handle becoming unsynced: continue from the history after ``revision``."""
 
     def cancel(self, error: NodeError) -> None:
-        """No more is told, here."""
+        """Handle the cancellation of the watch by this node."""
 
 
 class _Group:
-    """All who follow the same keys in the same format."""
+    """All watchers of the same keys in the same format."""
 
     __slots__ = ("encoder", "mergeable", "queued_at", "scope", "watchers")
 
     def __init__(self, scope: WatchScope, encoder: WatchFormat, now: float) -> None:
         self.scope = scope
         self.encoder = encoder
-        self.watchers: dict[Subscriber, int] = {}  # and the revision up to which they are told
-        self.mergeable: _Delivery | None = None  # has not begun, and suits all followers
+        self.watchers: dict[Subscriber, int] = {}  # with the last revision delivered to each
+        self.mergeable: _Delivery | None = None  # not started yet, and valid for all watchers
         self.queued_at = now
 
 
 class _Delivery:
-    """What is on its way to a group, after which its followers know all up to ``revision``.
+    """A queued payload that brings a group's watchers up to ``revision``.
 
-    It has the changes after ``after``, or reports progress if there are none.
+    It holds the changes after ``after``, or is a progress notification if there are none.
     """
 
     __slots__ = ("after", "batches", "group", "revision", "size")
@@ -127,51 +127,52 @@ class _Delivery:
 
 
 class WatchHub:
-    """All who follow the changes of one node."""
+    """The synced watchers of one node."""
 
-    checks_permissions = False  # whether some may not follow all
+    checks_permissions = False  # whether subscriptions are subject to permission checks
 
     def __init__(self, machine: StateMachine, clock: Callable[[], float] = time.monotonic) -> None:
         self._machine = machine
         self._clock = clock
-        self.revision = machine.revision  # up to which those who keep up have been told
+        self.revision = machine.revision  # changes up to here are queued or delivered
         self._groups: dict[tuple[WatchScope, WatchFormat], _Group] = {}
         self._by_key: dict[bytes, list[_Group]] = {}
         self._by_prefix: dict[bytes, list[_Group]] = {}
         self._prefix_sizes: Counter[int] = Counter()
         self._awaited: list[tuple[int, int, Callable[[], None]]] = []  # a heap, by revision
-        self._callbacks: dict[Callable[[], None], int] = {}  # those of them that somebody waits for
+        self._callbacks: dict[Callable[[], None], int] = {}  # callbacks that are not cancelled
         self._last_callback_id = 0
         self._deliveries: deque[_Delivery] = deque()
-        self._steps: Iterator[None] | None = None  # of the first sending, once it has begun
+        self._steps: Iterator[None] | None = None  # of the first delivery, once it has started
         self._is_sending_later = False
         self._is_dispatch_scheduled = False
         self._cancel_error: NodeError | None = None
-        self.count = 0  # of followers that keep up
+        self.count = 0  # of synced watchers
 
     @property
     def has_subscribers(self) -> bool:
-        """Whether anybody wants to know of changes at once."""
+        """Whether any watcher or callback is waiting for changes."""
         return self.count > 0 or bool(self._callbacks)
 
     @property
     def is_delivering(self) -> bool:
-        """Whether some who keep up have not been told yet what others have."""
+        """Whether any delivery is still queued."""
         return bool(self._deliveries)
 
     @property
     def _delivered(self) -> int:
-        """The revision up to which every follower has been told."""
+        """The revision up to which every synced watcher has received its changes."""
         return self._deliveries[0].after if self._deliveries else self.revision
 
-    # ----------------------------------------------------------------- following
+    # ----------------------------------------------------------------- subscriptions
 
     def subscribe(
         self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, revision: int
     ) -> bool:
-        """Tell it of all later changes from now on; False if it has to read on first.
+        """Subscribe a watcher that has all changes up to ``revision``.
 
-        ``revision``: up to where it knows them all. Raises a NodeError if the node ends them.
+        Returns False if it must first catch up from the history. Raises a NodeError while watches
+        are cancelled.
         """
         self.check()
         self.dispatch()
@@ -184,10 +185,10 @@ class WatchHub:
         return True
 
     def authorize_watch(self, scope: WatchScope, encoder: WatchFormat) -> None:
-        """Raise a NodeError if who asks may not be told this: here, anybody may."""
+        """Raise a NodeError if the caller may not watch these keys. This class allows all."""
 
     def unsubscribe(self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat) -> None:
-        """Tell it no more; nothing if it is not told anyway."""
+        """Unsubscribe the watcher, if it is subscribed."""
         group = self._groups.get((scope, encoder))
         if group is not None and watcher in group.watchers:
             self._drop(group, watcher)
@@ -219,13 +220,13 @@ class WatchHub:
                 del self._prefix_sizes[size]
 
     def has_changes_after(self, revision: int) -> bool:
-        """Whether who knows all up to there can be told what came then."""
+        """Return whether the changes after this revision are still available."""
         return self._machine.has_changes_after(revision)
 
     def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]:
-        """Read some of the changes after one, and up to which revision they are all.
+        """Read some changes after ``revision``; return them and the revision they reach.
 
-        For who is behind. Some ms at most; raises Compacted.
+        This serves unsynced watchers and takes a few ms at most. Raises Compacted.
         """
         machine = self._machine
         if not machine.has_changes_after(revision):
@@ -241,15 +242,15 @@ class WatchHub:
         return collected, machine.revision
 
     def call_at(self, revision: int, callback: Callable[[], None]) -> None:
-        """Call this once that revision is applied here; ``forget`` it if nobody cares any more."""
+        """Call ``callback`` once the revision is applied here, unless ``cancel_call`` is called."""
         self._last_callback_id += 1
         self._callbacks[callback] = self._last_callback_id
         heapq.heappush(self._awaited, (revision, self._last_callback_id, callback))
 
     def cancel_call(self, callback: Callable[[], None]) -> None:
-        """Do not call this."""
+        """Cancel a callback that was registered with ``call_at``."""
         self._callbacks.pop(callback, None)
-        # Thousands may hang up at once: to look for each of them took seconds.
+        # Delete lazily: searching the heap for each of thousands of disconnects took seconds.
         if len(self._awaited) > 2 * len(self._callbacks):
             self._awaited = [
                 each for each in self._awaited if self._callbacks.get(each[2]) == each[1]
@@ -257,17 +258,17 @@ class WatchHub:
             heapq.heapify(self._awaited)
 
     def _call_awaited(self, revision: float) -> None:
-        """Call all who wait for a revision up to this one."""
+        """Run all callbacks that wait for a revision up to this one."""
         while self._awaited and self._awaited[0][0] <= revision:
             _, number, callback = heapq.heappop(self._awaited)
             if self._callbacks.get(callback) == number:
                 del self._callbacks[callback]
                 callback()
 
-    # ----------------------------------------------------------------- what the node calls
+    # ----------------------------------------------------------------- called by the node
 
     def changed(self) -> None:
-        """Tell them at the end of this turn of the hub: first writers get their answers."""
+        """Schedule a dispatch for the end of this loop iteration, after the writers' responses."""
         if not self.has_subscribers:
             self.revision, self._machine.recent.delivered_revision = self._machine.revision, None
         elif not self._is_dispatch_scheduled:
@@ -275,7 +276,7 @@ class WatchHub:
             get_hub().loop.run_callback(self.dispatch)
 
     def dispatch(self) -> None:
-        """Tell all who keep up what happened since they were told last."""
+        """Send the changes since the last dispatch to all synced watchers."""
         self._is_dispatch_scheduled = False
         machine, before = self._machine, self.revision
         if machine.revision == before:
@@ -283,7 +284,7 @@ class WatchHub:
         delivered = self._delivered
         self.revision = machine.revision
         if self.count:
-            # A snapshot took the state's place, a store leapt, or deliveries are far behind.
+            # A snapshot was installed, the revision jumped, or deliveries are far behind.
             if delivered < machine.recent.since:
                 self._unsync_all(delivered)
             else:
@@ -292,7 +293,7 @@ class WatchHub:
         self._send()
 
     def _queue_changes(self, before: int) -> None:
-        """Queue the changes after this revision for the groups that follow their keys."""
+        """Queue the changes after this revision for the groups that watch their keys."""
         key_changes: dict[bytes, list[Change]] = {}
         prefix_changes: dict[bytes, list[Change]] = {}
         for changes in reversed(list(self._machine.recent.after(before))):
@@ -347,7 +348,7 @@ class WatchHub:
             timer.start(resume)
 
     def _deliver(self, delivery: _Delivery) -> Iterator[None]:
-        """Encode one payload and give it to the group's followers. Yields after each step."""
+        """Encode one payload and give it to the group's watchers. Yields after each step."""
         group, revision = delivery.group, delivery.revision
         if group.mergeable is delivery:
             group.mergeable = None
@@ -363,7 +364,7 @@ class WatchHub:
         payload = b"".join(pieces)
         del pieces
         for watcher in list(group.watchers):
-            # A follower that joined later has read these changes from the history.
+            # A watcher that subscribed later has read these changes from the history.
             if group.watchers.get(watcher, math.inf) > delivery.after:
                 continue
             group.watchers[watcher] = revision
@@ -383,7 +384,7 @@ class WatchHub:
                 watcher.fall_behind(max(revision, delivered))
 
     def sweep(self) -> None:
-        """Tell those who heard nothing for long that there was nothing. Now and then."""
+        """Send progress notifications to idle groups. Call periodically."""
         self.dispatch()
         now = self._clock()
         for group in [g for g in self._groups.values() if now - g.queued_at >= PROGRESS_SECONDS]:
@@ -393,14 +394,14 @@ class WatchHub:
     def cancel_one(
         self, watcher: Subscriber, scope: WatchScope, encoder: WatchFormat, error: NodeError
     ) -> None:
-        """End one of them; nothing if it is not told anyway."""
+        """Cancel one watcher with this error, if it is subscribed."""
         group = self._groups.get((scope, encoder))
         if group is not None and watcher in group.watchers:
             self._drop(group, watcher)
             watcher.cancel(error)
 
     def cancel_all(self, error: NodeError) -> None:
-        """End all of them, and take no more until ``resume``."""
+        """Cancel all watchers with this error, and reject new ones until ``resume``."""
         self._cancel_error = error
         self._drop_deliveries()
         for group in list(self._groups.values()):
@@ -410,11 +411,11 @@ class WatchHub:
         self._call_awaited(math.inf)
 
     def check(self) -> None:
-        """Raise a NodeError if nobody is told anything here."""
+        """Raise the NodeError with which watches were cancelled, if they are."""
         if self._cancel_error is not None:
             raise self._cancel_error
 
     def resume(self) -> None:
-        """Take followers again."""
+        """Accept watchers again, unless the node is stopping."""
         if not isinstance(self._cancel_error, Stopping):
             self._cancel_error = None

@@ -1,4 +1,4 @@
-"""Sends those who follow changes elsewhere when this node does not hear of any."""
+"""Cancels watches while this node receives no changes, so that clients move to another node."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ if TYPE_CHECKING:
     from anchor.node.watch.fan_out import WatchHub
     from anchor.raft import Raft
 
-LEADERLESS_TIMEOUTS = 3  # for so many election timeouts they stay
+LEADERLESS_TIMEOUTS = 3  # election timeouts without a leader before watches are cancelled
 
 
 class LeaderLossGuard:
-    """Whether a node hears what others write, for its watches."""
+    """Cancels watches when the node is removed, leaderless or stalled."""
 
     def __init__(
         self,
@@ -33,7 +33,7 @@ class LeaderLossGuard:
         self._leader_seen_at = clock()
 
     def poll(self, stall_reason: str = "") -> None:
-        """End the watches, or accept them again; ``stall_reason`` is that of ``ApplyStall``."""
+        """Cancel watches or accept them again. ``stall_reason`` comes from ``ApplyStall``."""
         now = self._clock()
         if self._raft.leader_id is not None:
             self._leader_seen_at = now
@@ -41,7 +41,7 @@ class LeaderLossGuard:
             self._watches.cancel_all(Removed("this node was removed from its cluster"))
         elif now - self._leader_seen_at > self._timeout_seconds:
             self._watches.cancel_all(
-                NoLeader("no leader is known here: what others write is not seen")
+                NoLeader("no leader is known here, so new writes are not visible")
             )
         elif stall_reason:
             self._watches.cancel_all(Stalled(stall_reason))

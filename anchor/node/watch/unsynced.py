@@ -1,12 +1,12 @@
-"""Sends clients that are behind the changes they lack, read from the history once for all.
+"""Replays the history to unsynced watchers, through a cache of encoded chunks.
 
-Many may be behind, and each for long: because its client takes next to nothing, or comes back with
-thousands of others. So
+Many watchers can be behind for a long time, because their clients read slowly or thousands
+reconnect at once. Therefore:
 
-- what one needs is made once for all who are there, with a turn for everybody else after each;
-- nobody holds it while a client takes nothing. The latest are kept here, up to KEPT_BYTES; what had
-  to make room is made again once its client takes more. That gives the same bytes, as the past does
-  not change; it may only be forgotten.
+- a chunk is encoded once for all watchers at the same position, with a yield after each chunk;
+- no watcher holds a chunk while its client is not reading. The latest chunks are cached, up to
+  ``MAX_CACHE_BYTES``, and an evicted one is encoded again when it is needed. The result is the same
+  bytes, because history can be compacted but never changes.
 """
 
 from __future__ import annotations
@@ -33,26 +33,29 @@ _Cursor: TypeAlias = "tuple[WatchScope, WatchFormat, int]"
 
 
 class HistoryChunk(NamedTuple):
-    """All that is told, behind a place, up to a revision."""
+    """The encoded changes from a cursor up to ``revision``."""
 
     payload: bytes
     revision: int
 
 
 class HistorySource(Protocol):
-    """What :class:`anchor.node.watch.fan_out.Watches` knows of it."""
+    """The part of :class:`anchor.node.watch.fan_out.WatchHub` that reads the history."""
 
     def changes_after(self, revision: int, scope: WatchScope) -> tuple[list[Change], int]: ...
 
 
 class ChunkCache:
-    """Gives the parts of the past. Use ``with`` while behind: then the latest are kept."""
+    """Encodes and caches history chunks. Enter it with ``with`` while catching up.
+
+    The cache is cleared when the last user leaves.
+    """
 
     def __init__(self, watches: HistorySource) -> None:
         self._watches = watches
-        self.sending_time = TimeSlice()  # shared by the clients that are sent large parts
+        self.sending_time = TimeSlice()  # shared by the clients that receive large chunks
         self._cache: OrderedDict[tuple[_Cursor, int], HistoryChunk] = OrderedDict()
-        self._newest: dict[_Cursor, int] = {}  # the revision of the part that was kept last
+        self._newest: dict[_Cursor, int] = {}  # the revision of the last chunk cached at each cursor
         self._cached_bytes = 0
         self._lock = BoundedSemaphore(1)
         self._users = 0
@@ -73,12 +76,12 @@ class ChunkCache:
             self._cached_bytes = 0
 
     def yield_serially(self) -> None:
-        """Let everybody else have a turn, and those who are behind only one after the other."""
+        """Yield to the event loop. Unsynced watchers do so one at a time."""
         with self._lock:
             give_way()
 
     def after(self, cursor: _Cursor, revision: int | None = None) -> HistoryChunk:
-        """Give what is told next there, up to a certain revision if one is given.
+        """Return the next chunk at the cursor, ending at ``revision`` if that is given.
 
         Raises Compacted.
         """
@@ -86,7 +89,7 @@ class ChunkCache:
         if chunk is not None:
             return chunk
         with self._lock:
-            chunk = self._find(cursor, revision)  # another may have made it meanwhile
+            chunk = self._find(cursor, revision)  # another watcher may have encoded it meanwhile
             if chunk is None:
                 chunk = self._encode(cursor, revision)
                 self.put(cursor, chunk)
@@ -94,11 +97,11 @@ class ChunkCache:
         return chunk
 
     def has(self, cursor: _Cursor, revision: int) -> bool:
-        """Return whether this part is in the cache."""
+        """Return whether this chunk is in the cache."""
         return (cursor, revision) in self._cache
 
     def put(self, cursor: _Cursor, chunk: HistoryChunk) -> None:
-        """Have a part here for whoever needs it next."""
+        """Add a chunk to the cache, evicting the least recently used ones."""
         self._newest[cursor] = chunk.revision
         if self._find(cursor, chunk.revision) is not None:
             return
