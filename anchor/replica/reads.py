@@ -64,7 +64,7 @@ class ReadQueue:
         return bool(self._confirmed)
 
     def take_due(self, leader: Hashable) -> list[ReadIndexRequest]:
-        """Return the requests to send to ``leader`` now, repeating any sent to an earlier leader."""
+        """Return the requests to send to ``leader`` now, repeating those to an old leader."""
         if not (self._in_flight or self._queued[False] or self._queued[True]):
             return []
         for request in [q for q in reversed(self._in_flight.values()) if q.leader != leader]:

@@ -97,7 +97,7 @@ class ReplicaHost(Protocol):
         """Send batches to the leader, and call ``writes_rejected`` if it proposes none of them."""
 
     def forward_read(self, leader_id: str, number: int, *, lease: bool) -> None:
-        """Request a read index from the leader; then call ``read_confirmed`` or ``read_aborted``."""
+        """Ask the leader for a read index; then call ``read_confirmed`` or ``read_aborted``."""
 
     def configuration_changed(self, configuration: Configuration) -> None:
         """Handle a new current configuration."""
@@ -243,7 +243,7 @@ class Replica:
         return True
 
     def end_sync(self) -> int:
-        """Send the votes and acknowledgements that the sync covers; return its last Ready number."""
+        """Send the votes and acknowledgements that the sync covers; return its last Ready."""
         number, self._syncing = self._syncing, 0
         self._synced, self._last_sync_ticks = number, self._syncing_ticks
         self.raft.persisted(number)
@@ -465,8 +465,7 @@ class Replica:
         self._apply(entries)
 
     def _may_postpone(self) -> bool:
-        """Return whether applying can wait, because a sync is running and no client needs the
-        state.
+        """Return whether applying can wait: a sync is running and no client needs the state.
 
         A follower learns the commit index together with the next entries. Applying during the sync
         would delay its acknowledgement of those entries.

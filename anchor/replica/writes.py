@@ -163,7 +163,7 @@ class Batch:
         self.size_bytes += len(command)
 
     def fail_matching(self, error_for: Callable[[bytes, Pending], NodeError | None]) -> int:
-        """Fail and remove the commands for which ``error_for`` returns an error; return their size."""
+        """Fail and remove each command that ``error_for`` has an error for; return their size."""
         size_bytes, pairs = self.size_bytes, zip(self.commands, self.waiters, strict=True)
         self.commands, self.waiters, self.size_bytes = [], [], 0
         for command, waiter in pairs:
@@ -533,7 +533,7 @@ class WriteQueue:
         return NoLeader("no leader was known in time; nothing was written")
 
     def fail_all(self, error: Callable[[str], NodeError], message: str) -> None:
-        """Fail all waiting writes with ``error(message)``, or CommitUnknown if they are in doubt."""
+        """Fail all waiting writes with ``error(message)``, or with CommitUnknown if in doubt."""
         for batch in (*self._in_flight.values(), *self._queued):
             for waiter in batch.waiters:
                 waiter.resolve(CommitUnknown(message) if batch.in_doubt else error(message))

@@ -1,4 +1,4 @@
-"""Making a backup of a state that goes on changing."""
+"""Reads a consistent backup from a state that keeps changing."""
 
 from __future__ import annotations
 
@@ -18,12 +18,11 @@ if TYPE_CHECKING:
 
 
 class StateView:
-    """A state as it is now, however it goes on. A ``fsm.StateStore``.
+    """A read-only ``fsm.StateStore`` that shows the state as it was when the view was opened.
 
-    It is one iterator of RocksDB's, which sees what there was when it was made. (The binding's
-    snapshots do not: with read options they iterate over what is there now.) It keeps nothing from
-    being written, but what it sees stays on the disk until it is closed. Any thread, one at a time,
-    and one iteration at a time.
+    It wraps one RocksDB iterator, because the binding's snapshots iterate over the current data
+    when given read options. A view does not block writes, but pins its data on disk until it is
+    closed. Use it from one thread at a time, for one iteration at a time.
     """
 
     def __init__(self, state: RocksState) -> None:
@@ -36,16 +35,16 @@ class StateView:
         self._views = state.views
 
     def get(self, key: bytes) -> bytes | None:
-        """Give the record at ``key``."""
+        """Return the record at ``key``, or None."""
         found, record = next(self.iterate(key), (b"", b""))
         return record if found == key else None
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Give the records at all these keys."""
+        """Return the records at these keys."""
         return [self.get(key) for key in keys]
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all keys that start with ``prefix``, from ``start`` on, in order, with records."""
+        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         iterator = self._iterator
         iterator.seek(max(prefix, start))
         while iterator.valid():
@@ -57,20 +56,20 @@ class StateView:
         rocks.check_status(iterator, self.path)
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:  # noqa: ARG002
-        """Nothing can be written to what was."""
-        raise StorageError(f"{self.path}: a view of the state is not written to")
+        """Raise StorageError, because a view is read-only."""
+        raise StorageError(f"{self.path}: a view of the state is read-only")
 
     def close(self) -> None:
-        """Let go of it."""
+        """Release the iterator."""
         del self._iterator
         self._views.discard(self)
 
 
 class Backup:
-    """One backup of a state, to be read piece by piece; ``header`` says what it is of.
+    """One backup of a state, read in chunks. ``header`` describes it.
 
-    Making it takes some µs to ms and is hub-safe. ``read`` blocks for a ms or two and holds the GIL
-    for most of them; any thread, one at a time.
+    Creating it takes µs to ms and is hub-safe. ``read`` blocks for 1 to 2 ms, mostly holding the
+    GIL; call it from one thread at a time.
     """
 
     def __init__(
@@ -97,13 +96,13 @@ class Backup:
         )
 
     def read(self) -> bytes:
-        """Give the next piece, some 64 KiB or one record; nothing at the end."""
+        """Return the next chunk (about 64 KiB, or one record), or no bytes at the end."""
         if self._pieces is None:
-            raise StorageError("the backup was ended before its end")
+            raise StorageError("the backup was aborted")
         return next(self._pieces, b"")
 
     def close(self) -> None:
-        """Let go of the state; may be called again. Not while a ``read`` is under way."""
+        """Release the state. This is idempotent, but must not overlap a ``read``."""
         if self._pieces is not None:
-            self._pieces = None  # it has an iterator, which refers to the state too
+            self._pieces = None  # its iterator also refers to the state
             self._view.close()

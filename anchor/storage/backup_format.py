@@ -1,21 +1,20 @@
-"""The one file format of backups: a whole state as of one entry, checksummed throughout.
+"""The backup file format: the whole state at one entry, with checksums throughout.
 
-A backup holds the state machine's records, not RocksDB's files: so it does not depend on how (or by
-which version of RocksDB) they are stored, and a node can send it while it goes on writing. Each
-record says of which format it is, as in the state (:mod:`anchor.fsm`).
+A backup holds the state machine's records rather than RocksDB's files. It therefore does not depend
+on the storage engine or its version, and a node can stream it while it keeps writing. Each record
+carries its own format, as in the state (:mod:`anchor.fsm`).
 
 ======================  ========================================================================
-preamble                8 bytes ``89 "anchor" 0a``, 2 bytes format of the backup
-part ``H``, once        JSON: what is in it, see :class:`BackupHeader`
-part ``R``, any number  records in the order of their keys, each: length of the key, length of the
-                        record (4 bytes each), key, record
-part ``E``, once        number of records (8 bytes), SHA-256 of all before this part
+preamble                8 bytes ``89 "anchor" 0a``, 2 bytes backup format
+part ``H``, once        JSON header, see :class:`BackupHeader`
+part ``R``, any number  records in key order, each: key length, record length (4 bytes each),
+                        key, record
+part ``E``, once        number of records (8 bytes), SHA-256 of everything before this part
 ======================  ========================================================================
 
-A part is its letter, the length of its content (4 bytes), its content, and the CRC-32 of the whole
-file up to there (4 bytes). All integers are big-endian. Nothing follows part ``E``. So a change of
-any byte, a part that is missing, doubled or moved, and an end that is too early are all noticed,
-most of them at the part where they are.
+A part consists of its letter, its content length (4 bytes), its content, and the CRC-32 of the file
+up to that point (4 bytes). All integers are big-endian. Nothing follows part ``E``. A changed byte,
+a missing, duplicated or moved part, and truncation are all detected, usually at the affected part.
 """
 
 from __future__ import annotations
@@ -42,19 +41,19 @@ RECORD_HEAD = struct.Struct(">II")
 END = struct.Struct(">Q32s")
 
 HEADER_PART, RECORDS_PART, END_PART = b"H", b"R", b"E"
-PART_BYTES = 64 << 10  # a part is closed once it has this much: a millisecond of work
-MAX_PART_BYTES = 8 << 20  # with the largest record that there can be
+PART_BYTES = 64 << 10  # a part ends at this size, which is about 1 ms of work
+MAX_PART_BYTES = 8 << 20  # allows for the largest possible record
 
 
 class BackupError(StorageError):
-    """It is no backup, or not all of one, or not as it was written. One line."""
+    """The file is not a backup, or is truncated or corrupt. The message is one line."""
 
 
 @frozen
 class BackupHeader:
-    """What a backup is of, when and by what it was made.
+    """The origin and position of a backup.
 
-    ``created`` is UTC as in RFC 3339; ``digest`` is the state machine's, in hexadecimal.
+    ``created`` is an RFC 3339 time in UTC. ``digest`` is the state machine's, in hexadecimal.
     """
 
     cluster_id: str
@@ -68,7 +67,7 @@ class BackupHeader:
     version: str
 
     def encode(self) -> bytes:
-        """Write it as the content of part ``H``."""
+        """Return the content of part ``H``."""
         fields = {
             "cluster_id": self.cluster_id,
             "node_id": self.node_id,
@@ -84,7 +83,7 @@ class BackupHeader:
 
     @classmethod
     def decode(cls, content: bytes) -> BackupHeader:
-        """Read it; raises ValueError."""
+        """Parse the content of part ``H``. Raises ValueError."""
         try:
             fields = json.loads(content)
             header = cls(
@@ -108,7 +107,7 @@ class BackupHeader:
 def encode_backup(
     header: BackupHeader, records: Iterable[tuple[bytes, bytes]], part_bytes: int = PART_BYTES
 ) -> Iterator[bytes]:
-    """Give a backup piece by piece: a part each. ``records`` come in the order of their keys."""
+    """Yield a backup, one part per chunk. ``records`` must be in key order."""
     framing = _Framing()
     yield framing.preamble() + framing.part(HEADER_PART, header.encode())
     content: list[bytes] = []
@@ -127,7 +126,7 @@ def encode_backup(
 
 
 class _Framing:
-    """Frames parts, and knows the checksums of all so far."""
+    """Frames parts and keeps the running checksums."""
 
     def __init__(self) -> None:
         self.digest = sha256()

@@ -1,4 +1,4 @@
-"""Reading a backup, and believing none of it before its checksums are seen."""
+"""Reads a backup file and verifies its checksums."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ from anchor.storage.backup_format import (
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-_NO_BACKUP = "is no backup of anchor's; `anchor.pyz import` takes snapshots of etcd"
-_ALTERED = "is damaged: a checksum does not fit, near byte {}"
+_NO_BACKUP = "is not an anchor backup; use `anchor.pyz import` for etcd snapshots"
+_ALTERED = "is damaged: checksum mismatch near byte {}"
 
 
 class BackupReader:
-    """Reads a backup from ``read(size)``, which gives up to so many bytes, and none at the end.
+    """Reads a backup through ``read(size)``, which returns no bytes at the end. Blocking.
 
-    ``header`` is there at once. Go through all of ``batches`` before you rely on any of it: only
-    then is the end seen. ``name`` is for the complaints, which are :class:`BackupError`. Blocking.
+    ``header`` is available at once. Do not rely on the data until ``batches`` is exhausted, because
+    only then is the end verified. Errors are :class:`BackupError`, prefixed with ``name``.
     """
 
     def __init__(self, read: Callable[[int], bytes], name: object) -> None:
@@ -53,10 +53,10 @@ class BackupReader:
         try:
             self.header = BackupHeader.decode(content)
         except ValueError as error:
-            raise self._error(f"is no backup that this version can read: {error}") from None
+            raise self._error(f"is not a backup that this version can read: {error}") from None
 
     def batches(self) -> Iterator[list[tuple[bytes, bytes]]]:
-        """Give all keys of the state with their records, in order, some at a time."""
+        """Yield all keys of the state with their records, in order and in batches."""
         last_key = b""
         while True:
             before = self._digest.digest()
@@ -72,12 +72,12 @@ class BackupReader:
                     raise self._error("has records that are out of order")
                 last_key = key
             self.record_count += len(batch)
-            if batch and batch[0][0].startswith(ACCESS_PREFIX):  # they come before all else
+            if batch and batch[0][0].startswith(ACCESS_PREFIX):  # these keys sort first
                 self.has_users = True
             yield batch
 
     def verify(self) -> None:
-        """Read all of it."""
+        """Read the whole backup, to verify it."""
         for _ in self.batches():
             pass
 
@@ -88,7 +88,7 @@ class BackupReader:
             raise self._error(_NO_BACKUP)
         if found != BACKUP_FORMAT:
             raise self._error(
-                f"is a backup of format {found}, this version of anchor knows {BACKUP_FORMAT}; "
+                f"is a backup of format {found}, this version of anchor supports {BACKUP_FORMAT}; "
                 "use the version that made it, or a newer one"
             )
 
@@ -109,9 +109,9 @@ class BackupReader:
             raise self._error(_ALTERED.format(self.bytes_read))
         count, digest = END.unpack(content)
         if (count, digest) != (self.record_count, before):
-            raise self._error("is damaged: it is not what its end says it is")
+            raise self._error("is damaged: the record count or hash does not match")
         if self._read_some(1):
-            raise self._error("is damaged: something follows its end")
+            raise self._error("is damaged: data follows its end")
 
     def _records(self, content: bytes) -> list[tuple[bytes, bytes]]:
         found: list[tuple[bytes, bytes]] = []
@@ -126,19 +126,17 @@ class BackupReader:
         except struct.error:
             position = -1
         if position != end:
-            raise self._error("has a part that is no list of records")
+            raise self._error("has a part that is not a list of records")
         return found
 
     def _read(self, size: int, short: str = "") -> bytes:
-        """Read exactly so many bytes."""
+        """Read exactly ``size`` bytes."""
         pieces: list[bytes] = []
         left = size
         while left:
             piece = self._read_some(left)
             if not piece:
-                raise self._error(
-                    short or f"ends too early, after {self.bytes_read} bytes: it is not all there"
-                )
+                raise self._error(short or f"is truncated after {self.bytes_read} bytes")
             pieces.append(piece)
             left -= len(piece)
             self.bytes_read += len(piece)

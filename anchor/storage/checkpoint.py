@@ -1,14 +1,13 @@
-"""A copy of a database that is in use, made of hard links: milliseconds, whatever its size.
+"""Copies a live database using hard links, in milliseconds regardless of its size.
 
-Where there are no links the tables are copied (:mod:`anchor.storage.hard_links`), which takes longer
-than compactions leave them in place. So whatever has been copied stays, and only what is new has to
-be copied after that.
+Without hard links the tables are copied (:mod:`anchor.storage.hard_links`), and compactions may
+replace some before the copy is done. A retry keeps what was copied and adds only the new tables.
 
-RocksDB makes one too, but waits for the disk several times, and the binding keeps the GIL all the
-while: on a busy disk the whole node would be silent for as long as that takes.
+RocksDB's own checkpoint syncs several times while the binding holds the GIL, which would freeze the
+whole node on a busy disk.
 
-This is as safe. A manifest only grows, and names a table only once that is durable. So the manifest
-as it is now, and the tables it names, are the database as of its last flush or compaction.
+This method is equally safe. A manifest is append-only, and lists a table only once that is durable.
+The current manifest and its tables are therefore the database as of its last flush or compaction.
 """
 
 from __future__ import annotations
@@ -26,9 +25,9 @@ if TYPE_CHECKING:
 
 
 def make_checkpoint(database: Path, copy: Path, sharing: Sharing) -> None:
-    """Make ``copy``, which must not exist, hold all that was flushed. Blocking, GIL released.
+    """Create ``copy`` with all flushed data of the database. Blocking, GIL released.
 
-    What writes to the database may go on. Nothing is durable yet. Raises StorageError.
+    Writes may continue meanwhile. The copy is not synced. Raises StorageError.
     """
     files_before: set[Path] = set()
     try:
@@ -37,8 +36,8 @@ def make_checkpoint(database: Path, copy: Path, sharing: Sharing) -> None:
             try:
                 _copy(database, copy, sharing)
             except CorruptionError:
-                # Tables go when a compaction has replaced them, and a manifest when there is a new
-                # one. So what is missing twice, while nothing else has changed, is missing.
+                # Compactions delete tables and manifests concurrently, so retry. A file is really
+                # missing only if the directory is unchanged between two attempts.
                 files = set(database.iterdir())
                 if files == files_before:
                     raise
@@ -50,15 +49,15 @@ def make_checkpoint(database: Path, copy: Path, sharing: Sharing) -> None:
 
 
 def _copy(database: Path, copy: Path, sharing: Sharing) -> None:
-    """Copy the manifest, and share the tables that it names; raises CorruptionError."""
+    """Copy the manifest and link its tables. Raises CorruptionError if a file is missing."""
     manifest = current_manifest(database)
     try:
         shutil.copyfile(manifest, copy / manifest.name)
         known = read_manifest(copy / manifest.name)
         if known is None:
-            raise StorageError(f"{manifest}: has a field that is unknown here")
+            raise StorageError(f"{manifest}: has an unknown field")
         names = {f"{number:06d}.sst" for number in known.tables}
-        for file in copy.iterdir():  # of an earlier try
+        for file in copy.iterdir():  # left by an earlier attempt
             if file.name not in {manifest.name, *names}:
                 file.unlink()
         sharing.share((database / name for name in sorted(names)), copy)

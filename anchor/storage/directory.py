@@ -1,4 +1,4 @@
-"""A node's data directory: who owns it, what belongs in it, and opening all of it or nothing."""
+"""A node's data directory: opening and checking it, its identity, and its state generations."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ _OURS = {LOCK_FILE, MARK_FILE, RAFT_DATABASE, STATE, SNAPSHOTS, BALLAST_FILE, HO
 
 @frozen
 class Installation:
-    """A snapshot that is a generation of the state already, and can become the live one."""
+    """A snapshot that has been prepared as a state generation, and can be made live."""
 
     snapshot: Snapshot
     generation: int
@@ -61,12 +61,12 @@ class Installation:
 
 
 class DataDirectory:
-    """The open directory. Everything in it was checked, and one process has it."""
+    """An open data directory, fully checked and locked by this process."""
 
     def __init__(self, path: Path, resources: ExitStack) -> None:
         self.path = path
         self._resources = resources
-        # What a person should know, a line each; whoever has said one takes it out.
+        # Messages for the operator; the caller logs and removes them.
         self.warnings: deque[str] = deque()
         self._sharing = Sharing(self.spare_bytes, self.warnings)
         self.snapshots = SnapshotStore(path / SNAPSHOTS, self._sharing)
@@ -76,8 +76,8 @@ class DataDirectory:
         self.generation: int
         self.log: RocksLog
         self.state: RocksState
-        self._last_generation: int  # live, or prepared to be
-        # Not live any more, and still open: those that a crash would bring back, and the others.
+        self._last_generation: int  # the newest live or prepared generation
+        # Replaced states that are still open: those that a crash would restore, and the rest.
         self._replaced: list[RocksState] = []
         self._retired: list[RocksState] = []
         self.room: Room
@@ -85,9 +85,9 @@ class DataDirectory:
 
     @classmethod
     def open(cls, path: Path, node_id: str, *, rng: random.Random | None = None) -> DataDirectory:
-        """Open the directory, or make it if there is nothing. Blocking.
+        """Open the directory, creating it if necessary. Blocking.
 
-        Raises a StorageError whose text is one line for the user.
+        Raises a StorageError with a one-line message for the user.
         """
         with ExitStack() as resources:
             directory = cls(path, resources)
@@ -117,7 +117,7 @@ class DataDirectory:
         return not self.identity.cluster_id
 
     def set_cluster_id(self, cluster_id: str) -> None:
-        """Remember, durably, which cluster the node belongs to: once and for all. Blocking."""
+        """Durably record the node's cluster id, which can be set only once. Blocking."""
         if self.identity.cluster_id not in ("", cluster_id):
             raise ForeignDirectoryError(
                 f"{self.path}: belongs to cluster {self.identity.cluster_id}, not {cluster_id}"
@@ -125,21 +125,19 @@ class DataDirectory:
         self._become(lambda old: replace(old, cluster_id=cluster_id))
 
     def bootstrap(self, cluster_id: str, configuration: Configuration) -> None:
-        """Make this node, durably, the only member of a new cluster. Blocking.
+        """Durably make this node the only member of a new cluster. Blocking.
 
-        The log begins with the configuration, in term 1. It is there together with the cluster's
-        id, or neither is.
+        The log starts with the configuration in term 1, written atomically with the cluster id.
         """
         if self.log.last_index() or self.log.hard_state() != HardState():
-            raise StorageError(f"{self.path}: has a log already; it cannot found a cluster")
+            raise StorageError(f"{self.path}: already has a log; cannot bootstrap a cluster")
         entry = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
         self._become(lambda old: replace(old, cluster_id=cluster_id), [entry], HardState(term=1))
 
     def continue_as(self, cluster_id: str, entries: Sequence[Entry], hard_state: HardState) -> None:
-        """Go on, durably, as a member of this cluster with more entries in the log. Blocking.
+        """Atomically and durably set the cluster id and append the entries. Blocking.
 
-        For :mod:`anchor.storage.recovery` alone, which says when that may be done. All of it is
-        there together, or nothing.
+        Only :mod:`anchor.storage.recovery` may call this; it explains when that is safe.
         """
         before = self.identity
         succeeds = before.succeeds if before.cluster_id == cluster_id else before.cluster_id
@@ -149,16 +147,16 @@ class DataDirectory:
         self._become(lambda _: identity, entries, hard_state)
 
     def disown(self, forgotten: str) -> None:
-        """Be no member's directory from now on, durably: it is an older copy of one. Blocking.
+        """Durably mark the directory as stale and give it a new incarnation. Blocking.
 
-        To everybody it is another one then. What it holds stays, for whoever is let in with it.
-        Call it where the log is appended to, so not beside that.
+        The other members then treat it as a different disk. Its data stays, for rejoining. Call
+        this from the thread that appends to the log.
         """
         incarnation = random.SystemRandom().getrandbits(63)
         self._become(lambda old: replace(old, incarnation=incarnation, forgotten=forgotten))
 
     def be_let_in(self) -> None:
-        """Be a member's directory again, durably with the next sync of the log. Hub-safe."""
+        """Clear the stale mark after rejoining. Durable with the next log sync. Hub-safe."""
         self._record.update(lambda old: replace(old, forgotten=""))
         self.identity = replace(self.identity, forgotten="")
 
@@ -181,25 +179,26 @@ class DataDirectory:
         return raised
 
     def sync_format(self) -> None:
-        """Make the format durable. Blocking; unlike ``log.sync`` it may run beside other syncs."""
+        """Make the format durable. Blocking; unlike ``log.sync`` it may overlap other syncs."""
         self._database.sync()
 
     def free_bytes(self) -> int:
-        """Give how much space this process may still use on the disk. Hub-safe."""
+        """Return the disk space that this process can still use. Hub-safe."""
         return self.room.free_bytes()
 
     def reserve_bytes(self) -> int:
-        """Give how much space has to stay free for what is under way. Hub-safe."""
+        """Return the space that must stay free for flushes and compactions. Hub-safe."""
         return self.room.reserve_bytes(self.state.table_bytes() + self._database.table_bytes())
 
     def is_short_of_space(self) -> bool:
-        """Whether there would be no room for all tables once more, beside the reserve. Hub-safe."""
+        """Return whether a second copy of the tables would not fit above the reserve. Hub-safe."""
         return self.free_bytes() < self.reserve_bytes() + self.state.table_bytes()
 
     def slice_bytes(self) -> int:
-        """Give how large a slice of the state may be compacted now; 0 if none may. Hub-safe.
+        """Return the size of the largest slice that can be compacted now, or 0. Hub-safe.
 
-        One that ran out of room would end the node. What snapshots share with the state stays.
+        A compaction that ran out of space would stop the node. Tables that snapshots link are not
+        freed by it.
         """
         sizes = sizes_on(self.path)
         if self.snapshots.is_any_here():
@@ -211,51 +210,51 @@ class DataDirectory:
         return slice_bytes if slice_bytes >= sizes.least_slice_bytes else 0
 
     def spare_for_all_bytes(self) -> int:
-        """Give how much all records together may take to be compacted in one go. Hub-safe.
+        """Return the live data size up to which a full compaction fits. Hub-safe.
 
-        Where most was deleted that is possible with less room than any slice wants.
+        After mass deletions, a full compaction can need less space than a slice.
         """
         left = self.free_bytes() - self.room.least_bytes
-        # Tables have an index and filters, too.
+        # Tables also contain an index and filters.
         return 0 if self.snapshots.is_any_here() else max(0, left * 3 // 4)
 
     def unfinished_bytes(self) -> int:
-        """Give how much of the reserve compactions have taken, and will give back. Hub-safe."""
+        """Return the temporary space that running compactions use. Hub-safe."""
         return self.state.unfinished_bytes() + self._database.unfinished_bytes()
 
     def untidied_bytes(self) -> int:
-        """Give what snapshots have for themselves, and the log: nearly all of it can go. Hub-safe.
+        """Return the space used only by snapshots and the log, most of which can be freed.
 
-        It takes some µs for each table.
+        Hub-safe: a few µs per table.
         """
         return self.snapshots.own_bytes(self.state.path) + self._database.table_bytes()
 
     def spare_bytes(self) -> int:
-        """Give how much is free beside the reserve; less than 0 where that is short. Hub-safe."""
+        """Return the free space above the reserve, which may be negative. Hub-safe."""
         return self.free_bytes() - self.reserve_bytes()
 
     def scrub(self) -> Scrub:
-        """Give a new scrub of all that is open here; close it before the directory."""
+        """Return a new scrub of both databases. Close it before the directory."""
         return Scrub(self._database, self.state)
 
     def close(self) -> None:
-        """Flush the state and close everything; may be called again. Blocking."""
+        """Flush the state and close everything. Idempotent and blocking."""
         self._resources.close()
 
     # Snapshots.
 
     def create_snapshot(self) -> Snapshot:
-        """Make a snapshot of the state, durably; the log's snapshot is recorded apart. Blocking."""
+        """Create a durable snapshot of the state, without recording it in the log. Blocking."""
         return self.snapshots.create(self.state, self.identity.cluster_id)
 
     def state_metadata(self) -> SnapshotMetadata:
-        """Give what the state stands for; after a flush the log may begin there. Hub-safe."""
+        """Return the state's position; after a flush the log may start there. Hub-safe."""
         return metadata_of(self.state)
 
     def prepare(self, snapshot: Snapshot) -> Installation:
-        """Make a generation of a verified snapshot, durably, but not live. Blocking.
+        """Build a durable state generation from a verified snapshot, not yet live. Blocking.
 
-        Raises StorageError; then nothing is left of it.
+        Raises StorageError, and leaves no files behind in that case.
         """
         self._last_generation += 1
         generation = self._last_generation
@@ -278,11 +277,11 @@ class DataDirectory:
         return Installation(snapshot, generation, state)
 
     def switch(self, installation: Installation, hard_state: HardState | None = None) -> None:
-        """Put what was prepared in the place of state and log: one write. Hub-safe.
+        """Replace the state and the log with the prepared snapshot, in one write. Hub-safe.
 
-        ``state`` is another one afterwards: load the state machine from it. Then ``log.sync``,
-        ``switch_is_durable`` and ``retire`` are due, in this order. A crash before the sync has
-        ended leaves all of the old or all of the new.
+        Reload the state machine from the new ``state``. Then call ``log.sync``,
+        ``switch_is_durable`` and ``retire``, in this order. A crash before the sync has finished
+        leaves either all old or all new data.
         """
         point("switch.before")
         self.raise_format(installation.snapshot.metadata.configuration.protocol_version)
@@ -292,34 +291,34 @@ class DataDirectory:
         self.state, self.generation = installation.state, installation.generation
 
     def switch_is_durable(self) -> None:
-        """The log was synced since the last switch: no crash brings back what was replaced."""
+        """Record that the log was synced after the last switch, so a crash cannot undo it."""
         self._retired += self._replaced
         self._replaced.clear()
 
     def retire(self) -> None:
-        """Close and remove the states that were durably replaced. Blocking.
+        """Close and delete the states that were durably replaced. Blocking.
 
-        Nobody may use them any more, nor a scrub made before the switch. Meanwhile there may be
-        another switch: what that one replaces stays.
+        They must not be in use, nor may a scrub from before the switch. A state that a concurrent
+        switch replaces is left for the next call.
         """
         while self._retired:
             point("switch.durable")
             state = self._retired.pop()
-            with suppress(StorageError):  # it is of no use any more
+            with suppress(StorageError):  # it is being deleted anyway
                 state.close()
             shutil.rmtree(state.path, ignore_errors=True)
 
     def abandon(self, installation: Installation) -> None:
-        """Remove what was prepared and is not wanted. Blocking."""
+        """Delete a prepared state that will not be used. Blocking."""
         with suppress(StorageError):
             installation.state.close()
         shutil.rmtree(installation.state.path, ignore_errors=True)
 
     def install(self, snapshot: Snapshot) -> None:
-        """Verify a snapshot and do all of that in a row. Blocking; touch nothing meanwhile.
+        """Verify, prepare, switch to and sync a snapshot. Blocking; needs exclusive access.
 
-        A crash at any instant leaves all of the old or all of the new. Raises CorruptionError for
-        a damaged snapshot.
+        A crash at any point leaves either all old or all new data. Raises CorruptionError for a
+        corrupt snapshot.
         """
         snapshot.verify()
         installation = self.prepare(snapshot)
@@ -336,25 +335,25 @@ class DataDirectory:
     def _check_installed(self, snapshot: Snapshot, state: RocksState) -> None:
         try:
             machine = StateMachine(state)
-            metadata_of(state)  # reads its members
+            metadata_of(state)  # parses its configuration
         except FsmError as error:
             protocol_version = snapshot.metadata.configuration.protocol_version
             raise formats.unreadable_state(snapshot.path, str(error), protocol_version) from None
-        except CorruptionError as error:  # the place that it names is about to go
+        except CorruptionError as error:  # the path in the error is about to be deleted
             raise CorruptionError(snapshot.path, error.detail) from None
         metadata = snapshot.metadata
         expected = (metadata.last_included_index, metadata.last_included_term)
         if (machine.applied_index, machine.applied_term) != expected:
-            raise CorruptionError(snapshot.path, "is of another entry than its manifest says")
+            raise CorruptionError(snapshot.path, "has another index or term than its manifest")
         if snapshot.manifest.cluster_id != self.identity.cluster_id:
             raise ForeignDirectoryError(
                 f"{snapshot.path}: belongs to cluster {snapshot.manifest.cluster_id}"
             )
 
     def _remove_leftovers(self) -> None:
-        """Remove states that are not live any more, or never came to be, and old snapshots.
+        """Delete state generations that are not live, and obsolete snapshots.
 
-        What made this one live is durable: opening a database flushes what its log holds.
+        The switch to the live generation is durable, because opening a database flushes its WAL.
         """
         for path in (self.path / STATE).iterdir():
             if path != self._generation_path(self.generation):
@@ -366,12 +365,12 @@ class DataDirectory:
     # Opening, step by step.
 
     def _prepare(self) -> None:
-        """Make the directory private, and ours alone."""
+        """Create the directory, lock it and make it private."""
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         names = {found.name for found in self.path.iterdir()} - NOT_OURS
         if names and not names & _OURS:
             raise ForeignDirectoryError(
-                f"{self.path}: holds {min(names)!r} and nothing of anchor's; "
+                f"{self.path}: contains {min(names)!r} and no anchor data; "
                 "choose an empty directory"
             )
         self._lock = DirectoryLock(self.path / LOCK_FILE)
@@ -384,7 +383,7 @@ class DataDirectory:
             self.warnings.append(warning)
 
     def _is_new(self) -> bool:
-        """Whether there is nothing yet, or only what an interrupted creation left."""
+        """Return whether the directory is empty, or holds only an interrupted creation."""
         mark_path = self.path / MARK_FILE
         exists = mark_path.exists()
         # The mark is empty or zero-filled if its own creation was interrupted.
@@ -397,7 +396,7 @@ class DataDirectory:
         return True
 
     def _create(self, node_id: str, rng: random.Random) -> None:
-        """Make all pieces, and leave them open. The mark's first counts say that they are there."""
+        """Create and open all components. Nonzero counts in the sync mark signal completion."""
         SyncMark.create(self.path / MARK_FILE, WriteCounts())
         point("create.mark")
         for part in (RAFT_DATABASE, STATE, SNAPSHOTS):
@@ -425,7 +424,7 @@ class DataDirectory:
         self._open_log(mark)
 
     def _open(self, node_id: str) -> None:
-        """Check all pieces, and open them."""
+        """Check and open all components."""
         mark = SyncMark(self.path / MARK_FILE)
         self._resources.callback(mark.close)
         raft_path = self.path / RAFT_DATABASE
@@ -456,7 +455,7 @@ class DataDirectory:
         self.room.relieve()
 
     def _close_state(self) -> None:
-        """Close whichever state is live by then, and those it replaced."""
+        """Close the live state and all replaced ones."""
         for state in (*self._retired, *self._replaced, self.state):
             state.close()
 
@@ -475,5 +474,5 @@ class DataDirectory:
 
 
 def generation_path(directory: Path, generation: int) -> Path:
-    """Give where in a data directory a generation of the state is."""
+    """Return the path of a state generation in a data directory."""
     return directory / STATE / f"{generation:08d}"

@@ -1,4 +1,4 @@
-"""Lets only one process have a data directory."""
+"""Locks a data directory for one process."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ if TYPE_CHECKING:
 
 
 class DirectoryLock:
-    """An advisory lock on a file that stays; the system lets go of it when the process ends.
+    """An advisory lock on a permanent file. The kernel releases it when the process exits.
 
-    On a network volume there is more to it: see :mod:`anchor.storage.network_volume`.
+    A network volume needs a heartbeat in addition: :mod:`anchor.storage.network_volume`.
     """
 
     def __init__(self, path: Path) -> None:
@@ -34,7 +34,7 @@ class DirectoryLock:
             os.close(self._file)
             raise NoLocksError(path.parent, str(error.strerror)) from None
         os.ftruncate(self._file, 0)
-        # Another container's process has a number that means nothing elsewhere.
+        # Include the host name, because a PID from another container is ambiguous.
         os.pwrite(self._file, f"{os.getpid()} on {os.uname().nodename}\n".encode(), 0)
         self.presence: Presence | None = None
         if is_on_network(path.parent):
@@ -45,7 +45,7 @@ class DirectoryLock:
                 raise
 
     def release(self) -> None:
-        """Let go of it."""
+        """Release the lock."""
         if self.presence is not None:
             self.presence.release()
         os.close(self._file)

@@ -1,17 +1,16 @@
-"""How much room there is on the disk, and how much of it is not for clients' writes.
+"""Free disk space, and the part of it that client writes may not use.
 
-RocksDB does not take a full disk well: after a failed write it takes no more until it is opened
-again. So nobody may get there. Four numbers, all scaled down on a disk of a few dozen MiB:
+After a write has failed on a full disk, RocksDB accepts no more until it is reopened, so the disk
+must never fill up. There are four thresholds, all scaled down on disks of a few dozen MiB:
 
-- below the *reserve* a node takes no new values. It is room to finish what is under way: the
-  write-ahead logs, a flush of what the buffers hold, and one compaction, which writes its result
-  before it removes what it read. Deletions are a few bytes each, and go on;
-- below the *least*, with which no flush would be sure to succeed, they do not either;
-- the *ballast* is a file without content, given up piece by piece when somebody else has filled the
-  disk all the same: before each write that finds next to nothing free, so that whoever fills the
-  disk does not get it. Terms and votes, some bytes each, can go on being written then;
-- below the *minimum*, and without ballast, there is room for nothing at all, and a node had better
-  take no part.
+- Below the *reserve*, a node accepts no new values. The reserve covers work in progress: the
+  write-ahead logs, a flush of the memtables, and one compaction, which writes its output before it
+  deletes its input. Deletions take a few bytes each and are still accepted.
+- Below the *flush reserve*, a flush might fail, so deletions are rejected too.
+- The *ballast* is a placeholder file for when another process fills the disk anyway. It is released
+  in pieces, just before writes that find almost no free space, so that the other process does not
+  get it. Terms and votes, a few bytes each, can then still be written.
+- Below the *minimum*, with no ballast left, nothing fits and the node should stop participating.
 """
 
 from __future__ import annotations
@@ -25,36 +24,36 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Write-ahead logs (12 MiB), and a flush of what the buffers hold.
+# Write-ahead logs (12 MiB), and a flush of the memtables.
 RESERVE_BYTES = 32 << 20
-SMALL_BYTES = 8 * RESERVE_BYTES  # on a smaller disk there is less of everything
-# What compactions may write before they remove what they read: two at once, of several levels.
+SMALL_BYTES = 8 * RESERVE_BYTES  # smaller disks scale all thresholds down
+# The temporary output of compactions: two at once, across several levels.
 COMPACTIONS_BYTES = 256 << 20
 BALLAST_BYTES = 16 << 20
 BALLAST_PIECES = 8
-# Less than this is as good as nothing.
+# Less free space than this counts as none.
 MINIMUM_BYTES = 1 << 20
-START_BYTES = 8 << 20  # what opening the databases may take
-# What is free where the file system does not say how large it is: a tmpfs without a limit.
+START_BYTES = 8 << 20  # needed to open the databases
+# The free space assumed if the file system reports no size, such as an unlimited tmpfs.
 UNTOLD_BYTES = 1 << 50
-LOOK_SECONDS = 0.005  # between two looks before a write: each takes some µs
+LOOK_SECONDS = 0.005  # minimum interval between checks before writes; each takes a few µs
 
 BALLAST_FILE = "ballast"
 
 
 def size_bytes(directory: Path) -> int:
-    """Give how large the disk is that a directory lies on."""
+    """Return the size of the file system that holds the directory."""
     disk = os.statvfs(directory)
     return disk.f_blocks * disk.f_frsize or UNTOLD_BYTES
 
 
 def is_small(directory: Path) -> bool:
-    """Whether its disk is one on which everything has to be done in small pieces."""
+    """Return whether the directory's disk is so small that all sizes must be scaled down."""
     return size_bytes(directory) < SMALL_BYTES
 
 
 class Room:
-    """The room around a data directory. Everything here is hub-safe, some µs, but ``hold``."""
+    """The free space and ballast of a data directory. Hub-safe, except for ``fill_ballast``."""
 
     def __init__(self, directory: Path) -> None:
         self._ballast = directory / BALLAST_FILE
@@ -64,37 +63,37 @@ class Room:
         self._next_look = 0.0
 
     def free_bytes(self) -> int:
-        """Give how much space this process may still use on the disk."""
+        """Return the disk space that this process can still use."""
         disk = os.statvfs(self._name)
         return disk.f_bavail * disk.f_frsize if disk.f_blocks else UNTOLD_BYTES
 
     def reserve_bytes(self, table_bytes: int = 0) -> int:
-        """Give how much of that has to stay free, with tables of this size to be compacted."""
-        # A compaction takes what it takes, however small the disk is.
+        """Return the space that must stay free, given tables of this total size."""
+        # A compaction's need does not shrink with the disk.
         return int(self._scale * RESERVE_BYTES) + min(COMPACTIONS_BYTES, table_bytes)
 
     @property
     def least_bytes(self) -> int:
-        """How much a flush of what the buffers hold may take, and the write-ahead logs with it."""
+        """The space that a flush of the memtables and the write-ahead logs may need."""
         return self.reserve_bytes() // 2
 
     @property
     def ballast_bytes(self) -> int:
-        """How large the ballast is, where it is held."""
+        """The full size of the ballast."""
         return int(self._scale * BALLAST_BYTES)
 
     @property
     def ballast_left(self) -> int:
-        """Give how much of it there is to give up."""
+        """The current size of the ballast."""
         try:
             return self._ballast.stat().st_size
         except OSError:
             return 0
 
     def hold(self) -> None:
-        """Take the ballast on; nothing if there is no room for it. Blocking, for a native thread.
+        """Allocate the ballast if there is space for it. Blocking; call it in a native thread.
 
-        It takes some ms, or as long as the disk takes to write so much.
+        This takes a few ms, or as long as writing the file if it cannot be preallocated.
         """
         with suppress(OSError):
             handle = os.open(self._ballast, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -107,7 +106,7 @@ class Room:
                 os.close(handle)
 
     def _allocate(self, handle: int) -> None:
-        """Have the system allocate it; where it cannot (macOS, some file systems), write it."""
+        """Preallocate the file, or write zeros where that is unsupported (as on macOS)."""
         allocate = getattr(os, "posix_fallocate", None)
         if allocate is not None:
             try:
@@ -125,16 +124,16 @@ class Room:
             if missing > self.free_bytes():
                 raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             zeros = bytes(self.ballast_bytes // BALLAST_PIECES)
-            while missing > 0:  # appended: what is given up meanwhile leaves no hole
+            while missing > 0:  # append, so that a concurrent release leaves no hole
                 missing -= file.write(zeros[:missing])
 
     def give_up(self) -> None:
-        """Make room with all of it."""
+        """Release the whole ballast."""
         with suppress(OSError):
             self._ballast.unlink()
 
     def relieve(self) -> None:
-        """Give some ballast up if it is needed. Called before each write, it looks now and then."""
+        """Release a piece of ballast if the disk is full. Called before each write; throttled."""
         now = perf_counter()
         if now < self._next_look:
             return
@@ -145,6 +144,6 @@ class Room:
                 os.truncate(self._ballast, max(0, left - piece))
 
     def make_room_to_start(self) -> None:
-        """Opening databases replays and flushes: give all of it up rather than fail at that."""
+        """Release the ballast if opening the databases, which replays and flushes, might fail."""
         if self.free_bytes() < START_BYTES:
             self.give_up()

@@ -1,4 +1,4 @@
-"""What can be wrong with the disk. Each ``str()`` is one line: which file, what, and what to do."""
+"""The storage errors. Each message is one line: which file, what is wrong, and what to do."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from anchor.settings import DISK_FULL_ERRORS
 
 _REPLACE = (
     "stop using this copy: move the data directory away, remove this node from the cluster "
-    "and let it join anew"
+    "and let it join again"
 )
 _FILE_BELOW = r"/((?:[^\s:/]+/)*(?:\d+\.(?:sst|log)|MANIFEST-\d+|CURRENT))"
 _NAME_IN_MESSAGE = re.compile(r"\b(\d{6,}\.(?:sst|log)|MANIFEST-\d+)\b")
 
 
 class StorageError(Exception):
-    """The disk did not do what it was asked to; final for this node (except DiskFullError)."""
+    """A disk operation failed. This is fatal for the node, except for DiskFullError."""
 
 
 class CorruptionError(StorageError):
-    """A file is damaged, or missing. ``path`` says which, ``detail`` in what way."""
+    """The file at ``path`` is damaged or missing; ``detail`` says how."""
 
     def __init__(self, path: Path | str, detail: str) -> None:
         super().__init__(f"{path}: {detail}; {_REPLACE}")
@@ -29,7 +29,7 @@ class CorruptionError(StorageError):
 
 
 class ForeignDirectoryError(StorageError):
-    """The directory is another node's, another cluster's, or something else's."""
+    """The directory belongs to another node, cluster or program."""
 
 
 class LockedError(StorageError):
@@ -37,12 +37,12 @@ class LockedError(StorageError):
 
 
 class NoLocksError(StorageError):
-    """The file system has no locks, so nothing would keep a second node out."""
+    """The file system does not support locks, so a second node could not be kept out."""
 
     def __init__(self, path: Path, why: str) -> None:
         super().__init__(
             f"{path}: cannot be locked ({why}), and two nodes in one directory would destroy it; "
-            "mount its file system with locks, or give another --dir"
+            "mount its file system with locks, or use another --dir"
         )
 
 
@@ -51,21 +51,21 @@ class UnsupportedFormatError(StorageError):
 
 
 class SyncError(StorageError):
-    """An fsync failed: what was written before it may be on the disk or not."""
+    """An fsync failed, so the writes before it may or may not be on disk."""
 
     def __init__(self, path: Path, error: StorageError) -> None:
         super().__init__(
-            f"{path}: an fsync failed ({error}); what was not durable before is in doubt: "
+            f"{path}: an fsync failed ({error}); writes since the last sync may be lost: "
             "check the disk, then start again"
         )
 
 
 class DiskFullError(StorageError):
-    """No space, or no quota, left."""
+    """The disk is full, or the user's disk quota is exhausted."""
 
 
 def translate(error: Exception, path: Path) -> StorageError:
-    """Make a StorageError of what the binding raised about the database at ``path``.
+    """Convert an exception from the RocksDB binding for the database at ``path``.
 
     The binding raises bare ``Exception`` with RocksDB's status as its text.
     """
@@ -85,8 +85,8 @@ def translate(error: Exception, path: Path) -> StorageError:
 
 
 def _file_named_in(message: str, path: Path) -> Path:
-    """Give the damaged file if RocksDB says which, else the database."""
-    # The path itself may be relative, and have blanks and colons.
+    """Return the damaged file if RocksDB's message names it, or else the database."""
+    # The path itself may be relative, and may contain spaces and colons.
     if found := re.search(re.escape(" ".join(str(path).split())) + _FILE_BELOW, message):
         return path / found[1]
     if found := _NAME_IN_MESSAGE.search(message):
@@ -95,7 +95,7 @@ def _file_named_in(message: str, path: Path) -> Path:
 
 
 def translate_os(error: OSError, path: Path) -> StorageError:
-    """Make a StorageError of what the system said about a file at, or in, ``path``."""
+    """Convert an OSError for a file at or below ``path`` to a StorageError."""
     where = error.filename or path
     if error.errno in DISK_FULL_ERRORS:
         return DiskFullError(f"{where}: no space left on the disk; free some")

@@ -1,4 +1,4 @@
-"""The entries with which a cluster goes on that goes back in time: from a backup, or a survivor."""
+"""The first log entries of a cluster that was restored from a backup or recovered."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from anchor.settings import HISTORY_PROTOCOL
 if TYPE_CHECKING:
     from anchor.raft import Configuration
 
-_ORIGIN = 1  # of their batches; a node draws its own from 64 bits
+_ORIGIN = 1  # of their batch; nodes choose random 64-bit origins
 
 
 def entries_to_go_on(last_index: int, term: int, configuration: Configuration) -> list[Entry]:
-    """Give them: who the members are now; then that revisions go on where nobody has seen any.
+    """Return the new configuration, and a command that bumps the revision past any seen before.
 
-    Members that know no revisions yet get a batch in which nothing is done. It has an origin: so
-    the state does not take itself for a new one when they begin to count (:mod:`anchor.fsm.mvcc.revision_bump`
-    says why that matters).
+    If the protocol has no revisions yet, the batch is empty. It still has an origin, so that the
+    state is not mistaken for a new one when revisions are enabled
+    (:mod:`anchor.fsm.mvcc.revision_bump` explains why that matters).
     """
     commands = []
     if configuration.protocol_version >= HISTORY_PROTOCOL:

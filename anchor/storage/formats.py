@@ -1,12 +1,12 @@
 """Which directory format each protocol needs, and how the format is raised.
 
-The format is part of the identity record, which every release reads before the log and the state.
-A release refuses a higher format than it knows as the work of a newer version, whereas it would
-report records that it cannot read as damage.
+The format is part of the identity record, which every release reads before the log and the state. A
+release rejects an unknown format as written by a newer version, whereas it would report unreadable
+records as corruption.
 
 Data of a protocol is stored only after a configuration that names the protocol, so the format is
 raised ahead of that configuration in the write-ahead log of ``raft.db``: no crash leaves the second
-without the first. The format never falls, not even if that configuration entry is never committed.
+without the first. The format is never lowered, even if that configuration entry never commits.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Tables in two places at once: hard links, or copies where the file system has no links.
+"""Shares table files between directories by hard links, or by copies where links fail.
 
-Tables never change, so either will do. Links take no time and no room. Copies take as much of both
-as the tables themselves: that there is room for all of them is seen to before the first is made.
+Tables are immutable, so either works. Links cost no time or space. Copies cost both, so the space
+for all of them is checked before the first is made.
 """
 
 from __future__ import annotations
@@ -22,18 +22,18 @@ if TYPE_CHECKING:
 
 
 class Sharing:
-    """Gives tables a second place. It blocks, GIL released: some µs for a link."""
+    """Links or copies tables into another directory. Blocks, GIL released; a link takes µs."""
 
     def __init__(self, spare_bytes: Callable[[], int], warnings: deque[str]) -> None:
-        """``spare_bytes`` is how much copies may take; ``warnings`` get a line with the first."""
+        """``spare_bytes`` returns the space for copies. The first copy adds to ``warnings``."""
         self._spare_bytes = spare_bytes
         self._warnings = warnings
         self.is_copying = False
 
     def share(self, tables: Iterable[Path], directory: Path) -> None:
-        """Put these tables into ``directory`` too, but for those that it has. Copies are durable.
+        """Link or copy the tables that ``directory`` does not have yet. Copies are synced.
 
-        Raises FileNotFoundError for a table that is gone, DiskFullError, or another OSError.
+        Raises FileNotFoundError for a deleted table, DiskFullError, or another OSError.
         """
         missing = [table for table in tables if not (directory / table.name).exists()]
         if not self.is_copying:
@@ -42,14 +42,14 @@ class Sharing:
             self._copy(missing, directory)
 
     def _link(self, tables: list[Path], directory: Path) -> list[Path]:
-        """Link them; give those that are left if that cannot be done here."""
+        """Link the tables; return the remaining ones if hard links are not supported."""
         for number, table in enumerate(tables):
             try:
                 os.link(table, directory / table.name)
             except OSError as error:
                 if error.errno in {errno.ENOENT, *DISK_FULL_ERRORS}:
                     raise
-                # Each file system has another word for it. A disk that fails fails the copy, too.
+                # File systems use different codes for this. A real I/O error also fails the copy.
                 self._warn(f"{table.parent}: its file system has no hard links ({error.strerror})")
                 return tables[number:]
         return []
@@ -57,7 +57,7 @@ class Sharing:
     def _warn(self, why: str) -> None:
         if not self.is_copying:
             self._warnings.append(
-                f"{why}: each snapshot is a copy, which takes its time and as much room as the data"
+                f"{why}: each snapshot is a copy, which is slow and needs as much space as the data"
             )
         self.is_copying = True
 
@@ -65,8 +65,8 @@ class Sharing:
         needed, spare = sum(table.stat().st_size for table in tables), self._spare_bytes()
         if needed > spare:
             raise DiskFullError(
-                f"{directory}: copies of all tables take {needed >> 20} MiB, and there is room for "
-                f"{max(0, spare) >> 20} MiB"
+                f"{directory}: copying all tables needs {needed >> 20} MiB, but only "
+                f"{max(0, spare) >> 20} MiB are available"
             )
         for table in tables:
             shutil.copyfile(table, directory / table.name)

@@ -1,7 +1,7 @@
-"""Looking at ``raft.db`` before it is opened for writing, without changing a byte of it.
+"""Checks ``raft.db`` read-only, before it is opened for writing.
 
-Opening a RocksDB database for writing repairs, flushes and deletes. What is wrong with it, or not
-ours, is found out before.
+Opening a RocksDB database for writing repairs, flushes and deletes files. Corruption and foreign
+directories must be detected before that.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ if TYPE_CHECKING:
 def inspect_raft_database(
     path: Path, node_id: str, synced: WriteCounts, *, original: Path | None = None
 ) -> Identity:
-    """Raise a StorageError unless the database is whole and this node's. Blocking.
+    """Raise a StorageError unless the database is intact and belongs to this node. Blocking.
 
-    ``synced`` is what the sync mark says was durable. If ``path`` is a trial copy without torn
-    tails, the receipts in the write-ahead logs of the ``original`` may prove that more was.
+    ``synced`` holds the sync mark's counts. If ``path`` is a trial copy without torn tails, the
+    receipts in the write-ahead logs of the ``original`` may prove that more was synced.
     """
     with naming_the_file(path):
         check_write_ahead_logs(path)
@@ -50,13 +50,13 @@ def inspect_raft_database(
                 raise CorruptionError(
                     path,
                     f"has {found} of at least {expected} writes that were synced to its "
-                    f"{family!r} family: it has lost what it promised to keep",
+                    f"{family!r} family: acknowledged data was lost",
                 )
     return identity
 
 
 def check_state(raft_path: Path, log: RocksLog, state: RocksState) -> None:
-    """Raise CorruptionError if the log cannot have made the state, or cannot continue it."""
+    """Raise CorruptionError if the state's applied index is outside the log."""
     try:
         applied_index = StateMachine(state).applied_index
     except FsmError as error:
@@ -69,7 +69,7 @@ def check_state(raft_path: Path, log: RocksLog, state: RocksState) -> None:
         )
     if applied_index < log.first_index() - 1:
         raise CorruptionError(
-            state.path, f"is as of entry {applied_index}, but the log starts at {log.first_index()}"
+            state.path, f"is at entry {applied_index}, but the log starts at {log.first_index()}"
         )
 
 
@@ -82,7 +82,7 @@ def read_generation(database: RaftDatabase) -> int:
 
 
 def holds_nothing(path: Path) -> bool:
-    """Whether the database is no more than an interrupted creation leaves. Blocking."""
+    """Return whether the database holds only what an interrupted creation leaves. Blocking."""
     # Column families are made one by one, after the database itself.
     if not (path / "CURRENT").exists() or not rocks.has_raft_families(path):
         return not any(
@@ -95,10 +95,10 @@ def holds_nothing(path: Path) -> bool:
 
 @contextmanager
 def naming_the_file(database: Path) -> Iterator[None]:
-    """Raise a CorruptionError that says which file is damaged, where RocksDB's own does not.
+    """Within the block, make each CorruptionError name the file that is really damaged.
 
-    Blocking, for opening a database. RocksDB names no write-ahead log, and blames the manifest for
-    some damage of tables.
+    Use it while opening a database; it blocks. RocksDB never names a write-ahead log, and blames
+    the manifest for some table damage.
     """
     manifest = current_manifest(database)
     try:
@@ -114,10 +114,10 @@ def naming_the_file(database: Path) -> Iterator[None]:
 
 
 def read_identity(database: RaftDatabase) -> Identity:
-    """Read whose database it is; raises CorruptionError."""
+    """Return the database's identity record. Raises CorruptionError."""
     record = database.get(stable.IDENTITY)
     if record is None:
-        raise CorruptionError(database.path, "does not say whose it is")
+        raise CorruptionError(database.path, "has no identity record")
     try:
         return stable.decode_identity(record)
     except ValueError as error:
@@ -127,14 +127,14 @@ def read_identity(database: RaftDatabase) -> Identity:
 def _check_identity(path: Path, identity: Identity, node_id: str) -> None:
     if identity.format_version > DIRECTORY_FORMAT:
         needed = (
-            f"anchor {identity.needs} or newer" if identity.needs else "what wrote it, or newer"
+            f"anchor {identity.needs} or newer" if identity.needs else "the version that wrote it"
         )
         raise UnsupportedFormatError(
-            f"{path}: is of format {identity.format_version}, this is anchor {VERSION} and knows "
+            f"{path}: has format {identity.format_version}, but anchor {VERSION} supports up to "
             f"{DIRECTORY_FORMAT}; use {needed}"
         )
     if identity.node_id != node_id:
         raise ForeignDirectoryError(
             f"{path}: belongs to node {identity.node_id!r}, not to {node_id!r}; "
-            "give that --id, or another --dir"
+            "use that --id, or another --dir"
         )

@@ -1,9 +1,8 @@
-"""Syncing a file without a thread that waits for it: the kernel has threads of its own.
+"""Syncs a file asynchronously through Linux AIO, without a thread.
 
-A thread of ours needs the GIL to begin, and again to say that it is done, while the hub keeps it
-for whatever else there is to do: that took longer than the disk. Linux syncs a file in the
-background when asked through its AIO interface (``io_submit(2)``, since 4.18), and raises an event
-descriptor, which the hub watches like any socket.
+A Python thread needs the GIL to start a sync and again to report it, and with a busy hub that wait
+took longer than the disk. Since Linux 4.18, ``io_submit(2)`` can sync a file in the background and
+signal an eventfd, which the hub polls like a socket.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import os
 import platform
 import sys
 
-# io_setup, io_destroy, io_getevents, io_submit: the C library has no functions for them.
+# io_setup, io_destroy, io_getevents, io_submit. The C library has no wrappers for them.
 _CALLS = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
 _FDSYNC = 3  # IOCB_CMD_FDSYNC
 _WITH_EVENT = 1  # IOCB_FLAG_RESFD
@@ -39,7 +38,7 @@ class _Request(ctypes.Structure):
 
 
 class _Outcome(ctypes.Structure):
-    """``struct io_event`` of the same."""
+    """``struct io_event`` of ``linux/aio_abi.h``."""
 
     _fields_ = (
         ("data", ctypes.c_uint64),
@@ -50,13 +49,13 @@ class _Outcome(ctypes.Structure):
 
 
 class KernelSync:
-    """Syncs one file at a time. Raises OSError where the kernel cannot, or will not for us."""
+    """Syncs one file at a time. Raises OSError if AIO is unsupported or not permitted."""
 
     def __init__(self) -> None:
         if sys.platform != "linux" or platform.machine() not in _CALLS:
-            raise OSError("this system has no AIO that we know")
+            raise OSError("AIO is not supported on this platform")
         setup, self._destroy, get, submit = _CALLS[platform.machine()]
-        # PyDLL keeps the GIL: these calls take a µs, and to ask for it again may take many.
+        # PyDLL keeps the GIL: these calls take 1 µs, and reacquiring it may take much longer.
         self._call = ctypes.PyDLL(None, use_errno=True).syscall
         self._call.restype = ctypes.c_long
         self._context = ctypes.c_ulong(0)
@@ -65,18 +64,18 @@ class KernelSync:
         self._request = _Request(opcode=_FDSYNC, flags=_WITH_EVENT, event_file=self.event_file)
         self._requests = ctypes.pointer(self._request)
         self._outcome = _Outcome()
-        # What each sync is asked for with, made once.
+        # The system call arguments are the same for every sync.
         one = ctypes.c_long(1)
         self._asking = submit, self._context, one, ctypes.byref(self._requests)
         self._hearing = (get, self._context, one, one, ctypes.byref(self._outcome), None)
 
     def begin(self, file: int) -> None:
-        """Make what was written to this file durable; ``event_file`` can be read once it is."""
+        """Start syncing the file. ``event_file`` becomes readable when the sync has finished."""
         self._request.file = file
         self._ask(*self._asking)
 
     def end(self) -> None:
-        """Take note that it is done; raises OSError if it failed."""
+        """Collect the result of the finished sync. Raises OSError if it failed."""
         os.eventfd_read(self.event_file)
         self._ask(*self._hearing)
         if self._outcome.result < 0:
@@ -84,7 +83,7 @@ class KernelSync:
             raise OSError(number, os.strerror(number))
 
     def close(self) -> None:
-        """Let go of it, after what is under way."""
+        """Wait for any running sync and release the AIO context."""
         self._ask(self._destroy, self._context)
         os.close(self.event_file)
 

@@ -1,4 +1,4 @@
-"""The checks and answers that the log on disk and the one in memory share."""
+"""Argument checks shared by the on-disk and the in-memory log."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 def check_append(first_index: int, last_index: int, entries: Sequence[Entry]) -> None:
-    """Raise ValueError unless ``entries`` follow each other, and something in the log."""
+    """Raise ValueError unless ``entries`` are consecutive and leave no gap in the log."""
     start = entries[0].index
     if not first_index <= start <= last_index + 1:
         raise ValueError(f"entry {start} does not fit a log from {first_index} to {last_index}")
@@ -32,13 +32,13 @@ def check_read(first_index: int, last_index: int, low: int, high: int) -> None:
     if low < first_index:
         raise Compacted(f"entry {low} is compacted; the log starts at {first_index}")
     if high > last_index:
-        raise Unavailable(f"entry {high} is not there; the log ends at {last_index}")
+        raise Unavailable(f"entry {high} does not exist; the log ends at {last_index}")
 
 
 def check_drop(
     first_index: int, last_index: int, snapshot: SnapshotMetadata | None, index: int
 ) -> None:
-    """Raise ValueError unless a snapshot stands for all that would be dropped."""
+    """Raise ValueError unless a snapshot covers all entries up to ``index``."""
     if not first_index <= index <= last_index:
         raise ValueError(f"entry {index} is not in a log from {first_index} to {last_index}")
     if snapshot is None or index > snapshot.last_included_index:
@@ -46,9 +46,9 @@ def check_drop(
 
 
 def check_install(compacted_index: int, snapshot: SnapshotMetadata) -> None:
-    """Raise ValueError unless the snapshot includes all that is compacted already."""
+    """Raise ValueError unless the snapshot covers all entries that are already compacted."""
     if snapshot.last_included_index < compacted_index:
         raise ValueError(
-            f"a snapshot up to {snapshot.last_included_index} cannot take the place of "
+            f"a snapshot up to {snapshot.last_included_index} cannot replace "
             f"entries compacted up to {compacted_index}"
         )

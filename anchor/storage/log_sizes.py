@@ -1,4 +1,4 @@
-"""How many bytes of the log lie after an entry, near enough to decide when to compact."""
+"""Estimates the size of the log after a given entry, to decide when to compact it."""
 
 from __future__ import annotations
 
@@ -8,27 +8,27 @@ _MARK_BYTES = 64 << 10
 
 
 class LogSizes:
-    """Remembers, every 64 KiB, which entry the log had got to: a few KiB for all of it."""
+    """Records the log's last index every 64 KiB, which takes a few KiB of memory in total."""
 
     def __init__(self) -> None:
-        self._marks: deque[tuple[int, int]]  # an entry, and the bytes up to and with it
+        self._marks: deque[tuple[int, int]]  # (index, total bytes up to and including it)
         self._last_index: int
         self._total_bytes: int
         self.restarted()
 
     def appended(self, first_index: int, last_index: int, size_bytes: int) -> None:
-        """Count entries that were appended together; what was there from the first on is gone."""
+        """Count appended entries, which replace any existing ones from ``first_index`` on."""
         if first_index <= self._last_index:
             while len(self._marks) > 1 and self._marks[-1][0] >= first_index:
                 self._marks.pop()
-            self._total_bytes = self._marks[-1][1]  # less than is true, by less than a mark
+            self._total_bytes = self._marks[-1][1]  # too low by less than one mark interval
         self._total_bytes += size_bytes
         self._last_index = last_index
         if self._total_bytes - self._marks[-1][1] >= _MARK_BYTES:
             self._marks.append((last_index, self._total_bytes))
 
     def dropped(self, last_index: int) -> None:
-        """Forget the entries up to there."""
+        """Drop the marks of the entries up to ``last_index``."""
         while len(self._marks) > 1 and self._marks[1][0] <= last_index:
             self._marks.popleft()
 
@@ -37,14 +37,14 @@ class LogSizes:
         self._last_index = self._total_bytes = 0
 
     def bytes_after(self, index: int) -> int:
-        """Give how many bytes follow this entry, up to a mark more."""
+        """Return the bytes after this entry, overestimated by up to one mark interval."""
         for marked_index, size_bytes in reversed(self._marks):
             if marked_index <= index:
                 return self._total_bytes - size_bytes
         return self._total_bytes - self._marks[0][1]
 
     def first_after(self, size_bytes: int, last_index: int) -> int:
-        """Give the lowest entry that has at most so many bytes between it and ``last_index``."""
+        """Return the lowest index that is at most ``size_bytes`` before ``last_index``."""
         end_bytes = self._total_bytes - self.bytes_after(last_index)
         for marked_index, marked_bytes in self._marks:
             if marked_bytes >= end_bytes - size_bytes:

@@ -1,4 +1,4 @@
-"""The log in memory, for tests and simulation: a disk that can lose power."""
+"""An in-memory log for tests and simulation, which can simulate a power cut."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class _Contents:
-    """What a disk holds. ``entries[0]`` has the index after ``compacted``'s."""
+    """The contents of a simulated disk. ``entries[0]`` follows the ``compacted`` index."""
 
     hard_state: HardState = field(default_factory=HardState)
     compacted: tuple[int, int] = (0, 0)
@@ -25,9 +25,9 @@ class _Contents:
 
 
 class MemoryLog:
-    """A ``raft.LogStorage`` with RocksLog's way of writing.
+    """A ``raft.LogStorage`` with the same write methods as RocksLog.
 
-    What is written counts only once ``sync`` was called; ``crash`` loses the rest.
+    Writes are durable only after ``sync``; ``crash`` discards the rest.
     """
 
     def __init__(self) -> None:
@@ -35,23 +35,23 @@ class MemoryLog:
         self._durable = _Contents()
 
     def hard_state(self) -> HardState:
-        """Give the term and the vote."""
+        """Return the term and the vote."""
         return self._now.hard_state
 
     def snapshot(self) -> SnapshotMetadata | None:
-        """Give what the newest snapshot stands for."""
+        """Return the metadata of the newest snapshot."""
         return self._now.snapshot
 
     def first_index(self) -> int:
-        """Give the index of the first entry that is not compacted."""
+        """Return the index of the first entry that is not compacted."""
         return self._now.compacted[0] + 1
 
     def last_index(self) -> int:
-        """Give the index of the last entry, ``first_index() - 1`` if there is none."""
+        """Return the index of the last entry, or ``first_index() - 1`` if there is none."""
         return self._now.compacted[0] + len(self._now.entries)
 
     def term(self, index: int) -> int:
-        """Give an entry's term; also that of the last compacted one, and of the snapshot."""
+        """Return the term of an entry, the last compacted entry, or the snapshot's last entry."""
         snapshot = self._now.snapshot
         if index == self._now.compacted[0]:
             return self._now.compacted[1]
@@ -61,7 +61,7 @@ class MemoryLog:
         return self._now.entries[index - self.first_index()].term
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """Give entries from ``low`` to at most ``high``: one, and more while they fit."""
+        """Return entries from ``low`` up to ``high`` within ``max_bytes``, but at least one."""
         first = self.first_index()
         check_read(first, self.last_index(), low, high)
         found: list[Entry] = []
@@ -73,11 +73,11 @@ class MemoryLog:
         return found
 
     def configuration_entries(self) -> list[Entry]:
-        """Give all configuration entries, oldest first."""
+        """Return all configuration entries, oldest first."""
         return [entry for entry in self._now.entries if entry.kind is EntryKind.CONFIGURATION]
 
     def append(self, entries: Sequence[Entry], hard_state: HardState | None = None) -> None:
-        """Put ``entries`` in the place of all from ``entries[0].index`` on."""
+        """Append ``entries``, replacing all existing ones from ``entries[0].index`` on."""
         if entries:
             first = self.first_index()
             check_append(first, self.last_index(), entries)
@@ -86,15 +86,15 @@ class MemoryLog:
             self._now.hard_state = hard_state
 
     def sync(self) -> None:
-        """Make all that was written durable."""
+        """Make all writes durable."""
         self._durable = replace(self._now, entries=self._now.entries.copy())
 
     def crash(self) -> None:
-        """Lose power: what was not synced is gone."""
+        """Simulate a power cut, which discards all unsynced writes."""
         self._now = replace(self._durable, entries=self._durable.entries.copy())
 
     def record_snapshot(self, snapshot: SnapshotMetadata) -> None:
-        """Remember what the newest snapshot stands for."""
+        """Record the metadata of the newest snapshot."""
         self._now.snapshot = snapshot
 
     def drop_prefix(self, last_index: int) -> None:
@@ -108,10 +108,10 @@ class MemoryLog:
     def install(
         self,
         snapshot: SnapshotMetadata,
-        generation: int = 0,  # noqa: ARG002 - it has none
+        generation: int = 0,  # noqa: ARG002 - there are no generations in memory
         hard_state: HardState | None = None,
     ) -> None:
-        """Make the log begin after ``snapshot``, with nothing of what was there."""
+        """Discard all entries and start the log after ``snapshot``."""
         check_install(self._now.compacted[0], snapshot)
         self._now.entries = []
         self._now.compacted = (snapshot.last_included_index, snapshot.last_included_term)

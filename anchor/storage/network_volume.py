@@ -1,19 +1,20 @@
-"""Keeps nodes of other hosts out of a data directory on a network volume, where locks may not.
+"""Keeps nodes on other hosts out of a data directory on a network volume.
 
-``flock`` tells the processes of one host from each other. Whether it reaches other hosts depends on
-how a volume is mounted (not with ``nolock`` on NFS, nor with ``nobrl`` on SMB), and nothing says
-so: two pods that were given one volume by mistake would both open the databases, and destroy them.
+``flock`` excludes processes on the same host. Whether it works across hosts depends on the mount
+options (not with ``nolock`` on NFS or ``nobrl`` on SMB), and it fails silently. Two pods that share
+a volume by mistake would both open the databases and destroy them.
 
-So on such file systems whoever has the directory also says so in a file, anew every second:
+On such file systems, the holder of the directory also writes a heartbeat to a file every second:
 
-1. Who finds another's name there watches it for some seconds. If it changes, the directory is in
-   use. If not, that process is gone. An orderly end leaves no name, and nobody has to wait.
-2. Then it writes its own name, and looks after a moment whether that is still there: of two that
-   come at the same time the later one stays.
-3. Before each sign, and before it writes to the log after a pause, the holder looks whether its
-   name is still there. If it was stopped until another took it for dead, it writes no more.
+1. A starting node that finds another name in the file watches it for five seconds. If the file
+   changes, the directory is in use; if not, that process is dead. A clean shutdown empties the
+   file, so that the next start does not wait.
+2. The node then writes its own name, and checks shortly afterwards that it is still there. Of two
+   nodes that start together, the later writer wins.
+3. The holder checks for its name before each heartbeat, and before a log write after a pause. If
+   another node took over while it was paused, it stops writing.
 
-Each look opens the file anew, so that no client of a network file system answers from its cache.
+Every read reopens the file, so that the file system client cannot answer from its cache.
 """
 
 from __future__ import annotations
@@ -29,10 +30,10 @@ from anchor.storage.errors import LockedError
 HOLDER_FILE = "holder"
 
 SIGN_SECONDS = 1.0
-LATE_SECONDS = 2.5  # without a sign: whoever watches may soon take it for dead
+LATE_SECONDS = 2.5  # after this long without a heartbeat, another node may soon take over
 WATCH_SECONDS = 5.0
 LOOK_SECONDS = 0.2
-_SIGN_BYTES = 128  # a host's name has 64 at most
+_SIGN_BYTES = 128  # a host name has at most 64
 
 _ON_NETWORK = frozenset(
     {"9p", "afs", "beegfs", "ceph", "cifs", "gfs2", "glusterfs", "gpfs", "lustre", "nfs", "nfs4",
@@ -41,28 +42,28 @@ _ON_NETWORK = frozenset(
 
 
 def is_on_network(directory: Path) -> bool:
-    """Whether other hosts may have this directory too, as far as Linux can tell."""
+    """Return whether the directory is on a file system that other hosts may share."""
     try:
         mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
     except OSError:
-        return False  # another system: for development only
+        return False  # not Linux, which is supported only for development
     kinds = file_systems_of(directory.stat().st_dev, mounts)
     return any(kind in _ON_NETWORK or kind.startswith("fuse.") for kind in kinds)
 
 
 def file_systems_of(device: int, mounts: str) -> set[str]:
-    """Give the kinds of file system that a device has, by ``mountinfo`` (proc(5))."""
+    """Return the file system types of a device, according to ``mountinfo`` (proc(5))."""
     place = f"{os.major(device)}:{os.minor(device)}"
     fields = [line.split(" ") for line in mounts.splitlines()]
     return {each[each.index("-") + 1] for each in fields if each[2] == place}
 
 
 class Presence:
-    """Says in a directory that this process has it, until released. Making one is blocking."""
+    """Writes heartbeats to the directory until released. The constructor blocks."""
 
     def __init__(self, directory: Path) -> None:
-        """Raises LockedError if somebody else has it."""
-        from gevent.monkey import get_original  # noqa: PLC0415 - few have such a volume
+        """Raises LockedError if another node holds the directory."""
+        from gevent.monkey import get_original  # noqa: PLC0415 - rarely needed
 
         self._path = directory / HOLDER_FILE
         self._name = f"{secrets.token_hex(8)} {os.uname().nodename}"
@@ -77,22 +78,22 @@ class Presence:
         self._end, self._ended = allocate_lock(), allocate_lock()
         self._end.acquire()
         self._ended.acquire()
-        # A thread of its own: opening a large database takes longer than others would wait.
+        # Use a native thread, because opening a large database outlasts the other nodes' wait.
         get_original("_thread", "start_new_thread")(self._run, ())
 
     def check(self) -> None:
-        """Raise LockedError if another has taken the directory. Cheap, but after a pause."""
+        """Raise LockedError if another node has taken over. Cheap, except after a pause."""
         is_late = time.monotonic() - self._signed_at > LATE_SECONDS
         if self._is_lost or (is_late and not self._sign()):
             raise self._in_use()
 
     def release(self) -> None:
-        """Let the next one have it at once."""
+        """Stop the heartbeats and empty the file, so that the next node need not wait."""
         self._end.release()
-        self._ended.acquire(timeout=SIGN_SECONDS)  # a volume that does not answer keeps nobody
+        self._ended.acquire(timeout=SIGN_SECONDS)  # a hung volume must not block shutdown
 
     def _watch(self) -> None:
-        """Return once it is sure that nobody gives a sign."""
+        """Return once no other node is writing heartbeats. Raises LockedError if one is."""
         found = self._read()
         until = time.monotonic() + WATCH_SECONDS
         while found and time.monotonic() < until:
@@ -103,7 +104,7 @@ class Presence:
 
     def _run(self) -> None:
         while not self._end.acquire(timeout=SIGN_SECONDS):
-            with suppress(OSError):  # then the next write finds out
+            with suppress(OSError):  # the next log write detects it
                 self._sign()
         with suppress(OSError):
             if self._is_ours():
@@ -111,7 +112,7 @@ class Presence:
         self._ended.release()
 
     def _sign(self) -> bool:
-        """Say once more that we are here, if it is still ours."""
+        """Write a heartbeat if the file is still ours; return whether it is."""
         if self._is_ours():
             self._write()
         else:
@@ -128,14 +129,14 @@ class Presence:
             return ""
 
     def _write(self) -> None:
-        """Write all of it at once, in the place of what was there: nobody reads half of it."""
+        """Overwrite the file in a single write, so that readers never see part of a heartbeat."""
         self._signs += 1
         sign = f"{self._name} {self._signs}".ljust(_SIGN_BYTES).encode()
         file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(file, sign, 0)
         finally:
-            os.close(file)  # which sends it to the server
+            os.close(file)  # closing flushes it to the server
         self._signed_at = time.monotonic()
 
     def _in_use(self) -> LockedError:

@@ -1,4 +1,4 @@
-"""Whose a data directory is, and who else may look into it."""
+"""The owner and file permissions of a data directory."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-# What file systems have at their own root: ext4, NFS servers that take snapshots, and macOS.
+# Entries that file systems create at their root: ext4, NFS servers with snapshots, and macOS.
 NOT_OURS = frozenset(
     {"lost+found", ".snapshot", ".zfs", ".fseventsd", ".Spotlight-V100", ".Trashes"}
 )
@@ -22,12 +22,12 @@ _OTHERS = 0o007
 
 
 def make_private(directory: Path, parts: Iterable[str]) -> str | None:
-    """Take all rights to a directory, and to these parts of it, from everybody but their owner.
+    """Restrict the directory and the named children to their owner.
 
-    Gives a line to warn with if others can look into it all the same. It may belong to root, who
-    lends it to this user's group (the root of a volume in Kubernetes, with ``fsGroup``), or to whom
-    the node ran as before; and some file systems have one set of rights for all there is. None of
-    that keeps a node from its work, and what it makes is private by its umask.
+    Returns a warning if other users still have access. The directory may belong to root and be
+    group-writable (a Kubernetes volume with ``fsGroup``), or to a previous user, and some file
+    systems have fixed permissions. The node works in all these cases, and its umask keeps new files
+    private.
     """
     _restrict(directory)
     for path in (directory / part for part in parts):
@@ -38,8 +38,8 @@ def make_private(directory: Path, parts: Iterable[str]) -> str | None:
     if not status.st_mode & _OTHERS:
         return None
     return (
-        f"{directory}: other users can look into it, and this one cannot forbid it: "
-        f"do that as {user_name(status.st_uid)} (chmod o=), or where it is mounted"
+        f"{directory}: other users have access, and this user cannot revoke it: "
+        f"run chmod o= as {user_name(status.st_uid)}, or change the mount options"
     )
 
 
@@ -49,10 +49,10 @@ def _restrict(path: Path) -> None:
 
 
 def check_owner(directory: Path) -> None:
-    """Raise ForeignDirectoryError if root would leave its own files among another user's.
+    """Raise ForeignDirectoryError if root would create files in another user's directory.
 
-    The node, which runs as that user, could not start any more. Whose they are its lock says: the
-    directory itself may belong to root, and be lent.
+    The node runs as that user and could then no longer start. The lock file identifies the user,
+    because the directory itself may belong to root.
     """
     lock = directory / LOCK_FILE
     owner = (lock if lock.exists() else directory).stat().st_uid
@@ -64,19 +64,19 @@ def check_owner(directory: Path) -> None:
 
 
 def warn_root(directory: Path) -> str | None:
-    """Give a line to warn root with who works among another user's files: some will be its own."""
+    """Return a warning if root is using another user's directory and will own new files."""
     owner = (directory / LOCK_FILE).stat().st_uid
     if os.geteuid() != 0 or owner == 0:
         return None
     name = user_name(owner)
     return (
-        f"{directory}: belongs to user {name}, and root works in it: before {name} can start a "
-        f"node here again, give it what root has made (chown -R {name})"
+        f"{directory}: belongs to user {name}, but the node runs as root: before {name} can start "
+        f"a node here again, run chown -R {name}"
     )
 
 
 def why_denied(path: Path, directory: Path) -> str:
-    """Say who could do what the system has not let this user do with a file, and what helps."""
+    """Return an error message for a denied file access, with the owner and the fix."""
     found = next((each for each in (path, *path.parents) if os.path.lexists(each)), directory)
     owner, user = user_name(found.lstat().st_uid), user_name(os.geteuid())
     if owner == user:
@@ -88,7 +88,7 @@ def why_denied(path: Path, directory: Path) -> str:
 
 
 def user_name(uid: int) -> str:
-    """Give the user's name, or the number where there is none."""
+    """Return the user's name, or the numeric id if there is none."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:

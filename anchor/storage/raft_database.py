@@ -1,8 +1,8 @@
-"""``raft.db``: RocksDB with the column families ``log`` and ``stable``, nothing of Raft.
+"""``raft.db``: a RocksDB database with the column families ``log`` and ``stable``.
 
-Each family counts the writes made to it, in a record of its own that is part of each of them. So
-a family that has lost its newest writes, by whatever damage, is found behind the count that the
-sync mark has of it (:mod:`anchor.storage.sync_mark`).
+This module has no Raft logic. Each family counts its writes in a record that every write updates. A
+family that has lost its newest writes is therefore behind the count in the sync mark
+(:mod:`anchor.storage.sync_mark`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _INDEX = struct.Struct(">Q")
 pack_index = _INDEX.pack
 
 _LAST_INDEX = 2**64 - 2
-_LOG_COUNT = pack_index(2**64 - 1)  # an index that no entry gets to
+_LOG_COUNT = pack_index(2**64 - 1)  # an index that no entry reaches
 _STABLE_COUNT = b"writes"
 _RECEIPT = _LOG_COUNT + b"synced"  # in the log family: see anchor.storage.sync_receipt
 
@@ -42,7 +42,7 @@ class WriteCounts(NamedTuple):
 
 
 class Changes:
-    """Changes that ``RaftDatabase.write`` makes all at once, or not at all."""
+    """A batch of changes that ``RaftDatabase.write`` applies atomically."""
 
     def __init__(self, database: RaftDatabase) -> None:
         self.batch = WriteBatch(raw_mode=True)
@@ -59,7 +59,7 @@ class Changes:
         self.batch.delete(pack_index(index), self._log)
 
     def delete_entries(self, low: int, high: int) -> None:
-        """Delete the entries from ``low`` to ``high`` with one mark. Dear for the readers."""
+        """Delete the entries from ``low`` to ``high`` with a range tombstone, which slows reads."""
         self._touch_log = 1
         self.batch.delete_range(pack_index(low), pack_index(high + 1), self._log)
 
@@ -74,7 +74,7 @@ class Changes:
         self.batch.delete(key, self._stable)
 
     def count(self, counts: WriteCounts) -> WriteCounts:
-        """Count this write in the families it changes; give the counts with it."""
+        """Add the updated write counts to the batch, and return them."""
         counts = WriteCounts(counts.log + self._touch_log, counts.stable + self._touch_stable)
         if self._touch_log:
             self.batch.put(_LOG_COUNT, pack_index(counts.log), self._log)
@@ -84,7 +84,7 @@ class Changes:
 
 
 class RaftDatabase:
-    """The open database. Whatever RocksDB complains of comes out as a StorageError."""
+    """The open database. RocksDB's errors are raised as StorageError."""
 
     def __init__(self, path: Path, *, create: bool = False, read_only: bool = False) -> None:
         self.path = path
@@ -104,7 +104,7 @@ class RaftDatabase:
         self._receipted_counts: WriteCounts | None = None
 
     def get(self, key: bytes) -> bytes | None:
-        """Give a stable record."""
+        """Return a stable record, or None."""
         try:
             record: bytes | None = self._stable.get(key)
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
@@ -112,7 +112,7 @@ class RaftDatabase:
         return record
 
     def get_entry(self, index: int) -> bytes:
-        """Give an entry that must be there."""
+        """Return an encoded entry. Raises CorruptionError if it is missing."""
         try:
             encoded: bytes | None = self._log.get(pack_index(index))
         except Exception as error:  # noqa: BLE001 - as above
@@ -124,9 +124,9 @@ class RaftDatabase:
     def entries(
         self, low: int, high: int, *, passing_by: bool = False
     ) -> Iterator[tuple[int, bytes]]:
-        """Give the entries from ``low`` to ``high``, which must all be there.
+        """Yield the entries from ``low`` to ``high``. Raises CorruptionError if one is missing.
 
-        ``passing_by`` leaves the cache as it is.
+        ``bypass_cache`` keeps the scan out of the block cache.
         """
         iterator = self._log.iter(rocks.passing_by() if passing_by else ReadOptions())
         iterator.seek(pack_index(low))
@@ -138,7 +138,7 @@ class RaftDatabase:
             iterator.next()
 
     def last_entry_index(self) -> int | None:
-        """Give the index of the last entry."""
+        """Return the index of the last entry, or None."""
         iterator = self._log.iter(ReadOptions())
         iterator.seek_for_prev(pack_index(_LAST_INDEX))
         if iterator.valid():
@@ -147,7 +147,7 @@ class RaftDatabase:
         return None
 
     def indexes_after(self, prefix: bytes, low: int) -> list[int]:
-        """Give the indexes from ``low`` on that stable keys of this prefix end with."""
+        """Return the indexes, from ``low`` on, that follow this prefix in stable keys."""
         iterator = self._stable.iter(ReadOptions())
         iterator.seek(prefix + pack_index(low))
         found: list[int] = []
@@ -158,7 +158,7 @@ class RaftDatabase:
         return found
 
     def write(self, changes: Changes) -> None:
-        """Make the changes: in the page cache, not yet durable. Hub-safe."""
+        """Write the changes to the page cache, without syncing. Hub-safe."""
         counts, synced = changes.count(self.counts), self._synced_counts
         if synced is not self._receipted_counts:
             changes.batch.put(_RECEIPT, encode_receipt(self._receipt_tag, synced), self.log_handle)
@@ -176,21 +176,22 @@ class RaftDatabase:
         written, counts = self._written, self.counts
         try:
             self._rocks.flush_wal(True)
-            complete_sync(self.path / "CURRENT")  # RocksDB knows fsync only
+            complete_sync(self.path / "CURRENT")  # RocksDB only calls fsync
         except Exception as error:  # noqa: BLE001 - as above
             raise self._not_durable(error) from None
         self._durable, self._synced_counts = written, counts
 
     def begin_sync(self) -> bool:
-        """Let the kernel do the same in the background, if all of it is in one file. Hub-safe.
+        """Start a kernel background sync if all unsynced writes are in one file. Hub-safe.
 
-        True: ``end_sync`` is owed once ``synced_event`` can be read. False: call ``sync``.
+        If this returns True, call ``end_sync`` once ``synced_event`` is readable; otherwise call
+        ``sync``.
         """
         if self._kernel is None or not self._current_log.has_all_after(self._durable):
             return False
         try:
             self._kernel.begin(self._current_log.file)
-        except OSError:  # this file system, or whoever guards the system, will not have it
+        except OSError:  # unsupported by the file system, or blocked by a sandbox
             self._current_log.give_up()
             return False
         self._syncing = self._written, self.counts
@@ -198,12 +199,12 @@ class RaftDatabase:
 
     @property
     def synced_event(self) -> int | None:
-        """The file descriptor that says that a sync in the background has ended."""
+        """The file descriptor that becomes readable when a background sync has finished."""
         return None if self._kernel is None else self._kernel.event_file
 
     def end_sync(self) -> None:
-        """Take note that the sync in the background has ended. Hub-safe."""
-        assert self._kernel is not None  # noqa: S101 - it was begun
+        """Collect the result of a finished background sync. Hub-safe."""
+        assert self._kernel is not None  # noqa: S101 - ``begin_sync`` succeeded
         try:
             self._kernel.end()
         except OSError as error:
@@ -217,36 +218,36 @@ class RaftDatabase:
         )
 
     def _not_durable(self, error: Exception) -> SyncError:
-        # Not even a full disk is an excuse: what reached the disk is not known any more, and
-        # another fsync would not tell either.
+        # Fatal even for a full disk: it is unknown what reached the disk, and a second fsync would
+        # not reveal it.
         return SyncError(self.path, translate(error, self.path))
 
     def compact_entries(self, high: int) -> None:
-        """Give the space of deleted entries up to ``high`` back. Blocking, GIL released."""
+        """Reclaim the space of deleted entries up to ``high``. Blocking, GIL released."""
         try:
             self._log.compact_range(pack_index(0), pack_index(high + 1))
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
 
     def table_bytes(self) -> int:
-        """Give how much the tables of both families take on the disk. Hub-safe."""
+        """Return the disk space used by the tables of both families. Hub-safe."""
         return sum(rocks.measure(family, "live-sst-files-size") for family in self.families())
 
     def unfinished_bytes(self) -> int:
-        """Give how much a compaction that is under way has written. Hub-safe."""
+        """Return the bytes that running compactions have written. Hub-safe."""
         return rocks.unfinished_bytes(self.path, self.families())
 
     def families(self) -> list[Rdict]:
-        """Give both families, for reading. They may not outlive the database."""
+        """Return both families, for reading. They must not outlive the database."""
         return [self._log, self._stable]
 
     def close(self) -> None:
-        """Close it. Blocking, GIL released. Nothing else may be called after it."""
+        """Close the database. Blocking, GIL released. No other call may follow."""
         self._current_log.close()
         if self._kernel is not None:
             self._kernel.close()
         parts = [self._log, self._stable, self._rocks]
-        # Whatever refers to the database keeps it open, and its lock held.
+        # Any remaining reference would keep the database open and locked.
         del self.log_handle, self.stable_handle, self._log, self._stable, self._rocks
         rocks.close(self.path, parts)
 

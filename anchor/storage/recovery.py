@@ -1,42 +1,39 @@
-"""When the quorum is lost for good: what one member still has becomes all there is.
+"""Disaster recovery after a permanent loss of quorum: restarts the cluster from one survivor.
 
 Theory of operation
 ===================
 
-A majority of the voters has lost its disks, so nothing can be committed ever again, and Raft by
-itself has no way out: what the survivors cannot know is what the lost ones had acknowledged. A
-person decides to go on with what one survivor has. :func:`recover` appends a CONFIGURATION entry
-with the members that person names, in a term higher than any this node has seen, as if the node had
-been elected in that term by a quorum that is no more. It is one batch, synced: after a crash all of
-it is there or nothing.
+If a majority of the voters have lost their disks, nothing can ever be committed again. Raft cannot
+recover, because the survivors cannot know what the lost members had acknowledged. The operator
+decides to continue with one survivor's data. :func:`recover` appends a CONFIGURATION entry with the
+operator's member list, in a term higher than any that the node has seen, as if the lost quorum had
+elected it. This is one synced batch, so it is atomic across crashes.
 
-What holds afterwards, and why
-------------------------------
+Guarantees
+----------
 
-- The node can win an election. The new configuration is in force, since it is the newest in the log
-  (thesis §4.1), and of its members none has a log as up to date, since none has that term (§5.4.1).
-- The log stays, uncommitted entries included: nobody here can tell which of them are committed, and
-  a write that was answered must not be dropped for tidiness. They are committed with the first
-  entry of the next term (§5.4.2). So writes that were never answered may happen now; to a client
-  that was told ``commit_unknown``, either is right.
-- State, applied index and digest are untouched: the new entry is applied like any other.
+- The node can win an election. The new configuration is the newest in the log and so takes effect
+  (thesis §4.1), and no other member's log is as up to date, since none has that term (§5.4.1).
+- The log is kept, including uncommitted entries. The node cannot tell which of them were committed,
+  and an acknowledged write must not be dropped. They commit with the first entry of the next term
+  (§5.4.2). Unacknowledged writes may therefore take effect now, which ``commit_unknown`` allows.
+- The state, applied index and digest are unchanged. The new entry is applied like any other.
 
-What it gives up
-----------------
+Guarantees that are lost
+------------------------
 
-- **Durability, of what this node does not have.** Entries that lost members had acknowledged
-  without it are gone. Choose the survivor with the highest term of the last entry, of those the one
-  with the highest index: its log has all that any survivor knows to be committed (§5.4.1).
-- **One cluster, if lost members come back.** They do not know that they were given up, and may be
-  a quorum of the old configuration. So a node that is recovered *alone* gets a new cluster id, in
-  the same batch: every message carries the id, so old members and new ones refuse each other
-  (:mod:`anchor.transport.peer_auth`), and two nodes recovered by mistake are two clusters. The
-  others are wiped, and join.
-- With *several* members the id has to stay, for the others to be known by it: they keep their
-  directories, and follow once they are started. Then it is for the operator to see that no member
-  left out is ever started again. Only one of them may be recovered; if two are, their terms differ
-  (each node has its own among the numbers), so that their logs never disagree at an index and a
-  term, and the higher one wins.
+- **Durability of entries that this node lacks.** Entries acknowledged only by lost members are
+  gone. Choose the survivor whose last entry has the highest term and, among those, the highest
+  index. Its log has everything that any survivor knows to be committed (§5.4.1).
+- **A single cluster, if lost members return.** They do not know of the recovery, and may form a
+  quorum of the old configuration. A node that is recovered *alone* therefore gets a new cluster id
+  in the same batch. Every message carries the id, so old and new members reject each other
+  (:mod:`anchor.transport.peer_auth`), and two nodes recovered by mistake become two clusters. The
+  other nodes must be wiped and then join.
+- With *several* members the id stays, so that the others can keep their directories and follow when
+  they start. The operator must then ensure that no excluded member ever starts again. Only one
+  member may be recovered. If two are, they choose different terms, so their logs never conflict at
+  the same index and term, and the higher term wins.
 """
 
 from __future__ import annotations
@@ -77,7 +74,7 @@ if TYPE_CHECKING:
 
 @frozen
 class Remains:
-    """What a stopped node has. ``applied_index`` is certainly committed; more may be."""
+    """The contents of a stopped node's directory. At least ``applied_index`` is committed."""
 
     path: Path
     identity: Identity
@@ -91,9 +88,9 @@ class Remains:
 
 
 def examine(path: Path) -> Remains:
-    """Look at a stopped node's directory, changing nothing of it. Blocking.
+    """Read a stopped node's directory without changing it. Blocking.
 
-    Raises a StorageError: it is in use, damaged, or none.
+    Raises a StorageError if it is in use, damaged or not a data directory.
     """
     try:
         with ExitStack() as resources:
@@ -149,7 +146,7 @@ def _applied_index(path: Path, configuration: Configuration) -> int:
 
 
 def configuration_in_force(log: LogStorage) -> tuple[Configuration, int]:
-    """Give the newest configuration that a log has, and the index of its entry."""
+    """Return the newest configuration in a log, and the index of its entry."""
     entries = log.configuration_entries()
     if entries:
         return Configuration.decode(entries[-1].payload), entries[-1].index
@@ -160,33 +157,33 @@ def configuration_in_force(log: LogStorage) -> tuple[Configuration, int]:
 
 
 def mistakes_in(remains: Remains, members: Mapping[str, str]) -> list[str]:
-    """Say what is wrong with these members (id to address), a line each."""
+    """Validate the member list (id to address); return one message per error."""
     node_id, wrong = remains.identity.node_id, []
     if node_id not in members:
-        wrong.append(f"{node_id} itself is missing: {remains.path} is its directory")
+        wrong.append(f"{node_id} must be in the list: {remains.path} is its directory")
     wrong += [
-        f"{member_id} is no member of this cluster: let it join when {node_id} runs again"
+        f"{member_id} is not a member of this cluster: let it join when {node_id} runs again"
         for member_id in members
         if member_id != node_id and member_id not in remains.configuration.members
     ]
     protocol_version = remains.configuration.protocol_version
     if protocol_version > NEWEST_PROTOCOL:
         wrong.append(
-            f"the cluster speaks protocol {protocol_version}, and this version of anchor up to "
-            f"{NEWEST_PROTOCOL}: recover with the version that {node_id} ran"
+            f"the cluster uses protocol {protocol_version}, but this version of anchor supports "
+            f"up to {NEWEST_PROTOCOL}: recover with the version that {node_id} ran"
         )
     by_address: dict[str, str] = {}
     for member_id, address in members.items():
         if by_address.setdefault(address, member_id) != member_id:
-            wrong.append(f"{by_address[address]} and {member_id} have one address, {address}")
+            wrong.append(f"{by_address[address]} and {member_id} have the same address, {address}")
     return wrong
 
 
 def recover(remains: Remains, members: Mapping[str, str], new_cluster_id: str) -> Remains:
-    """Make ``members`` (id to address) all the voters there are, durably. Blocking.
+    """Durably make ``members`` (id to address) the only voters; return the result. Blocking.
 
-    ``new_cluster_id`` is taken if the node is alone. The module says what this means. Gives what is
-    there afterwards; raises a StorageError, and then nothing has changed unless that says so.
+    ``new_cluster_id`` is used if the node is the only member; see the module docstring. Raises a
+    StorageError, after which nothing has changed unless its message says so.
     """
     node_id, cluster_id = remains.identity.node_id, remains.identity.cluster_id
     if mistakes := mistakes_in(remains, members):
@@ -197,20 +194,20 @@ def recover(remains: Remains, members: Mapping[str, str], new_cluster_id: str) -
     with closing(DataDirectory.open(remains.path, node_id)) as directory:
         log = directory.log
         if (log.last_index(), log.hard_state().term) != (remains.last_index, remains.term):
-            raise StorageError(f"{remains.path}: has changed since it was looked at; look again")
+            raise StorageError(f"{remains.path}: has changed since it was examined; try again")
         term = _next_term(remains)
         entries = entries_to_go_on(remains.last_index, term, configuration)
         directory.continue_as(cluster_id, entries, HardState(term, voted_for=node_id))
     try:
         with closing(DataDirectory.open(remains.path, node_id)) as directory:
             if directory.log.first_index() > 1:
-                # Who joins needs a snapshot, and those of the cluster that was are gone.
+                # Joining nodes need a snapshot, and the old cluster's snapshots were deleted.
                 directory.log.record_snapshot(directory.create_snapshot().metadata)
                 directory.log.sync()
         return examine(remains.path)
     except StorageError as error:
         raise StorageError(
-            f"{error}; the recovery itself is done, and durable: mend that, then start {node_id}"
+            f"{error}; the recovery itself is complete: fix this error, then start {node_id}"
         ) from None
 
 
@@ -224,7 +221,7 @@ def _configuration(remains: Remains, members: Mapping[str, str]) -> Configuratio
         member_id: _at(replace(known[member_id], promote=False), address)
         for member_id, address in members.items()
     }
-    # What the log holds already may be of this protocol: it never falls.
+    # The log may already hold data of this protocol, so it is never lowered.
     return Configuration(
         members=new,
         voters=frozenset(new),
@@ -233,7 +230,7 @@ def _configuration(remains: Remains, members: Mapping[str, str]) -> Configuratio
 
 
 def _at(member: Member, address: str) -> Member:
-    """Where it is now; its clients' port is thought to stay."""
+    """Return the member at its new address, assuming that its client port is unchanged."""
     http_address = member.http_address
     if http_address and member.address != address:
         http_address = join_address(split_address(address)[0], split_address(http_address)[1])
@@ -241,7 +238,7 @@ def _at(member: Member, address: str) -> Member:
 
 
 def _next_term(remains: Remains) -> int:
-    """A term after all that are known here, and none that another member would choose."""
+    """Return a term above all known ones that no other member would choose."""
     ids = sorted({remains.identity.node_id, *remains.configuration.members})
     term = max(remains.term, remains.last_term) + 1
     return term + (ids.index(remains.identity.node_id) - term) % len(ids)

@@ -1,14 +1,13 @@
-"""A data directory made of a backup: a new cluster of one member, with the state as it was.
+"""Restores a backup into a data directory, as a new single-member cluster.
 
-The state is as in the backup, byte for byte: values, their indexes and versions, origins, digest,
-applied index. The log begins after it, with a CONFIGURATION entry of a new term that names the new
-member alone; revisions go on where nobody has seen any (:mod:`anchor.storage.force_new_cluster`).
-Cluster id and incarnation are new, so whoever was a member when the backup was made is a stranger.
+The state matches the backup byte for byte: values, indexes, versions, origins, digest and applied
+index. The log starts after it, with a CONFIGURATION entry in a new term that lists only the new
+member, and a revision bump (:mod:`anchor.storage.force_new_cluster`). The cluster id and
+incarnation are new, so members of the original cluster are rejected.
 
-The state is written beside the one that a new directory has, and all the rest is one batch, synced,
-once the whole backup has been read and its checksums were right. Before it, the directory is a new
-one that belongs to no cluster; after it, it is whole. A crash leaves one or the other, and what was
-written to the first is removed when it is opened.
+The state is written as a second generation beside the new directory's empty one. Once the whole
+backup is verified, one synced batch makes it live. A crash therefore leaves either a complete
+directory or a new one without a cluster, whose partial state is deleted at the next open.
 """
 
 from __future__ import annotations
@@ -46,7 +45,7 @@ if TYPE_CHECKING:
     from anchor.storage.backup_format import BackupHeader
     from anchor.storage.backup_reader import BackupReader
 
-_GENERATION = 2  # the first is what a new directory has
+_GENERATION = 2  # generation 1 is the new directory's empty state
 
 
 @frozen
@@ -60,10 +59,10 @@ class Founder:
 
 
 def restore(backup: BackupReader, path: Path, founder: Founder) -> None:
-    """Make the directory ``path``, which must be empty or not there, of a backup. Blocking.
+    """Restore a backup to ``path``, which must be empty or missing. Blocking.
 
-    Raises a StorageError (one line), a BackupError where the backup is at fault. The directory
-    belongs to no cluster then, and the same may be tried again.
+    Raises a StorageError, or a BackupError if the backup is at fault. The directory then belongs to
+    no cluster, and the restore can be retried.
     """
     _check_protocol(backup)
     try:
@@ -71,8 +70,7 @@ def restore(backup: BackupReader, path: Path, founder: Founder) -> None:
         with closing(DataDirectory.open(path, founder.node_id)) as directory:
             incarnation = directory.identity.incarnation
         _restore(backup, path, founder, incarnation)
-        # For who joins: the log begins after it. All is there without it, and the node makes one
-        # when it is wanted.
+        # Joining nodes need a snapshot. This one is optional, as the node can take one on demand.
         with (
             closing(DataDirectory.open(path, founder.node_id)) as directory,
             suppress(DiskFullError),
@@ -86,13 +84,13 @@ def _check_protocol(backup: BackupReader) -> None:
     protocol_version = backup.header.configuration.protocol_version
     if protocol_version > NEWEST_PROTOCOL:
         raise BackupError(
-            f"{backup.name}: is of a cluster that speaks protocol {protocol_version}, and this "
-            f"version of anchor up to {NEWEST_PROTOCOL}: restore it with a newer one"
+            f"{backup.name}: its cluster uses protocol {protocol_version}, but this version of "
+            f"anchor supports up to {NEWEST_PROTOCOL}: restore it with a newer version"
         )
 
 
 def check_empty(path: Path) -> None:
-    """Raise ForeignDirectoryError unless nothing would be lost."""
+    """Raise ForeignDirectoryError if restoring to this directory would overwrite data."""
     if not path.exists():
         return
     check_owner(path)
@@ -101,7 +99,7 @@ def check_empty(path: Path) -> None:
         return
     if not {MARK_FILE, RAFT_DATABASE} <= names:
         raise ForeignDirectoryError(
-            f"{path}: is not empty: it holds {min(names)!r}; a backup is restored to an empty one"
+            f"{path}: is not empty: it holds {min(names)!r}; restore to an empty directory"
         )
     with without_torn_tails(path / RAFT_DATABASE) as raft_path:
         with inspection.naming_the_file(raft_path):
@@ -115,7 +113,7 @@ def _check_new(path: Path, database: RaftDatabase) -> None:
     if identity.cluster_id or database.last_entry_index() is not None:
         raise ForeignDirectoryError(
             f"{path}: is not empty: it holds the data of node {identity.node_id!r}; "
-            "a backup is restored to an empty one"
+            "restore to an empty directory"
         )
 
 
@@ -138,7 +136,7 @@ def _restore(backup: BackupReader, path: Path, founder: Founder, incarnation: in
 
 
 def _write_state(backup: BackupReader, path: Path) -> None:
-    """Write all records, durably, and see that they are what the header says."""
+    """Write and flush all records, and check the resulting state against the header."""
     header = backup.header
     with closing(RocksState(path, create=True)) as state:
         for batch in backup.batches():
@@ -149,16 +147,18 @@ def _write_state(backup: BackupReader, path: Path) -> None:
             if machine.configuration is not None:
                 Configuration.decode(machine.configuration)
         except (FsmError, ValueError) as error:
-            raise BackupError(f"{backup.name}: holds no state of this version's: {error}") from None
+            raise BackupError(
+                f"{backup.name}: this version cannot read its state: {error}"
+            ) from None
         found = (machine.applied_index, machine.applied_term, machine.digest.hex())
     if found != (header.last_included_index, header.last_included_term, header.digest):
-        raise BackupError(f"{backup.name}: its state is not what its header says it is")
+        raise BackupError(f"{backup.name}: its state does not match its header")
 
 
 def _begin(
     database: RaftDatabase, header: BackupHeader, founder: Founder, incarnation: int
 ) -> None:
-    """Make the log begin after the state, and the state the live one: one write, synced."""
+    """Start the log after the state and make the state live, in one synced write."""
     index, term = header.last_included_index, header.last_included_term
     snapshot = SnapshotMetadata(index, term, header.configuration, header.configuration_index)
     member = Member(founder.node_id, founder.address, founder.http_address, incarnation)

@@ -1,10 +1,10 @@
-"""How anchor opens RocksDB.
+"""RocksDB options, and helpers around the binding.
 
-The binding keeps the GIL inside ``write``, ``get`` and ``create_checkpoint`` and releases it inside
-``flush_wal``, ``flush``, ``compact_range`` and ``close``. So a write is never synchronous: it goes
-to the page cache (some µs, hub-safe), and a native thread makes it durable with ``flush_wal``, or
-the kernel without one (:mod:`anchor.storage.kernel_sync`). And a checkpoint is made without the
-binding (:mod:`anchor.storage.checkpoint`).
+The binding holds the GIL in ``write``, ``get`` and ``create_checkpoint``, and releases it in
+``flush_wal``, ``flush``, ``compact_range`` and ``close``. A write is therefore never synchronous.
+It goes to the page cache (a few µs, hub-safe), and is made durable by ``flush_wal`` in a native
+thread or by the kernel (:mod:`anchor.storage.kernel_sync`). Checkpoints bypass the binding
+(:mod:`anchor.storage.checkpoint`).
 
 For the same reason RocksDB must never stall a write until a flush or compaction has finished: that
 would freeze the whole process. Its stall thresholds are out of reach, and the caller keeps the
@@ -48,15 +48,15 @@ _MEBIBYTE = 1 << 20
 
 
 class Sizes(NamedTuple):
-    """In what pieces a database is written: all of them take room before they make any."""
+    """Memtable, table and compaction sizes. They bound the temporary disk space in use."""
 
     state_buffer_bytes: int
     log_buffer_bytes: int
-    level_zero_tables: int  # so many are merged into the next level, all at once
-    level_bytes: int  # of the first one below
+    level_zero_tables: int  # this many level-0 tables trigger a compaction
+    level_bytes: int  # target size of level 1
     table_bytes: int
-    most_compaction_bytes: int  # what one compaction of a state reads, if it can be helped
-    # What is compacted at a time to make room: so much at most, and not less than a table.
+    most_compaction_bytes: int  # soft limit on the input of one state compaction
+    # The size range of one manual compaction that frees space; at least one table.
     slice_bytes: int
     least_slice_bytes: int
 
@@ -81,13 +81,16 @@ SMALL = Sizes(
     slice_bytes=8 * _MEBIBYTE,
     least_slice_bytes=4 * _MEBIBYTE,
 )
-"""Where a state of 40 MiB is written, up to 20 MiB more are taken meanwhile, not 30; and 8 MiB, not
-all of it once more, where deletions make room."""
-# Measured: what that writes at most before it removes anything, as a share of the slice.
+"""For small disks.
+
+Writing a 40 MiB state needs up to 20 MiB extra instead of 30, and freeing deleted data needs 8 MiB
+instead of a second copy.
+"""
+# Measured: the peak temporary space of a slice compaction, as a multiple of the slice.
 SLICE_NEEDS = 1.5
 
-# As a share of the records of a table. Where somebody does nothing but delete it is less than half,
-# for the past has a record of each, too; of jobs that one client puts and takes, a quarter.
+# The fraction of tombstones that triggers a table's compaction. Pure deletions give less than half,
+# as each also adds a history record; a queue of put and deleted jobs gives a quarter.
 MANY_DELETIONS = 0.2
 
 # A backlog of 1 is this many full memtables that wait for a flush, or this many level-0 tables.
@@ -100,15 +103,15 @@ STABLE_FAMILY = "stable"
 
 
 def sizes_on(directory: Path) -> Sizes:
-    """Give the sizes for databases on the disk of this directory."""
+    """Return the sizes that suit the disk of this directory."""
     return SMALL if is_small(directory) else ORDINARY
 
 
 def _database_options() -> Options:
-    """Options both databases share: careful, small, and quiet."""
+    """Return the options of both databases: strict checks, few resources and little logging."""
     options = Options(raw_mode=True)
     options.set_paranoid_checks(True)
-    # The default, point in time, drops acknowledged writes after a flipped bit without a word.
+    # The default, point in time, silently drops acknowledged writes after a flipped bit.
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
     options.set_is_fd_close_on_exec(True)
     options.set_max_background_jobs(2)
@@ -117,7 +120,7 @@ def _database_options() -> Options:
     # Otherwise the caller that drops the last iterator over obsolete tables deletes their files.
     options.set_avoid_unnecessary_blocking_io(True)
     options.set_max_open_files(256)
-    # It opens 64 tables at most to begin with, and would start 16 threads for that, each time.
+    # RocksDB opens at most 64 tables at first, and would start 16 threads for that.
     options.set_max_file_opening_threads(1)
     options.set_keep_log_file_num(2)
     options.set_max_log_file_size(_MEBIBYTE)
@@ -129,7 +132,7 @@ def _database_options() -> Options:
 
 
 def _log_tables(cache: Cache) -> BlockBasedOptions:
-    """Tables that are read from end to end, if at all."""
+    """Return table options for the log, which is read sequentially if at all."""
     tables = BlockBasedOptions()
     tables.set_block_cache(cache)
     tables.set_block_size(16 << 10)
@@ -138,18 +141,17 @@ def _log_tables(cache: Cache) -> BlockBasedOptions:
 
 
 def _state_tables(cache: Cache) -> BlockBasedOptions:
-    """Tables that are looked into.
+    """Return table options for the state, tuned for point lookups.
 
-    Filters and indexes stay in memory with their tables: 10 bits a key, and less than a hundredth
-    of the data. In the cache, data pushed them out, and to find them there took a third of the
-    time of a lookup.
+    Filters and indexes stay in memory outside the block cache: 10 bits per key, and under 1% of the
+    data. In the cache, data evicted them, and finding them took a third of a lookup's time.
     """
     tables = BlockBasedOptions()
     tables.set_block_cache(cache)
     tables.set_block_size(4 << 10)
     tables.set_format_version(5)
-    # Within so many keys a lookup goes from one to the next, and unpacks each; a hash says where
-    # to begin. What a lookup takes is above all how many places of a large memory it looks at.
+    # A lookup decodes keys linearly within a restart interval, and a hash index picks the interval.
+    # Its cost is dominated by CPU cache misses.
     tables.set_block_restart_interval(4)
     tables.set_data_block_index_type(DataBlockIndexType.binary_and_hash())
     tables.set_data_block_hash_ratio(0.75)
@@ -169,19 +171,18 @@ def _buffers(options: Options, *, size_bytes: int) -> None:
 
 
 def _levels(options: Options, sizes: Sizes) -> None:
-    """Merge new tables of a state into few of the old ones at a time.
+    """Configure levels so that each compaction rewrites only a few tables.
 
-    Small records are packed so well that ten million of them fit into one table of the default
-    size, in one level. Each four flushes had all of it written anew, and nothing of it was in
-    memory then.
+    Ten million small records compress into one table of the default size. With the defaults, every
+    fourth flush rewrote all of them and left none in the cache.
     """
     options.set_level_zero_file_num_compaction_trigger(sizes.level_zero_tables)
     options.set_max_bytes_for_level_base(sizes.level_bytes)
     options.set_target_file_size_base(sizes.table_bytes)
-    # Else a few deletions all over the keys have most of the state written anew in one go.
+    # Otherwise a few scattered deletions rewrite most of the state in one compaction.
     options.set_max_compaction_bytes(sizes.most_compaction_bytes)
-    # A table of many deletions is merged at once. Whoever lists keys has to pass over them, and
-    # everybody else waits meanwhile: 0.6 s where a million jobs have gone through a queue.
+    # Compact tables with many tombstones promptly. A listing must skip them and blocks the node
+    # meanwhile: 0.6 s after a million jobs have passed through a queue.
     options.add_compact_on_deletion_collector_factory(0, 0, MANY_DELETIONS)
 
 
@@ -198,8 +199,8 @@ def open_raft(path: Path, *, create: bool = False, read_only: bool = False) -> R
         _buffers(family, size_bytes=size_bytes)
         family.set_block_based_table_factory(_log_tables(cache))
         family.set_compression_type(DBCompressionType.none())
-        # Small, because the newest table of the log is merged again each time: the count of writes
-        # (anchor.storage.raft_database) lies behind all entries.
+        # Small, because every compaction rewrites the log's newest table: the write count
+        # (anchor.storage.raft_database) sorts after all entries.
         family.set_target_file_size_base(8 * _MEBIBYTE)
     options = _database_options()
     options.create_if_missing(create)
@@ -224,18 +225,18 @@ def open_state(path: Path, cache: Cache, *, create: bool = False, read_only: boo
     """Open a generation of the state. Blocking."""
     options, sizes = _database_options(), sizes_on(path.parent)
     options.create_if_missing(create)
-    # Each snapshot reads it, in Python: 30 ms at most (anchor.storage.checkpoint).
+    # Each snapshot parses it in Python, in at most 30 ms (anchor.storage.checkpoint).
     options.set_max_manifest_file_size(_MEBIBYTE // 8)
     _buffers(options, size_bytes=sizes.state_buffer_bytes)
     _levels(options, sizes)
     options.set_block_based_table_factory(_state_tables(cache))
-    # Each write looks its key up first, and most are not in memory: 160 KiB of filter say so in a
-    # third of the time that it takes to look there.
+    # Each write first looks up its key, which usually is not in the memtable. A 160 KiB filter
+    # finds that out in a third of the time.
     options.set_memtable_prefix_bloom_ratio(0.02)
     options.set_memtable_whole_key_filtering(True)
     options.set_compression_type(DBCompressionType.lz4())
-    # Without its own, the one family of a state that is there already would get what the binding
-    # makes of the last options: a smaller cache, and no filter.
+    # Without explicit options, the binding derives those of an existing family from the stored
+    # ones, with a smaller cache and no filter.
     return _open(path, options, {"default": options}, read_only=read_only)
 
 
@@ -251,7 +252,7 @@ def _open(path: Path, options: Options, families: dict[str, Options], *, read_on
 
 
 def measure(family: Rdict, *properties: str) -> int:
-    """Give the sum of some of RocksDB's own figures about it. Hub-safe, some µs."""
+    """Return the sum of these integer RocksDB properties. Hub-safe: a few µs."""
     return sum(family.property_int_value(f"rocksdb.{name}") or 0 for name in properties)
 
 
@@ -299,7 +300,7 @@ def check_writable(family: Rdict, path: Path) -> None:
 
 
 def packing(family: Rdict) -> float:
-    """Give the size of the tables for each byte of keys and values in them; 1 without any."""
+    """Return the tables' size per byte of raw keys and values; 1 if there are no tables."""
     said = family.property_value("rocksdb.aggregated-table-properties") or ""
     sizes = {name.strip(): size for name, _, size in (p.partition("=") for p in said.split(";"))}
     raw_bytes = int(sizes.get("raw key size", 0)) + int(sizes.get("raw value size", 0))
@@ -308,9 +309,10 @@ def packing(family: Rdict) -> float:
 
 
 def unfinished_bytes(path: Path, families: Iterable[Rdict]) -> int:
-    """Give how much a compaction has written so far: in the end as much or more goes. Hub-safe.
+    """Return the size of the table files that are not live. Hub-safe: a few µs per table.
 
-    Some µs for each table; those that are read still, and go then, are among them.
+    These are the output of running compactions, which will free at least as much, and obsolete
+    tables that are still being read.
     """
     size_bytes = 0
     for entry in os.scandir(path):
@@ -321,7 +323,7 @@ def unfinished_bytes(path: Path, families: Iterable[Rdict]) -> int:
 
 
 def is_within(family: Rdict, path: Path, size_bytes: int) -> bool:
-    """Whether all keys and values together take no more. Reads until it knows."""
+    """Return whether all keys and values total at most ``size_bytes``. Scans until decided."""
     iterator = family.iter(passing_by())
     iterator.seek_to_first()
     while iterator.valid():
@@ -334,9 +336,9 @@ def is_within(family: Rdict, path: Path, size_bytes: int) -> bool:
 
 
 def end_of_slice(family: Rdict, start: bytes | None, slice_bytes: int) -> bytes | None:
-    """Give the key up to which tables of so many bytes lie from ``start`` on; None at the end.
+    """Return the key that ends ``slice_bytes`` of tables from ``start``; None for the last slice.
 
-    Hub-safe. To compact all keys in one go would write several hundred MiB before it removed any.
+    Hub-safe. Compacting all keys at once would write several hundred MiB before freeing any.
     """
     size_bytes = 0
     for table in sorted(family.live_files(), key=lambda table: table["start_key"]):
@@ -350,10 +352,10 @@ def end_of_slice(family: Rdict, start: bytes | None, slice_bytes: int) -> bytes 
 
 
 def close(path: Path, parts: list[Rdict]) -> None:
-    """Close all ``parts`` of a database; the caller may not refer to them any more. Blocking.
+    """Close all handles of a database; the caller must hold no other references. Blocking.
 
-    Closing flushes. What cannot be flushed stays in the write-ahead log, if there is one, and the
-    database is closed all the same; the last complaint is raised then.
+    Closing flushes. If that fails, the data stays in the write-ahead log, if there is one. The
+    database is closed anyway, and the last error is raised.
     """
     complaint: Exception | None = None
     while parts:
@@ -373,7 +375,7 @@ def read_on(
     seconds: float,
     visit: Callable[[bytes, bytes], None] | None = None,
 ) -> bytes | None:
-    """Read from ``start`` for so long, checksums and all; give where to go on, None at the end.
+    """Read and verify from ``start`` for this long; return the next key, or None at the end.
 
     Calls ``visit`` with each key and record. Raises CorruptionError.
     """
@@ -393,7 +395,7 @@ def read_on(
 
 
 def check_status(iterator: RdictIter, path: Path) -> None:
-    """Raise what ended an iteration, if it was not the last key: damage ends it too."""
+    """Raise the error that ended an iteration early, such as corruption, if there was one."""
     try:
         iterator.status()
     except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
@@ -401,15 +403,15 @@ def check_status(iterator: RdictIter, path: Path) -> None:
 
 
 def without_wal() -> WriteOptions:
-    """Write options for the state: its log is the raft log."""
+    """Return write options for the state, which relies on the Raft log instead of a WAL."""
     options = WriteOptions()
-    options.disable_wal = True  # type: ignore[method-assign,assignment]  # so it really is
+    options.disable_wal = True  # type: ignore[method-assign,assignment]  # the stub is wrong
     return options
 
 
 def passing_by() -> ReadOptions:
-    """Read options for a scan that must not push what is in use out of the cache."""
+    """Return read options for a scan that must not evict data from the block cache."""
     options = ReadOptions()
     options.set_verify_checksums(True)
-    options.fill_cache(False)  # type: ignore[call-arg]  # the stub forgets the argument
+    options.fill_cache(False)  # type: ignore[call-arg]  # the stub omits the argument
     return options

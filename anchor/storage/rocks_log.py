@@ -1,4 +1,4 @@
-"""The raft log on disk."""
+"""The Raft log on disk."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ _DELETED_ONE_BY_ONE = 1024
 
 
 class RocksLog:
-    """A ``raft.LogStorage`` that keeps its promises through a power cut.
+    """A ``raft.LogStorage`` whose synced writes survive a power cut.
 
-    Hub-safe (µs): all but ``sync`` and ``reclaim``, which block with the GIL released and belong
-    in a native thread. One greenlet writes; ``sync`` and ``reclaim`` may run beside it.
+    All methods are hub-safe (µs) except ``sync`` and ``reclaim``, which block with the GIL released
+    and belong in a native thread. One greenlet writes; those two may run concurrently with it.
     """
 
     def __init__(self, database: RaftDatabase, mark: SyncMark) -> None:
-        """Read what is not read from the database each time; raises CorruptionError."""
+        """Load and check the log's metadata. Raises CorruptionError."""
         self._database = database
         self._mark = mark
-        self.before_write: Callable[[], None] = lambda: None  # called often: some µs at most
+        self.before_write: Callable[[], None] = lambda: None  # called often, so at most a few µs
         # Called with each configuration entry before it is written; it may append stable records.
         self.before_configuration: Callable[[Entry], None] = lambda _entry: None
         self._syncing = mark.counts
@@ -60,23 +60,23 @@ class RocksLog:
     # Reading: raft.LogStorage.
 
     def hard_state(self) -> HardState:
-        """Give the term and the vote."""
+        """Return the term and the vote."""
         return self._hard_state
 
     def snapshot(self) -> SnapshotMetadata | None:
-        """Give what the newest snapshot stands for."""
+        """Return the metadata of the newest snapshot."""
         return self._snapshot
 
     def first_index(self) -> int:
-        """Give the index of the first entry that is not compacted."""
+        """Return the index of the first entry that is not compacted."""
         return self._compacted[0] + 1
 
     def last_index(self) -> int:
-        """Give the index of the last entry, ``first_index() - 1`` if there is none."""
+        """Return the index of the last entry, or ``first_index() - 1`` if there is none."""
         return self._last_index
 
     def term(self, index: int) -> int:
-        """Give an entry's term; also that of the last compacted one, and of the snapshot."""
+        """Return the term of an entry, the last compacted entry, or the snapshot's last entry."""
         if index == self._compacted[0]:
             return self._compacted[1]
         if self._snapshot is not None and index == self._snapshot.last_included_index:
@@ -92,7 +92,7 @@ class RocksLog:
         return int(term)
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """Give entries from ``low`` to at most ``high``: one, and more while they fit."""
+        """Return entries from ``low`` up to ``high`` within ``max_bytes``, but at least one."""
         check_read(self.first_index(), self._last_index, low, high)
         found: list[Entry] = []
         for index, encoded in self._database.entries(low, high):
@@ -108,7 +108,7 @@ class RocksLog:
         return found
 
     def configuration_entries(self) -> list[Entry]:
-        """Give all configuration entries, oldest first."""
+        """Return all configuration entries, oldest first."""
         return [self.entries(index, index, 0)[0] for index in self._configuration_indexes]
 
     # Writing.
@@ -119,10 +119,10 @@ class RocksLog:
         hard_state: HardState | None = None,
         records: Mapping[bytes, bytes] | None = None,
     ) -> None:
-        """Put ``entries`` in the place of all from ``entries[0].index`` on: one write.
+        """Append ``entries`` in one write, replacing all from ``entries[0].index`` on.
 
-        ``records`` are stable ones of other kinds, for the same write.
-        It is in the page cache then, and durable once a ``sync`` that began later has returned.
+        ``records`` are other stable records to include. The write is durable once a ``sync`` that
+        started after it has returned.
         """
         changes = Changes(self._database)
         last_index, configuration_indexes = self._last_index, self._configuration_indexes
@@ -155,7 +155,7 @@ class RocksLog:
             point("vote.after")
 
     def sync(self) -> None:
-        """Make all that was written before this call durable; an error is final. Blocking."""
+        """Make all earlier writes durable. An error is fatal. Blocking."""
         counts = self._database.counts
         point("sync.before")
         self._database.sync()
@@ -163,9 +163,10 @@ class RocksLog:
         self._mark.note(counts)
 
     def begin_sync(self) -> bool:
-        """Let the kernel do what ``sync`` does, in the background, where it can. Hub-safe.
+        """Start a sync in the kernel's background, if possible. Hub-safe.
 
-        True: call ``end_sync`` once ``synced_event`` can be read. False: ``sync`` has to be called.
+        If this returns True, call ``end_sync`` once ``synced_event`` is readable; otherwise call
+        ``sync``.
         """
         counts = self._database.counts
         point("background.before")
@@ -176,11 +177,14 @@ class RocksLog:
 
     @property
     def synced_event(self) -> int | None:
-        """A file descriptor, or None where the kernel cannot."""
+        """The descriptor that signals a finished background sync; None without kernel support."""
         return self._database.synced_event
 
     def end_sync(self) -> None:
-        """Take note of the end of what ``begin_sync`` began; an error is final. Hub-safe."""
+        """Collect the result of the sync that ``begin_sync`` started.
+
+        Errors are fatal. Hub-safe.
+        """
         self._database.end_sync()
         point("background.after")
         self._mark.note(self._syncing)
@@ -194,7 +198,7 @@ class RocksLog:
         return backlog
 
     def record_snapshot(self, snapshot: SnapshotMetadata) -> None:
-        """Remember what the newest snapshot stands for."""
+        """Record the metadata of the newest snapshot."""
         changes = Changes(self._database)
         changes.put(stable.SNAPSHOT, stable.encode_snapshot(snapshot))
         point("record.before")
@@ -216,7 +220,7 @@ class RocksLog:
         self.sizes.dropped(last_index)
 
     def reclaim(self) -> None:
-        """Give the space of dropped entries back to the disk. Blocking."""
+        """Free the disk space of dropped entries. Blocking."""
         point("reclaim.before")
         # The compaction flushes only the entries, and the stable records would keep their WAL.
         rocks.flush(self._database.families()[1], self._database.path)
@@ -226,10 +230,10 @@ class RocksLog:
     def install(
         self, snapshot: SnapshotMetadata, generation: int, hard_state: HardState | None = None
     ) -> None:
-        """Make the log begin after ``snapshot``, and ``generation`` the live state: one write.
+        """Start the log after ``snapshot`` and make ``generation`` the live state, in one write.
 
-        Nothing of the log stays: of one that agrees with the snapshot the core keeps what follows
-        and installs nothing (§7). ``hard_state`` goes with it: the term may not be behind the log.
+        All entries are dropped: if the log matched the snapshot, the core would not install it
+        (§7). ``hard_state`` is written too, because the term must not be behind the log.
         """
         compacted = (snapshot.last_included_index, snapshot.last_included_term)
         check_install(self._compacted[0], snapshot)
@@ -246,10 +250,10 @@ class RocksLog:
         self._hard_state = hard_state or self._hard_state
         self.sizes.restarted()
 
-    # Within.
+    # Internals.
 
     def _check(self) -> None:
-        """Raise ValueError or CorruptionError if the pieces do not make a log."""
+        """Raise ValueError or CorruptionError if the stored records are inconsistent."""
         first, last, snapshot = self.first_index(), self._last_index, self._snapshot
         if last < first - 1:
             raise ValueError(f"the log ends at {last}, but starts at {first}")
@@ -275,7 +279,7 @@ class RocksLog:
         point("append.after")
 
     def _truncate(self, changes: Changes, start: int) -> list[int]:
-        """Delete all entries from ``start`` on; give the configuration indexes left."""
+        """Delete all entries from ``start`` on; return the remaining configuration indexes."""
         last = self._last_index
         if last - start < _DELETED_ONE_BY_ONE:
             for index in range(start, last + 1):
@@ -288,7 +292,7 @@ class RocksLog:
         return self._configuration_indexes[:kept]
 
     def _drop(self, changes: Changes, last: int) -> list[int]:
-        """Delete all entries up to ``last``; give the configuration indexes left."""
+        """Delete all entries up to ``last``; return the remaining configuration indexes."""
         changes.delete_entries(0, last)
         kept = bisect_right(self._configuration_indexes, last)
         for index in self._configuration_indexes[:kept]:

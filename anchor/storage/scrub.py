@@ -1,8 +1,7 @@
-"""The scrub: everything is read once in a while, so that rot is found before it is needed.
+"""The scrub periodically reads all data, to find bit rot before the data is needed.
 
-RocksDB keeps a checksum with each block of a table and verifies it when the block is read, and at
-no other time. A member that serves a few keys would find out about all the others when its cluster
-has lost a member and needs them.
+RocksDB verifies a table block's checksum only when the block is read. A member that serves only a
+few keys would otherwise discover corruption just when the cluster has lost another member.
 """
 
 from __future__ import annotations
@@ -19,12 +18,11 @@ SLICE_SECONDS = 0.001
 
 
 class Scrub:
-    """Passes over all tables of a node, a slice at a time.
+    """Reads all tables of a node, one time slice per ``step``.
 
-    The caller sets the pace: a slice now and then from a native thread. A slice keeps the GIL for
-    about its time, and beyond it for one read of the disk at most; it leaves the caches as they
-    are. What is cached is taken from there, and read from the disk by a later pass; a write-ahead
-    log is not read.
+    The caller sets the rate and calls from a native thread. A step holds the GIL for about its
+    duration, plus at most one disk read, and does not fill the caches. Cached blocks are read from
+    disk only in a later pass. Write-ahead logs are not read.
     """
 
     def __init__(self, database: RaftDatabase, state: RocksState) -> None:
@@ -35,9 +33,9 @@ class Scrub:
         self._next_key = b""
 
     def step(self, seconds: float = SLICE_SECONDS) -> bool:
-        """Read on for so long. True: that was the end of a pass, all of it is whole.
+        """Continue reading for this long; return True at the end of a pass.
 
-        Raises CorruptionError for what is damaged: stop the node.
+        Raises CorruptionError, after which the node must stop.
         """
         family, path = self._families[self._current], self._paths[self._current]
         next_key = rocks.read_on(family, path, self._next_key, seconds, self._visits[self._current])
@@ -48,5 +46,5 @@ class Scrub:
         return self._current == 0
 
     def close(self) -> None:
-        """Let go of the databases, which may not be closed before."""
+        """Release the databases. Call this before closing them."""
         self._families.clear()

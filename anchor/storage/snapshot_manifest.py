@@ -1,6 +1,6 @@
-"""The manifest of a snapshot: what it stands for, and each of its files with size and checksum.
+"""A snapshot's manifest: its metadata, and the size and checksum of each file.
 
-JSON with sorted keys, so that it can be looked at; ``checksum`` is the SHA-256 of all the rest.
+It is human-readable JSON with sorted keys. ``checksum`` is the SHA-256 of the other fields.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class SnapshotFile:
 
 @frozen
 class SnapshotManifest:
-    """What a snapshot is."""
+    """The cluster, log position and files of a snapshot."""
 
     cluster_id: str
     metadata: SnapshotMetadata
@@ -41,11 +41,11 @@ class SnapshotManifest:
 
     @property
     def size_bytes(self) -> int:
-        """How large all its files are together."""
+        """The total size of the files."""
         return sum(file.size_bytes for file in self.files)
 
     def encode(self) -> bytes:
-        """Write it as the content of ``manifest.json``."""
+        """Return the content of ``manifest.json``."""
         fields = {
             "format": SNAPSHOT_FORMAT,
             "cluster_id": self.cluster_id,
@@ -60,13 +60,13 @@ class SnapshotManifest:
 
 
 def decode_manifest(path: Path, encoded: bytes) -> SnapshotManifest:
-    """Read it; ``path`` is for the complaint. Raises CorruptionError, UnsupportedFormatError."""
+    """Parse the manifest read from ``path``. Raises CorruptionError or UnsupportedFormatError."""
     try:
         fields = json.loads(encoded)
         found = int(fields["format"])
         if found > SNAPSHOT_FORMAT:
             raise UnsupportedFormatError(
-                f"{path}: is of format {found}, this version of anchor knows {SNAPSHOT_FORMAT}"
+                f"{path}: has format {found}, but this version of anchor supports {SNAPSHOT_FORMAT}"
             )
         if fields.pop("checksum") != _checksum(fields):
             raise CorruptionError(path, "is damaged: checksum mismatch")
@@ -81,14 +81,14 @@ def decode_manifest(path: Path, encoded: bytes) -> SnapshotManifest:
     except (
         AttributeError, KeyError, OverflowError, RecursionError, TypeError, ValueError,
     ) as error:  # fmt: skip
-        raise CorruptionError(path, f"is no snapshot's manifest: {error}") from None
+        raise CorruptionError(path, f"is not a snapshot manifest: {error}") from None
     if not 0 <= metadata.configuration_index <= metadata.last_included_index:
-        raise CorruptionError(path, "is no snapshot's manifest: older than its configuration")
+        raise CorruptionError(path, "is not a snapshot manifest: older than its configuration")
     return manifest
 
 
 def describe_file(path: Path) -> SnapshotFile:
-    """Measure a file. Blocking, GIL released for most of it."""
+    """Compute a file's size and hash. Blocking, GIL mostly released."""
     digest = hashlib.sha256()
     size_bytes = 0
     with path.open("rb", buffering=0) as file:
@@ -99,9 +99,9 @@ def describe_file(path: Path) -> SnapshotFile:
 
 
 def checked_file(name: Any, size_bytes: Any, sha256: Any) -> SnapshotFile:  # noqa: ANN401
-    """Make one of what JSON or another node says; raises ValueError for a path or nonsense."""
+    """Build a SnapshotFile from untrusted input. Raises ValueError for a path or bad value."""
     if not isinstance(name, str) or name in ("", ".", "..") or "/" in name or "\0" in name:
-        raise ValueError(f"{name!r} is not a file's name")
+        raise ValueError(f"{name!r} is not a file name")
     return SnapshotFile(name, int(size_bytes), str(sha256))
 
 

@@ -1,4 +1,4 @@
-"""Receives a snapshot: keeps its files until it is whole and gets its name."""
+"""Stages the files of an incoming snapshot until it is complete and can be published."""
 
 from __future__ import annotations
 
@@ -20,14 +20,15 @@ if TYPE_CHECKING:
 
 
 class Reception:
-    """Takes the files of ``manifest`` in their order, each from its beginning to its end.
+    """Receives the files of ``manifest`` sequentially.
 
-    ``file`` and ``offset`` say where the next byte goes; a broken transfer goes on from there.
-    All calls block, for a native thread, one at a time. Nothing of it survives a restart.
+    ``file`` and ``offset`` give the position of the next byte, where an interrupted transfer
+    resumes. All calls block; make them one at a time in a native thread. Staged data does not
+    survive a restart.
     """
 
     def __init__(self, store: SnapshotStore, manifest: SnapshotManifest) -> None:
-        """Begin, in place of whatever was begun before; raises StorageError."""
+        """Start staging, discarding any earlier staged files. Raises StorageError."""
         self.manifest = manifest
         self.file = 0
         self.offset = 0
@@ -44,14 +45,14 @@ class Reception:
 
     @property
     def missing_bytes(self) -> int:
-        """How much has still to come."""
+        """The number of bytes still to be received."""
         return sum(file.size_bytes for file in self.manifest.files[self.file :]) - self.offset
 
     def write(self, content: bytes) -> None:
-        """Keep the next bytes, all of one file.
+        """Append bytes to the current file. They must not extend past its end.
 
-        Raises CorruptionError when they complete a file that is not what the manifest says: it is
-        to be sent again, all of it. Raises StorageError, and then the reception is of no more use.
+        Raises CorruptionError if the completed file does not match the manifest; the whole file
+        must then be sent again. After any other StorageError this object is unusable.
         """
         point("receive.before")
         try:
@@ -71,22 +72,22 @@ class Reception:
             raise translate_os(error, self._path) from None
 
     def finish(self) -> Snapshot:
-        """Make it a snapshot like any other, durably; all files must have come."""
+        """Durably publish the snapshot. All files must be complete."""
         try:
             snapshot = self._store.publish(self._path, self.manifest)
         except OSError as error:
             raise translate_os(error, self._path) from None
-        shutil.rmtree(self._path, ignore_errors=True)  # if it had that name already
+        shutil.rmtree(self._path, ignore_errors=True)  # left over if the snapshot already existed
         return snapshot
 
     def discard(self) -> None:
-        """Remove what has come."""
+        """Delete the staged files."""
         self._close()
         shutil.rmtree(self._path, ignore_errors=True)
 
     @property
     def is_complete(self) -> bool:
-        """Whether all files are here."""
+        """Whether all files have been received."""
         return self.file >= len(self.manifest.files)
 
     @property
@@ -97,7 +98,7 @@ class Reception:
         return str(self._path / STATE / file.name)
 
     def _finish_files(self) -> None:
-        """Make the empty files that come next: nobody sends them."""
+        """Create the empty files that come next, because no data is sent for them."""
         while not self.is_complete and not self._present.size_bytes:
             flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
             self._handle = os.open(self._file_path(self._present), flags, 0o600)
@@ -110,7 +111,7 @@ class Reception:
         self._close()
         self.offset = 0
         if found != file.sha256:
-            raise CorruptionError(self._file_path(file), "did not arrive as it was sent")
+            raise CorruptionError(self._file_path(file), "was corrupted in transit")
         self.file += 1
 
     def _close(self) -> None:

@@ -1,20 +1,19 @@
-"""``snapshots/``: whole states, each as of one entry, that stand for the log before it.
+"""The ``snapshots/`` directory: complete states, each replacing the log up to one entry.
 
-A snapshot is the directory ``<term>-<index>``: a checkpoint of a state in ``state``, and a
-manifest. It is made under another name and gets its own when all of it is durable, so what has the
-right name is whole. Its tables are hard links to those of the state: it costs no space at first.
+A snapshot is a directory ``<term>-<index>`` with a checkpoint in ``state`` and a manifest. It is
+built under a temporary name and renamed once it is durable, so a snapshot with a final name is
+complete. Its tables are hard links to the state's, so it initially takes no space.
 
-A snapshot is removed when two newer ones are there and nobody has a hold on it, or earlier if it
-keeps much space for itself (:mod:`anchor.node.diskspace.reclaim`). It loses its name first, so that one
-that is half gone is not taken for a whole one. Where space is short none is kept: it would hold all
-that compactions replace. The log begins after the newest all the same, and who needs one has it
-made.
+A snapshot is deleted when two newer ones exist and it is not held, or earlier if it pins much space
+(:mod:`anchor.node.diskspace.reclaim`). It is renamed first, so that a partly deleted one is not
+mistaken for complete. When disk space is low none is kept, because it would pin all tables that
+compactions replace. The log is truncated anyway, and a snapshot is created on demand.
 
-Where there are no hard links the tables are copies. One of the two goes before there is another
-then, so that it all takes no more than four times what the state does.
+Without hard links the tables are copied. One of the two snapshots is then deleted before the next
+is created, which limits the total to four times the size of the state.
 
-All here blocks, for milliseconds or minutes; a native thread is the place for it, one at a time.
-``hold`` and ``release`` are hub-safe.
+Most calls block for milliseconds to minutes; make them one at a time in a native thread. ``hold``
+and ``release`` are hub-safe.
 """
 
 from __future__ import annotations
@@ -55,7 +54,7 @@ if TYPE_CHECKING:
 
 SNAPSHOTS_KEPT = 2
 
-STATE = "state"  # the directory of a snapshot that has the files of its manifest
+STATE = "state"  # a snapshot's subdirectory with the files of its manifest
 _MAKING = "making"
 _REMOVING = "removing"
 _RECEIVING = "receiving"
@@ -71,11 +70,11 @@ class Snapshot:
 
     @property
     def metadata(self) -> SnapshotMetadata:
-        """What it stands for."""
+        """The last entry and the configuration that the snapshot includes."""
         return self.manifest.metadata
 
     def verify(self) -> None:
-        """Read all of it and compare; raises CorruptionError."""
+        """Check all files against the manifest. Raises CorruptionError."""
         for file in self.manifest.files:
             path = self.file_path(file)
             try:
@@ -83,16 +82,16 @@ class Snapshot:
             except FileNotFoundError:
                 raise CorruptionError(path, "is missing") from None
             if found != file:
-                raise CorruptionError(path, "is not what the snapshot's manifest says it is")
+                raise CorruptionError(path, "does not match the snapshot's manifest")
 
     def file_path(self, file: SnapshotFile) -> Path:
-        """Where a file of the manifest is."""
+        """Return the path of a file in the manifest."""
         return self.path / STATE / file.name
 
     def place(self, target: Path, sharing: Sharing) -> None:
-        """Make ``target``, durably, a state of one's own with this content.
+        """Create a durable, writable database at ``target`` with this snapshot's content.
 
-        Tables never change, so they are shared; what RocksDB goes on writing to is copied.
+        Tables are immutable and are linked. The files that RocksDB modifies are copied.
         """
         shutil.rmtree(target, ignore_errors=True)
         target.mkdir(mode=0o700)
@@ -116,16 +115,16 @@ class SnapshotStore:
         self._described: dict[tuple[str, int, int], SnapshotFile] = {}
 
     def hold(self, snapshot: Snapshot) -> None:
-        """Keep it, whatever else is made, until as many calls of ``release``."""
+        """Protect the snapshot from deletion until a matching ``release``."""
         self._holds[snapshot.path] += 1
 
     def release(self, snapshot: Snapshot) -> None:
-        """Keep it no longer than any other."""
+        """Undo one ``hold``."""
         self._holds[snapshot.path] -= 1
 
     @contextmanager
     def keeping(self, metadata: SnapshotMetadata) -> Iterator[None]:
-        """Keep the one that ends with this entry meanwhile, if it is here or comes."""
+        """Hold the snapshot with this metadata within the block, even before it exists."""
         path = self.path / _name(metadata)
         self._holds[path] += 1
         try:
@@ -134,9 +133,9 @@ class SnapshotStore:
             self._holds[path] -= 1
 
     def create(self, state: RocksState, cluster_id: str) -> Snapshot:
-        """Make a snapshot of ``state`` as it is, durably; the oldest ones go.
+        """Create a durable snapshot of ``state``, and delete the oldest ones.
 
-        It may include more than had been applied at the call: ask it, not the state machine.
+        It may include entries that were applied after the call began, so use its own metadata.
         """
         making = self.path / _MAKING
         shutil.rmtree(making, ignore_errors=True)
@@ -158,7 +157,7 @@ class SnapshotStore:
         return snapshot
 
     def publish(self, making: Path, manifest: SnapshotManifest) -> Snapshot:
-        """Give a directory with the files of ``manifest`` in ``state``, all durable, its name."""
+        """Write the manifest into a directory of synced files, and rename it into place."""
         point("manifest.before")
         (making / MANIFEST_FILE).write_bytes(manifest.encode())
         point("manifest.after")
@@ -166,7 +165,7 @@ class SnapshotStore:
         for directory in (making / STATE, making):
             sync_directory(directory)
         path = self.path / _name(manifest.metadata)
-        if path.exists():  # of one entry there is one state, and this would be it
+        if path.exists():  # the state at one entry is unique, so it is the same snapshot
             return self._load(path)
         point("rename.before")
         making.rename(path)
@@ -175,10 +174,10 @@ class SnapshotStore:
         return Snapshot(path, manifest)
 
     def _describe(self, state: Path) -> tuple[SnapshotFile, ...]:
-        """Make all files durable and measure them; tables that a snapshot has already, not again.
+        """Sync and hash all files, reusing the hashes of tables that earlier snapshots have.
 
-        So rot is not vouched for either: such a table has the checksum that it had when it was new.
-        Copies are new each time, and only the scrub finds rot in what they are made of.
+        Reuse also keeps bit rot detectable, as a table keeps the hash from when it was new. Copies
+        are hashed every time, so only the scrub finds rot in their originals.
         """
         known = {} if self._sharing.is_copying else self._described or self._described_before()
         files, self._described = [], {}
@@ -194,7 +193,7 @@ class SnapshotStore:
         return tuple(files)
 
     def _described_before(self) -> dict[tuple[str, int, int], SnapshotFile]:
-        """What the manifests say that an earlier process wrote."""
+        """Return the table hashes from the manifests that an earlier process wrote."""
         known = {}
         for path in self._paths():
             with suppress(CorruptionError, FileNotFoundError):
@@ -205,15 +204,15 @@ class SnapshotStore:
         return known
 
     def receiving_path(self) -> Path:
-        """Where the files of a snapshot that arrives are kept until it is whole."""
+        """Return the staging directory for an incoming snapshot."""
         return self.path / _RECEIVING
 
     def all(self) -> list[Snapshot]:
-        """Give all snapshots, the newest first. Manifests are checked, files are not."""
+        """Return all snapshots, newest first. Manifests are verified, files are not."""
         return [self._load(path) for path in self._paths()]
 
     def newest(self, cluster_id: str) -> Snapshot | None:
-        """Give the newest one; raises ForeignDirectoryError if it is another cluster's."""
+        """Return the newest snapshot. Raises ForeignDirectoryError if it is another cluster's."""
         paths = self._paths()
         if not paths:
             return None
@@ -226,9 +225,9 @@ class SnapshotStore:
         return snapshot
 
     def remove_foreign(self, cluster_id: str) -> None:
-        """Remove those of the cluster that this was before it was recovered.
+        """Delete the snapshots of the cluster from which this one was recovered.
 
-        Whose a damaged one is nobody knows; whoever wants it is told that it is damaged.
+        A snapshot with a corrupt manifest has no known cluster; it stays and fails when it is used.
         """
         for path in self._paths():
             with suppress(StorageError):
@@ -236,20 +235,20 @@ class SnapshotStore:
                     self._remove(path)
 
     def find(self, metadata: SnapshotMetadata) -> Snapshot | None:
-        """Give the one that ends with this entry; raises CorruptionError."""
+        """Return the snapshot with this metadata, or None. Raises CorruptionError."""
         path = self.path / _name(metadata)
         return self._load(path) if path.exists() else None
 
     def placing_bytes(self, manifest: SnapshotManifest) -> int:
-        """Give how much it will take to make a state of a snapshot that is here. Hub-safe."""
+        """Return the extra disk space needed to build a state from the snapshot. Hub-safe."""
         return manifest.size_bytes if self._sharing.is_copying else 0
 
     def make_room(self) -> None:
-        """Remove what can go before there is another. Raises StorageError."""
+        """Delete the snapshots that must go before another is added. Raises StorageError."""
         self.remove_old(SNAPSHOTS_KEPT - self._sharing.is_copying)
 
     def remove_old(self, kept: int = SNAPSHOTS_KEPT) -> None:
-        """Remove all but the newest and those that are held. Raises StorageError."""
+        """Delete all but the ``keep`` newest and the held snapshots. Raises StorageError."""
         try:
             for path in self._paths()[kept:]:
                 if not self._holds[path]:
@@ -258,9 +257,9 @@ class SnapshotStore:
             raise translate_os(error, self.path) from None
 
     def set_aside(self, newest: SnapshotMetadata) -> list[Path]:
-        """Take this one and all before it out, but for those that are held; remove what this gives.
+        """Rename the unheld snapshots up to ``newest``; return the paths for the caller to delete.
 
-        Hub-safe, so nobody can take hold of one meanwhile; a thread may be making a newer one.
+        This is hub-safe, so no ``hold`` can intervene. A thread may be creating a newer snapshot.
         Raises StorageError.
         """
         try:
@@ -273,9 +272,9 @@ class SnapshotStore:
             raise translate_os(error, self.path) from None
 
     def own_bytes(self, state: Path) -> int:
-        """Give what would be free without those that nobody holds: tables ``state`` has no more.
+        """Return the size of the tables that only unheld snapshots link, and not ``state``.
 
-        Hub-safe: some µs for each table.
+        Hub-safe: a few µs per table.
         """
         sizes = {
             inode: size_bytes
@@ -286,15 +285,15 @@ class SnapshotStore:
         return sum(sizes.values()) - sum(sizes.get(inode, 0) for inode, _ in _tables(state))
 
     def is_any_here(self) -> bool:
-        """Whether there is a snapshot. Hub-safe."""
+        """Return whether any snapshot exists. Hub-safe."""
         return bool(self._paths())
 
     def discard(self, metadata: SnapshotMetadata) -> None:
-        """Remove one that is damaged, or not wanted."""
+        """Delete a corrupt or unwanted snapshot."""
         self._remove(self.path / _name(metadata))
 
     def remove_interrupted(self) -> None:
-        """Remove what a crash left of a making, a removal or a reception."""
+        """Delete what a crash left while creating, deleting or receiving a snapshot."""
         for path in (self.path / _MAKING, self.path / _RECEIVING, *self.path.glob(f"{_REMOVING}*")):
             shutil.rmtree(path, ignore_errors=True)
 
@@ -302,7 +301,7 @@ class SnapshotStore:
         shutil.rmtree(self._take_name(path), ignore_errors=True)
 
     def _take_name(self, path: Path) -> Path:
-        # A name for each: one that arrives is discarded while another thread removes old ones.
+        # Use a distinct name, because two threads may be deleting snapshots at the same time.
         removing = self.path / f"{_REMOVING}-{path.name}"
         shutil.rmtree(removing, ignore_errors=True)
         with suppress(FileNotFoundError):
@@ -322,7 +321,7 @@ class SnapshotStore:
 
 
 def _tables(path: Path) -> Iterator[tuple[int, int]]:
-    """Give the inode and the size of each table that is in this directory now."""
+    """Yield the inode and size of each table in the directory."""
     with suppress(FileNotFoundError):
         for entry in os.scandir(path):
             if entry.name.endswith(TABLE_SUFFIX):
@@ -331,18 +330,18 @@ def _tables(path: Path) -> Iterator[tuple[int, int]]:
 
 
 def _identity(path: Path) -> tuple[str, int, int]:
-    """Tell a file from all others that have had its name, or its place on the disk."""
+    """Return a key that distinguishes a file from earlier ones with its name or inode."""
     status = path.stat()
     return path.name, status.st_ino, status.st_mtime_ns
 
 
 def _name(metadata: SnapshotMetadata) -> str:
-    """Names sort as the snapshots do."""
+    """Return the directory name of a snapshot. Names sort from oldest to newest."""
     return f"{metadata.last_included_term:020d}-{metadata.last_included_index:020d}"
 
 
 def _read_metadata(path: Path) -> SnapshotMetadata:
-    """Ask a checkpoint what it is of, and leave it as it was."""
+    """Read a checkpoint's metadata, leaving its files unchanged."""
     state = RocksState(path, read_only=True)
     try:
         metadata = metadata_of(state)
@@ -354,7 +353,7 @@ def _read_metadata(path: Path) -> SnapshotMetadata:
 
 
 def metadata_of(state: RocksState) -> SnapshotMetadata:
-    """Give what a snapshot of a state as it is now would stand for. Hub-safe."""
+    """Return the metadata that a snapshot of the current state would have. Hub-safe."""
     index, term, encoded, configuration_index = read_position(state)
     try:
         configuration = Configuration() if encoded is None else Configuration.decode(encoded)

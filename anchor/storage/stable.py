@@ -1,15 +1,14 @@
-"""The records of the ``stable`` column family, and their bytes.
+"""The records of the ``stable`` column family, and their encoding.
 
 =====================  =========================================================================
-``identity``           JSON: format of the directory, the oldest version of anchor that reads it,
-                       node id, incarnation, cluster id, what it has forgotten if it has, which
-                       cluster this one was made in the place of if it was
+``identity``           JSON: directory format, the oldest version of anchor that reads it, node
+                       id, incarnation, cluster id, and the optional fields of :class:`Identity`
 ``hard_state``         ``01``, term (8 bytes, big-endian), ``00`` or ``01`` and the vote's id
 ``compacted``          ``01``, index and term of the last entry dropped from the log's beginning
 ``snapshot``           ``01``, last included index and term, index of the configuration's entry,
-                       the encoded configuration: what the newest snapshot stands for
+                       the encoded configuration: the metadata of the newest snapshot
 ``generation``         ``01``, number of the live state generation
-``configuration/``     + index: nothing; there is a configuration entry at that index of the log
+``configuration/``     + index: empty; marks a configuration entry at that index of the log
 =====================  =========================================================================
 """
 
@@ -21,9 +20,9 @@ import struct
 from anchor.frozen import frozen
 from anchor.raft import Configuration, HardState, SnapshotMetadata
 
-# One number for all that is in a directory: records here and in the state, entries, manifests, the
-# sync mark. A directory starts with the first format, so that older releases can open it, and gets
-# a later one when its cluster enables a protocol that needs it (anchor.storage.formats).
+# One format number covers the whole directory: these records, the state's, entries, manifests and
+# the sync mark. A directory starts with the first format, so that older releases can open it, and
+# gets a later one when its cluster enables a protocol that needs it (anchor.storage.formats).
 FIRST_FORMAT = 1
 DIRECTORY_FORMAT = 2  # the newest that this version reads
 FORMAT_NEEDS = "0.1.0"
@@ -44,13 +43,13 @@ _GENERATION = struct.Struct(">BQ")
 
 @frozen
 class Identity:
-    """Whose directory it is. ``cluster_id`` is empty until the node belongs to a cluster.
+    """The node and cluster that own a directory. ``cluster_id`` is empty until the node joins.
 
-    ``incarnation`` (63 random bits) was drawn when the directory was made. ``needs`` is the oldest
-    version of anchor that reads this format. ``forgotten`` is for people to read: what this
-    directory lacks of one that it is an older copy of, as which it must not speak. ``succeeds`` is
-    the cluster that a person gave up for this one, which was restored or recovered from its data.
-    ``restored`` is true from ``snapshot restore`` until the cluster first has a second voter.
+    ``incarnation`` is 63 random bits chosen when the directory was created. ``needs`` is the oldest
+    version of anchor that reads this format. ``lost_state`` is set if the directory was rolled
+    back, and describes for the operator what it lacks. ``succeeds`` is the cluster from whose data
+    this one was restored or recovered. ``restored`` is true from ``snapshot restore`` until the
+    cluster first has a second voter.
     """
 
     node_id: str
@@ -64,7 +63,7 @@ class Identity:
 
 
 def encode_identity(identity: Identity) -> bytes:
-    """Write the identity's record."""
+    """Encode the identity record."""
     fields = {
         "format": identity.format_version,
         "needs": identity.needs,
@@ -72,7 +71,7 @@ def encode_identity(identity: Identity) -> bytes:
         "incarnation": identity.incarnation,
         "cluster_id": identity.cluster_id,
     }
-    if identity.forgotten:  # versions that know no such field go by the incarnation
+    if identity.forgotten:  # older versions ignore this, but see the new incarnation
         fields["forgotten"] = identity.forgotten
     if identity.succeeds:
         fields["succeeds"] = identity.succeeds
@@ -82,7 +81,10 @@ def encode_identity(identity: Identity) -> bytes:
 
 
 def decode_identity(record: bytes) -> Identity:
-    """Read it; of a newer format only that and what it needs mean anything. Raises ValueError."""
+    """Decode the identity record. Raises ValueError.
+
+    For a newer format, only ``format_version`` and ``needs`` are meaningful.
+    """
     try:
         fields = json.loads(record)
         return Identity(
@@ -100,34 +102,34 @@ def decode_identity(record: bytes) -> Identity:
 
 
 def encode_hard_state(hard_state: HardState) -> bytes:
-    """Write the hard state's record."""
+    """Encode the hard state record."""
     vote = hard_state.voted_for
     header = _HARD_STATE.pack(RECORD_FORMAT, hard_state.term, vote is not None)
     return header + (vote or "").encode()
 
 
 def decode_hard_state(record: bytes) -> HardState:
-    """Read it. Raises ValueError."""
+    """Decode the hard state record. Raises ValueError."""
     term, has_vote = _unpack(_HARD_STATE, record[: _HARD_STATE.size])
     vote = record[_HARD_STATE.size :].decode()
     if vote and not has_vote:
-        raise ValueError("a vote where there is none")
+        raise ValueError("a candidate id without a vote")
     return HardState(term, vote if has_vote else None)
 
 
 def encode_position(index: int, term: int) -> bytes:
-    """Write a record of one entry's index and term."""
+    """Encode an entry's index and term."""
     return _POSITION.pack(RECORD_FORMAT, index, term)
 
 
 def decode_position(record: bytes) -> tuple[int, int]:
-    """Read it: index, term. Raises ValueError."""
+    """Decode an index and term. Raises ValueError."""
     index, term = _unpack(_POSITION, record)
     return index, term
 
 
 def encode_snapshot(snapshot: SnapshotMetadata) -> bytes:
-    """Write what a snapshot stands for."""
+    """Encode snapshot metadata."""
     header = _SNAPSHOT.pack(
         RECORD_FORMAT,
         snapshot.last_included_index,
@@ -138,28 +140,28 @@ def encode_snapshot(snapshot: SnapshotMetadata) -> bytes:
 
 
 def decode_snapshot(record: bytes) -> SnapshotMetadata:
-    """Read it. Raises ValueError."""
+    """Decode snapshot metadata. Raises ValueError."""
     index, term, configuration_index = _unpack(_SNAPSHOT, record[: _SNAPSHOT.size])
     configuration = Configuration.decode(record[_SNAPSHOT.size :])
     return SnapshotMetadata(index, term, configuration, configuration_index)
 
 
 def encode_generation(generation: int) -> bytes:
-    """Write the live generation's number."""
+    """Encode the live generation's number."""
     return _GENERATION.pack(RECORD_FORMAT, generation)
 
 
 def decode_generation(record: bytes) -> int:
-    """Read it. Raises ValueError."""
+    """Decode the live generation's number. Raises ValueError."""
     (generation,) = _unpack(_GENERATION, record)
     return generation
 
 
 def _unpack(layout: struct.Struct, record: bytes) -> tuple[int, ...]:
-    """Unpack a record, less its format; raises ValueError."""
+    """Unpack a record's fields after checking its format byte. Raises ValueError."""
     if len(record) != layout.size:
         raise ValueError(f"a record of {len(record)} bytes, not {layout.size}")
     found, *fields = layout.unpack(record)
     if found != RECORD_FORMAT:
-        raise ValueError(f"a record of format {found}; this version knows {RECORD_FORMAT}")
+        raise ValueError(f"a record of format {found}; this version supports {RECORD_FORMAT}")
     return tuple(fields)

@@ -1,7 +1,8 @@
-"""A generation of the state machine's data: RocksDB without a WAL.
+"""One generation of the state machine's data: a RocksDB database without a WAL.
 
-After a crash it is as of its last flush, all of one write or nothing of it, and the raft log
-replays the rest. One column family, so that a flush takes data and applied index together.
+After a crash it holds the writes up to its last flush, each one atomically, and the Raft log
+replays the rest. It has one column family, so a flush covers the data and the applied index
+together.
 """
 
 from __future__ import annotations
@@ -42,11 +43,11 @@ class RocksState:
         self._write_options = rocks.without_wal()
         self._buffer_bytes = rocks.sizes_on(path.parent).state_buffer_bytes
         self.large_records = LargeRecords()
-        # Those who see it as it was at some moment.
+        # The open point-in-time views.
         self.views: WeakSet[object] = WeakSet()
 
     def get(self, key: bytes) -> bytes | None:
-        """Give the record at ``key``; raises CorruptionError rather than a damaged one."""
+        """Return the record at ``key``, or None. Raises CorruptionError if it is damaged."""
         try:
             record: bytes | None = self._rocks.get(key)
         except Exception as error:  # noqa: BLE001 - the binding raises nothing narrower
@@ -54,7 +55,7 @@ class RocksState:
         return record
 
     def get_many(self, keys: list[bytes]) -> list[bytes | None]:
-        """Give the records at all these keys, as ``get`` does each, for two thirds of the cost."""
+        """Return the records at these keys, for two thirds of the cost of separate gets."""
         try:
             records: list[bytes | None] = self._rocks.get(keys)  # type: ignore[arg-type,assignment]
         except Exception as error:  # noqa: BLE001 - as above
@@ -62,7 +63,7 @@ class RocksState:
         return records
 
     def write(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """Make all changes or none. Not durable before the next ``flush``."""
+        """Apply the changes atomically. They are not durable before the next ``flush``."""
         batch = WriteBatch(raw_mode=True)
         put, delete = batch.put, batch.delete
         large = self.large_records
@@ -87,7 +88,7 @@ class RocksState:
         point("apply.after")
 
     def iterate(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Give all keys that start with ``prefix``, from ``start`` on, in order, with records."""
+        """Yield the keys with ``prefix`` from ``start`` on, in order, with their records."""
         iterator = self._rocks.iter(ReadOptions())
         iterator.seek(max(prefix, start))
         while iterator.valid():
@@ -106,7 +107,7 @@ class RocksState:
         self._cache.fit(self.key_count())
 
     def checkpoint(self, path: Path, sharing: Sharing) -> None:
-        """Make ``path``, which must not exist, a copy of all that was flushed: hard links."""
+        """Create ``path`` as a hard-linked copy of all flushed data."""
         make_checkpoint(self.path, path, sharing)
 
     def backlog(self) -> float:
@@ -117,72 +118,72 @@ class RocksState:
         return backlog
 
     def table_bytes(self) -> int:
-        """Give how much the tables take on the disk. Hub-safe."""
+        """Return the disk space used by the tables. Hub-safe."""
         return rocks.measure(self._rocks, "live-sst-files-size")
 
     def unfinished_bytes(self) -> int:
-        """Give how much a compaction that is under way has written. Hub-safe."""
+        """Return the bytes that running compactions have written. Hub-safe."""
         return rocks.unfinished_bytes(self.path, [self._rocks])
 
     def live_bytes(self) -> int:
-        """Give about how much the data takes, less what was overwritten or deleted. Hub-safe.
+        """Estimate the data size without overwritten and deleted values. Hub-safe.
 
-        It knows of deletions only once they are compacted.
+        Deletions count only after they are compacted.
         """
         return rocks.measure(self._rocks, "estimate-live-data-size", "cur-size-all-mem-tables")
 
     def packing(self) -> float:
-        """Give what tables take of the size of their records: they are compressed. Some µs."""
+        """Return the tables' size as a fraction of their records' size. Takes a few µs."""
         return rocks.packing(self._rocks)
 
     def key_count(self) -> int:
-        """Give about how many records there are; too many while some are overwritten. Hub-safe."""
+        """Estimate the number of records, too high while keys are overwritten. Hub-safe."""
         return rocks.measure(self._rocks, "estimate-num-keys")
 
     def is_within(self, size_bytes: int) -> bool:
-        """Whether all records together take no more. Blocking: it reads them until it knows."""
+        """Return whether all records total at most ``size_bytes``. Blocks while it scans."""
         return rocks.is_within(self._rocks, self.path, size_bytes)
 
     def end_of_slice(self, start: bytes | None, slice_bytes: int) -> bytes | None:
-        """Give up to which key to ``compact`` from ``start`` on, at this size; None: to the end."""
+        """Return the end key of a slice of this size from ``start``; None for the last slice."""
         return rocks.end_of_slice(self._rocks, start, slice_bytes)
 
     def compact(self, start: bytes | None = None, end: bytes | None = None) -> None:
-        """Give the space of what was overwritten or deleted there back. Blocking, GIL released."""
+        """Reclaim overwritten and deleted data in the key range. Blocking, GIL released."""
         try:
             self._rocks.compact_range(start, end)
         except Exception as error:  # noqa: BLE001 - as above
             raise translate(error, self.path) from None
 
     def has_given_up(self) -> bool:
-        """Whether RocksDB compacts nothing any more, though it does not say so. Hub-safe.
+        """Return whether RocksDB has silently stopped compacting. Hub-safe.
 
-        One compaction ran out of room. It goes on once there is room for all that this one read, or
-        when it is opened anew.
+        That happens after a compaction runs out of space. RocksDB resumes once the free space
+        exceeds that compaction's input, or when it is reopened.
         """
-        # The errors stay counted when it goes on. What was compacted all over is in one level.
+        # The error count persists after it resumes, but a full compaction leaves a single level.
         return (
             rocks.measure(self._rocks, "background-errors") > 0
             and len({table["level"] for table in self._rocks.live_files()}) > 1
         )
 
     def reopen(self) -> None:
-        """Open it anew, while it has no ``views``; nobody may use it meanwhile.
+        """Reopen the database. It must have no ``views`` and no concurrent users.
 
-        Blocks some ms, or a second where RocksDB has just given up.
+        Blocks for a few ms, or for a second if compactions have just stopped.
         """
-        self.flush()  # there is no other copy of what was not
+        self.flush()  # there is no WAL
         parts = [self._rocks]
         del self._rocks
         rocks.close(self.path, parts)
         self._rocks = rocks.open_state(self.path, self._cache.cache)
 
     def family(self) -> Rdict:
-        """Give all there is, for reading. It may not outlive the state."""
+        """Return the column family, for reading. It must not outlive the state."""
         return self._rocks
 
     def close(self) -> None:
-        """Flush and close. Nothing else may be called after it."""
+        """Flush and close. No other call may follow."""
         parts = [self._rocks]
         del self._rocks
         rocks.close(self.path, parts)

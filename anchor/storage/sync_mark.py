@@ -1,9 +1,9 @@
-"""The sync mark: how much of the raft database certainly was durable, kept outside of it.
+"""The sync mark: a separate file that records how much of ``raft.db`` is known to be durable.
 
-RocksDB cannot tell a database that lost its newest writes to a power cut, before anybody was told
-of them, from one that lost synced writes since: a log or a manifest cut short, a file removed. This
-file can: it holds counts of writes that an fsync covered. A database found behind them has lost
-what this member promised, and must not vote.
+RocksDB cannot distinguish unacknowledged writes lost in a power cut from synced writes lost later,
+through a truncated log or manifest or a deleted file. The mark can, because it holds the write
+counts that an fsync has covered. A database that is behind them has lost acknowledged data, and its
+member must not vote.
 
 The mark is overwritten in place when a sync has completed, before anything is acknowledged (1 µs).
 It fits in one sector, so it cannot be torn. It is not synced itself: after a power cut it may be as
@@ -33,7 +33,7 @@ _NEWER = tuple(b"anchor-%d" % number for number in range(2, 10))
 
 
 class SyncMark:
-    """The open file. ``counts`` are those found in it, or last noted."""
+    """The open mark file. ``counts`` holds the values that were last read or recorded."""
 
     def __init__(self, path: Path) -> None:
         """Open the file, which must exist."""
@@ -50,7 +50,7 @@ class SyncMark:
             raise CorruptionError(path, "is missing") from None
         if encoded.startswith(_NEWER):
             raise UnsupportedFormatError(
-                f"{path}: is of a newer format; use the version of anchor that wrote it or newer"
+                f"{path}: has a newer format; use the version of anchor that wrote it or newer"
             )
         if len(encoded) == _MARK.size + _CHECKSUM.size:
             _, *counts = _MARK.unpack_from(encoded)
@@ -60,7 +60,7 @@ class SyncMark:
 
     @staticmethod
     def create(path: Path, counts: WriteCounts) -> None:
-        """Make the file, or make its counts these, durably. Blocking."""
+        """Durably create or overwrite the file with these counts. Blocking."""
         handle = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             os.pwrite(handle, _encode(counts), 0)
@@ -69,13 +69,13 @@ class SyncMark:
             os.close(handle)
 
     def note(self, counts: WriteCounts) -> None:
-        """Remember that all these writes are durable. Hub-safe."""
+        """Record that the writes up to these counts are durable. Hub-safe."""
         if counts == self.counts:
             return
         self.counts = counts
         point("mark.before")
-        # A mark that stays behind is a weaker witness, no more; the log's own disk decides.
-        try:  # noqa: SIM105 - each write passes here, and ``suppress`` costs more than all else
+        # An outdated mark is only a weaker bound, so a failed write is not an error.
+        try:  # noqa: SIM105 - this runs for every write, and ``suppress`` would dominate its cost
             os.pwrite(self._file, _encode(counts), 0)
         except OSError:
             pass

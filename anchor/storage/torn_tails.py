@@ -19,7 +19,7 @@ A manifest needs no evidence of its own. RocksDB deletes the files that an edit 
 it has synced the edit. So either the files from before the torn edit still hold the same data, or
 the second check finds that a file or a write is missing.
 
-The second check runs on a trial copy, so a refused directory stays as it was. The repair itself
+The second check runs on a trial copy, so a rejected directory is unchanged. The repair itself
 only truncates files, the newest first. If it is interrupted, the next start repeats it.
 """
 

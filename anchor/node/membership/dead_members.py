@@ -129,7 +129,7 @@ class DeadMemberRemover:
                 self.poll()
 
     def poll(self) -> None:
-        """As leader, probe the members, update the counters and remove a dead one if that is safe."""
+        """As leader, probe the members, update the counters and remove a dead one if safe."""
         raft, term = self._raft, self._raft.term
         configuration = raft.configuration
         others = [m for i, m in sorted(configuration.members.items()) if i != raft.id]

@@ -110,7 +110,7 @@ class ElectionTracker:
         return seconds
 
     def _describe_change(self, term: int, leader_id: str | None, role: Role) -> str:
-        """Describe the change from the given previous state; return "" if it is not worth logging."""
+        """Describe the change from the given previous state; "" if it is not worth logging."""
         raft = self._raft
         if raft.role is Role.LEADER:
             return f"became leader of term {raft.term}"

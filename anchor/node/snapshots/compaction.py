@@ -19,9 +19,7 @@ if TYPE_CHECKING:
 # catch up without a snapshot.
 TAIL_SHARE = 0.25
 _SPREAD = 0.25  # of the byte threshold
-FREE_SPACE_DIVISOR = (
-    8  # the log may use 1/N of the free space above the reserve
-)
+FREE_SPACE_DIVISOR = 8  # the log may use 1/N of the free space above the reserve
 MIN_LOG_BYTES = 1 << 20
 
 

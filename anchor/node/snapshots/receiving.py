@@ -77,7 +77,9 @@ class SnapshotInbox:
 
     def _no_space_error(self, needed: int) -> SnapshotRejected:
         available = self._available_bytes()
-        return SnapshotRejected(f"the snapshot needs {needed} bytes, but only {available} are available")
+        return SnapshotRejected(
+            f"the snapshot needs {needed} bytes, but only {available} are available"
+        )
 
     def _parse_manifest(
         self, metadata: SnapshotMetadata, manifest: transport.SnapshotManifest

@@ -55,7 +55,9 @@ class ChunkCache:
         self._watches = watches
         self.sending_time = TimeSlice()  # shared by the clients that receive large chunks
         self._cache: OrderedDict[tuple[_Cursor, int], HistoryChunk] = OrderedDict()
-        self._newest: dict[_Cursor, int] = {}  # the revision of the last chunk cached at each cursor
+        self._newest: dict[
+            _Cursor, int
+        ] = {}  # the revision of the last chunk cached at each cursor
         self._cached_bytes = 0
         self._lock = BoundedSemaphore(1)
         self._users = 0

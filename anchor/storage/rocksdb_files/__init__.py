@@ -1,11 +1,11 @@
-"""Reads RocksDB's own files, to find damage that RocksDB passes over.
+"""Parses RocksDB's own files, to find damage that RocksDB ignores.
 
 ======================  ============================================================================
-``write_ahead_log.py``  whether any write-ahead log, or a part of one, is missing
-``record_file.py``      the framing of logs and manifests; finds lengths that are wrong
+``write_ahead_log.py``  detects a missing write-ahead log, or a missing part of one
+``record_file.py``      the framing of logs and manifests; detects wrong lengths
 ``unwritten.py``        finds the records that a power cut left partly unwritten
-``manifest.py``         which tables there are, and up to which change they hold everything
-``current_log.py``      which write-ahead log the newest writes went to
+``manifest.py``         the live tables and the last sequence number that they hold
+``current_log.py``      which write-ahead log holds the newest writes
 ``crc32c.py``           the checksum
 ======================  ============================================================================
 """

@@ -1,4 +1,4 @@
-"""CRC-32C (Castagnoli), as RocksDB masks it. Slow: for a damaged block, not for a database."""
+"""CRC-32C (Castagnoli) with RocksDB's masking. Slow: meant for single suspect blocks."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _TABLE = [_byte_remainder(byte) for byte in range(256)]
 
 
 def prefix_with_masked_crc(content: bytes, masked_crc: int) -> int | None:
-    """Give the length of the shortest prefix of ``content`` that has this masked CRC."""
+    """Return the length of the shortest prefix of ``content`` with this masked CRC, or None."""
     wanted = _unmask(masked_crc) ^ 0xFFFFFFFF
     remainder = 0xFFFFFFFF
     table = _TABLE
@@ -28,7 +28,7 @@ def prefix_with_masked_crc(content: bytes, masked_crc: int) -> int | None:
 
 
 def masked_crc(content: bytes) -> int:
-    """Give the masked CRC of ``content``."""
+    """Return the masked CRC of ``content``."""
     remainder = 0xFFFFFFFF
     table = _TABLE
     for byte in content:
@@ -38,6 +38,6 @@ def masked_crc(content: bytes) -> int:
 
 
 def _unmask(masked_crc: int) -> int:
-    """RocksDB rotates a CRC and adds a constant, so that a CRC of CRCs stays a good one."""
+    """Undo the rotation and offset that RocksDB applies so that CRCs of CRCs stay strong."""
     rotated = (masked_crc - 0xA282EAD8) & 0xFFFFFFFF
     return ((rotated >> 17) | (rotated << 15)) & 0xFFFFFFFF

@@ -1,8 +1,7 @@
-"""Which of RocksDB's write-ahead logs the newest writes are in.
+"""Tracks which of RocksDB's write-ahead logs holds the newest writes.
 
-RocksDB begins another log whenever a memtable is full, within a write or beside it, and tells
-nobody. But each write makes the log that it goes to longer, and no other. So a log that is longer
-after a write has that write, whatever else is going on.
+RocksDB starts a new log whenever a memtable is full, during or between writes, without notice. But
+each write extends exactly one log, so a log that has grown after a write contains that write.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class CurrentLog:
-    """Tell it of each write, numbered from 1 on, as soon as it is made."""
+    """Call ``wrote`` right after each write, numbering the writes from 1."""
 
     def __init__(self, database: Path) -> None:
         self._database = database
@@ -25,7 +24,7 @@ class CurrentLog:
         self.file = -1
 
     def wrote(self, number: int) -> None:
-        """Find out where this write went. Hub-safe."""
+        """Determine which file received this write. Hub-safe."""
         if self.file >= 0:
             size_bytes = os.lseek(self.file, 0, os.SEEK_END)
             if size_bytes > self._size_bytes:
@@ -34,22 +33,22 @@ class CurrentLog:
         self._look_for_another(number)
 
     def has_all_after(self, number: int) -> bool:
-        """Whether ``file`` has all writes after this one."""
+        """Return whether ``file`` holds all writes after this one."""
         return self._first <= number + 1 and self.file >= 0
 
     def give_up(self) -> None:
-        """Look for no other file any more: nobody wants to know."""
+        """Stop tracking permanently."""
         self._is_wanted = False
         self.close()
 
     def close(self) -> None:
-        """Let go of the file."""
+        """Close the file."""
         if self.file >= 0:
             os.close(self.file)
             self.file = -1
 
     def _look_for_another(self, number: int) -> None:
-        """Take the newest log, which has this write or not: only those that follow can be sure."""
+        """Open the newest log. Only later writes are certain to be in it."""
         if not self._is_wanted:
             return
         self.close()

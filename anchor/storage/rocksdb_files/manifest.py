@@ -1,7 +1,7 @@
-"""What we ask RocksDB's manifest: which tables there are, and up to which change they may hold all.
+"""Reads the live tables and the last sequence number from a RocksDB manifest.
 
-A manifest is a file of records, each a version edit: numbered fields, some of a known shape, most
-of them with their length before them.
+A manifest is a file of records, each a version edit. An edit consists of numbered fields, some with
+a fixed layout and most with a length prefix.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ if TYPE_CHECKING:
 _CURRENT = re.compile(r"MANIFEST-[0-9]+\n")
 _LAST_SEQUENCE = 4
 _OLDEST_LOG = 10
-_SAFE_TO_IGNORE = 1 << 13  # fields from here on have a length before them
+_SAFE_TO_IGNORE = 1 << 13  # fields with this bit have a length prefix
 _END_OF_FILE_FIELDS = 1
 
 
 class _Reader:
-    """Reads protobuf-like numbers from a version edit; raises IndexError at its end.
+    """Reads varints from a version edit. Raises IndexError at its end.
 
-    What is passed over gives how much it was.
+    The methods that skip data return how much they skipped.
     """
 
     def __init__(self, edit: bytes) -> None:
@@ -64,7 +64,7 @@ _N, _S, _F = _Reader.number, _Reader.string, _Reader.file_fields
 _DELETED_FILE = 6
 _NEW_FILES = (7, 100, 102, 103)  # four formats
 
-# How to read the fields of an edit, by number. Those of files begin with its level and its number.
+# The layout of each field, by number. File fields start with the level and the file number.
 _SHAPES: dict[int, tuple[Callable[[_Reader], int], ...]] = {
     1: (_S,),  # comparator
     2: (_N,),  # log number
@@ -87,7 +87,7 @@ _SHAPES: dict[int, tuple[Callable[[_Reader], int], ...]] = {
 
 
 class Manifest(NamedTuple):
-    """What all edits come to: the newest last sequence number, and the numbers of the tables."""
+    """The combined result of all edits: the last sequence number and the live table numbers."""
 
     last_sequence: int
     tables: set[int]
@@ -95,7 +95,7 @@ class Manifest(NamedTuple):
 
 
 def current_manifest(database: Path) -> Path:
-    """Give the manifest that ``CURRENT`` names; raises CorruptionError."""
+    """Return the manifest that ``CURRENT`` names. Raises CorruptionError."""
     current = database / "CURRENT"
     try:
         name = current.read_text("ascii")
@@ -113,7 +113,7 @@ def current_manifest(database: Path) -> Path:
 
 
 def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
-    """Read all edits, None if one has a field unknown here. Blocking; raises CorruptionError."""
+    """Read all edits; return None for an unknown field. Blocking; raises CorruptionError."""
     last_sequence, tables, oldest_log = 0, set[int](), 0
     for record in records(path, size_bytes):
         edit = _Reader(record)
@@ -135,7 +135,7 @@ def read_manifest(path: Path, size_bytes: int | None = None) -> Manifest | None:
                 elif field in _NEW_FILES:
                     tables.add(values[1])
         except IndexError:
-            raise CorruptionError(path, "has an edit that ends too early") from None
+            raise CorruptionError(path, "has a truncated edit") from None
     return Manifest(last_sequence, tables, oldest_log)
 
 

@@ -1,13 +1,14 @@
-"""The framing of RocksDB's write-ahead logs and manifests, read without RocksDB.
+"""Parses the framing of RocksDB's write-ahead logs and manifests, without RocksDB.
 
-RocksDB accepts a log whose last record is torn: an append that a crash cut short. But it takes any
-record whose length points beyond the end of the file for a torn one, and a header of zeros for the
-end; so one flipped bit in a length makes it drop everything after, synced or not, without a word
-(RocksDB 9.8, mode ``tolerate_corrupted_tail_records``). What it checks well, the checksum of each
-whole record, is left to it. This finds the rest.
+RocksDB accepts a log whose last record was torn by a crash. But it treats any record whose length
+points past the end of the file as torn, and a zero header as the end. One flipped bit in a length
+therefore makes it silently drop all later records, synced or not (RocksDB 9.8, mode
+``tolerate_corrupted_tail_records``). This module detects such damage, and leaves the checksums of
+complete records to RocksDB.
 
-The format: blocks of 32 KiB; a record's piece never crosses one; each piece has a header of CRC
-(4 bytes, masked), length (2) and type (1), all little-endian; the CRC covers type and content.
+The file consists of 32 KiB blocks, and records are split into fragments that never cross a block. A
+fragment's header holds a masked CRC (4 bytes), the length (2) and the type (1), all little-endian.
+The CRC covers the type and the content.
 """
 
 from __future__ import annotations
@@ -30,16 +31,15 @@ _RECYCLED = {5, 6, 7, 8, 11}
 
 
 def records(path: Path, size_bytes: int | None = None) -> Iterator[bytes]:
-    """Give all whole records; raises CorruptionError unless only the last append may be torn.
+    """Yield all complete records. Raises CorruptionError for bad framing, except a torn end.
 
-    Whether their bytes are the right ones, only RocksDB checks. Blocking. ``size_bytes`` limits
-    the read to a prefix of the file.
+    Checksums are left to RocksDB. Blocking. ``size_bytes`` limits the read to a prefix of the file.
     """
     content = path.read_bytes()[:size_bytes]
     pieces: list[bytes] = []
     for kind, piece in _pieces(path, content):
         if (kind in (FULL, _FIRST)) == bool(pieces) or kind > LAST:
-            raise CorruptionError(path, f"has pieces of records that do not fit together ({kind})")
+            raise CorruptionError(path, f"has record fragments out of sequence ({kind})")
         pieces.append(piece)
         if kind in (FULL, LAST):
             yield b"".join(pieces)
@@ -47,11 +47,10 @@ def records(path: Path, size_bytes: int | None = None) -> Iterator[bytes]:
 
 
 def check_kinds(path: Path) -> None:
-    """Raise CorruptionError for a record of a kind that is not used here. Blocking: 90 MB/s.
+    """Raise CorruptionError for a record type that anchor never writes. Blocking: 90 MB/s.
 
-    RocksDB goes round in circles for ever at one that only recycled logs have, which a flipped bit
-    makes of any other, and keeps the GIL: the whole process would hang (RocksDB 9.8). So it does at
-    a torn one; any other torn one is none.
+    A flipped bit can produce a type of recycled logs. RocksDB 9.8 loops forever on such a record
+    while holding the GIL, even if it is torn. A torn record of any other type is ignored.
     """
     for kind, _ in _pieces(path, path.read_bytes()):
         if kind > LAST:
@@ -59,17 +58,17 @@ def check_kinds(path: Path) -> None:
 
 
 def check_checksums(path: Path) -> None:
-    """Raise CorruptionError if a whole record is damaged. Blocking, and slow: 10 MB/s."""
+    """Raise CorruptionError if a complete record is damaged. Blocking and slow: 10 MB/s."""
     for _ in _pieces(path, path.read_bytes(), verify=True):
         pass
 
 
 def _pieces(path: Path, content: bytes, *, verify: bool = False) -> Iterator[tuple[int, bytes]]:
-    """Give the type and content of each whole piece."""
+    """Yield the type and content of each complete fragment."""
     position = 0
     while position < len(content):
         block_end = position - position % BLOCK_BYTES + BLOCK_BYTES
-        if block_end - position < HEADER.size:  # too little for a header: zeros
+        if block_end - position < HEADER.size:  # zero padding at the end of a block
             position = block_end
             continue
         start = position + HEADER.size
@@ -91,16 +90,15 @@ def _pieces(path: Path, content: bytes, *, verify: bool = False) -> Iterator[tup
 
 
 def _check_end(path: Path, content: bytes, position: int) -> None:
-    """Zeros are space that was never written to: nothing may follow them."""
+    """Check that only zeros follow a zero header, which marks unwritten space."""
     if content.count(0, position) != len(content) - position:
         raise CorruptionError(path, f"has a hole at byte {position}, and more after it")
 
 
 def _check_torn(path: Path, content: bytes, position: int, crc: int) -> None:
-    """A piece that seems to go on behind the end is torn, or its length is wrong.
+    """Check that a fragment which extends past the end is torn, and not of a corrupt length.
 
-    It is torn if the file ends in its block, and no beginning of what is there fits its checksum:
-    a whole record would.
+    It is torn if the file ends in its block and no prefix of the data matches its checksum.
     """
     block_end = position - position % BLOCK_BYTES + BLOCK_BYTES
     body = content[position + HEADER.size - 1 : block_end]

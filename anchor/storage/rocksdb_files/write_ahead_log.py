@@ -1,8 +1,8 @@
-"""What RocksDB does not check about its write-ahead logs: that nothing is missing.
+"""Checks that no writes are missing from the write-ahead logs, which RocksDB does not.
 
-Each record begins with the sequence number of its first change and the number of its changes. They
-follow each other without a gap through all the logs, and the first log continues from what the
-manifest says is in the tables.
+Each record starts with the sequence number of its first change and its number of changes. The
+sequence must have no gap across all logs, and the first log must continue from the manifest's last
+sequence number.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ def check_write_ahead_logs(database: Path) -> None:
                 raise CorruptionError(
                     path,
                     f"begins with change {first}, but {manifest.name} ends with {in_tables}: "
-                    "what was between them is missing",
+                    "the changes in between are missing",
                 )
             if expected is not None and first != expected:
                 raise CorruptionError(
-                    path, f"goes on with change {first}, where change {expected} should be"
+                    path, f"continues with change {first}, where change {expected} should be"
                 )
             expected = first + count
