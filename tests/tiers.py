@@ -83,7 +83,7 @@ def pytest_make_collect_report() -> Generator[None, pytest.CollectReport, pytest
 
 
 def _fail_if_skipped_in_ci(report: Report) -> Report:
-    if "CI" in os.environ and report.snapshot_installed and isinstance(report.longrepr, tuple):
+    if "CI" in os.environ and report.skipped and isinstance(report.longrepr, tuple):
         _, _, reason = report.longrepr
         if UNSUPPORTED not in reason:
             report.outcome, report.longrepr = "failed", f"CI may not skip this test. {reason}"
