@@ -1,22 +1,19 @@
-"""Build ``anchor.pyz``: anchor and all it needs in one file that a Python can run.
+"""Build ``anchor.pyz``: anchor and its dependencies in one executable zip file.
 
-``python3 build_zipapp.py [--output FILE]`` needs nothing but a Python that :data:`SUPPORTED` names,
-with ``venv``, and a package index.
+``python3 build_zipapp.py [--output FILE]`` needs only a Python listed in :data:`SUPPORTED`, with
+``venv``, and a package index.
 
-How it goes:
+1. Create a private virtual environment with pip and the tools in ``.build/tools.txt``.
+2. Install the dependencies into a staging directory, verifying the hashes in
+   ``.build/runtime.txt``. Copy anchor there, and remove what is not needed at run time (tests, C
+   sources, type stubs).
+3. Compile everything to unchecked bytecode, so that no start compiles or checks source timestamps.
+4. Pack the directory with shiv. Rewrite the archive with ``.build/main.py`` and
+   ``.build/launcher.py`` instead of shiv's bootstrap, and with fixed times, modes and order.
 
-1. A private virtual environment gets pip and the tools of ``.build/tools.txt``.
-2. The dependencies go to a staging directory, each file checked against the hashes in
-   ``.build/runtime.txt``. anchor itself is copied beside them, and what nobody needs at run
-   time (tests, C sources, type stubs) is removed.
-3. Everything is compiled. The compiled files are marked unchecked: the first start has nothing
-   to compile, and a later one does not look at a single source file's time.
-4. shiv packs the directory, and the result is written anew with ``.build/main.py`` and
-   ``.build/launcher.py`` in the place of shiv's own start, with times, modes and order fixed.
+The build is reproducible: the same checkout, interpreter and platform give the same bytes.
 
-The same checkout, interpreter and platform give the same bytes, wherever and whenever it runs.
-
-Any Python since 3.6 has to read this far to say that it is too old: hence the quoted annotations.
+Annotations are quoted so that Python 3.6 and later can parse this file and report being too old.
 """
 
 import argparse
@@ -44,33 +41,33 @@ if TYPE_CHECKING:
 ROOT = Path(__file__).resolve().parent
 LOCKS = ROOT / ".build"
 FILE = ROOT / "anchor.pyz"
-# `docker build examples/docker` sees nothing but what lies there.
+# `docker build examples/docker` can only use files in that directory.
 CONTEXT = ROOT / "examples" / "docker"
 
-# What every locked package has wheels for.
+# The platforms for which every locked package has wheels.
 SUPPORTED = (
     "CPython 3.11 to 3.14 on x86-64 or ARM64 Linux with glibc 2.28 or later "
     "(for development also on macOS, from 3.12)"
 )
-# Isolated from all that is installed on the machine; .build/main.py sees to the same where the
-# file is started in another way.
+# Isolates the program from installed packages. .build/main.py does the same if the file is started
+# without its shebang.
 SHEBANG = "/usr/bin/env -S python3 -I -S"
 ENTRY_POINT = "anchor.__main__:main"
 
-# What pip says when the package index does not answer, and what to do then.
+# pip's output when the package index does not respond, and the advice for that case.
 NO_ANSWER = re.compile("after connection broken by|timed out")
-ADVICE = "check the network, or set PIP_INDEX_URL to one that answers"
+ADVICE = "check the network, or set PIP_INDEX_URL to a reachable index"
 SILENT_SECONDS = 5
 
-# Measured: 9 takes three times as long (9 s) for 0.6 % less, 1 gives 10 % more.
+# Measured: level 9 takes three times as long (9 s) and saves 0.6%; level 1 is 10% larger.
 COMPRESSION_LEVEL = 6
-# The earliest time a zip file can tell.
+# The earliest timestamp that a zip file can store.
 ZIP_EPOCH = (1980, 1, 1, 0, 0, 0)
 
-# Left out of the file: what only developers of these packages use, …
+# Omitted from the archive: files that only developers of these packages use, …
 UNWANTED_TREES = (
     "bin",
-    "cffi",  # cryptography needs only what it has compiled, which lies beside it
+    "cffi",  # cryptography needs only the compiled backend, which is outside this directory
     "falcon/bench",
     "falcon/testing",
     "gevent/libuv",  # needs cffi; anchor runs on libev
@@ -83,27 +80,26 @@ UNWANTED_TREES = (
     "zope/interface/common/tests",
     "zope/interface/tests",
 )
-# … what gevent has instead of parts that are used, and what terminals do with rare signs (wcwidth
-# goes without), …
+# … gevent's unused alternative backends, and wcwidth's optional tables for rare characters, …
 UNWANTED_FILES = (
     "gevent/libev/_corecffi*",
     "gevent/resolver/cares*",
     "wcwidth/table_grapheme_overrides/_known_*",
 )
-# … sources of what is compiled already, …
+# … sources of compiled extensions, …
 UNWANTED_SUFFIXES = frozenset(
     {".asm", ".c", ".cc", ".cmd", ".cpp", ".h", ".hpp", ".obj", ".pxd", ".pyi", ".pyx", ".typed"}
 )
-# … and what an installer notes for itself.
+# … and installer metadata.
 UNWANTED_NAMES = frozenset({"RECORD", "INSTALLER", "REQUESTED", "direct_url.json"})
 
 
 class BuildError(Exception):
-    """The build cannot go on; the message is for the person who started it."""
+    """The build failed; the message is for the user."""
 
 
 def main(arguments: "list[str] | None" = None) -> int:
-    """Build the file and tell its size; a failure is one line and exit status 1."""
+    """Build the file and print its size. A failure prints a message and returns 1."""
     parser = argparse.ArgumentParser(description="Build anchor.pyz.")
     parser.add_argument("--output", type=Path, default=FILE, metavar="FILE")
     output: Path = parser.parse_args(arguments).output.absolute()
@@ -120,12 +116,12 @@ def main(arguments: "list[str] | None" = None) -> int:
 
 
 def build(output: Path) -> None:
-    """Make the file at ``output``; it appears there whole or not at all."""
+    """Build the archive and move it to ``output`` atomically."""
     check_interpreter()
     check_output(output)
     with tempfile.TemporaryDirectory(prefix="anchor-build-") as directory:
         staging, packed = Path(directory, "staging"), Path(directory, "packed.pyz")
-        say("making a private virtual environment")
+        say("creating a private virtual environment")
         python = create_environment(Path(directory, "environment"))
         install(python, "tools")
         say("fetching the dependencies")
@@ -138,7 +134,7 @@ def build(output: Path) -> None:
         start = Path(directory, "start")
         start.mkdir()
         shutil.copy(LOCKS / "launcher.py", start)
-        compile_all(python, start, "-b")  # beside it, where it is looked for in a zip file
+        compile_all(python, start, "-b")  # next to the source, where zipimport looks
         pack(python, staging, packed)
         finished = Path(directory, "finished.pyz")
         finish(packed, staging, start, finished)
@@ -148,12 +144,12 @@ def build(output: Path) -> None:
 
 
 def say(what: str) -> None:
-    """Tell how far it got."""
+    """Print a progress message."""
     print(f"{what} …", file=sys.stderr, flush=True)
 
 
 def check_interpreter() -> None:
-    """Refuse an interpreter or a machine that cannot do it, before anything is made."""
+    """Reject an unsupported interpreter or platform before starting."""
     if not is_supported():
         this = f"{platform.python_implementation()} {sys.version.split()[0]}"
         raise BuildError(f"needs {SUPPORTED}; this is {this} on {platform.platform()}")
@@ -162,19 +158,19 @@ def check_interpreter() -> None:
 
 
 def check_output(output: Path) -> None:
-    """Refuse a place that nothing can be put in, before a minute's work."""
+    """Reject an unwritable output path before starting the slow build."""
     if output.is_dir() or not os.access(f"{output.parent}/", os.W_OK):
-        raise BuildError(f"cannot write {output}: give another --output")
+        raise BuildError(f"cannot write {output}: choose another --output")
 
 
 def is_supported() -> bool:
-    """Whether this is what :data:`SUPPORTED` says."""
+    """Return whether this interpreter and platform are among :data:`SUPPORTED`."""
     on_mac = sys.platform == "darwin"
     return (
         sys.platform in {"linux", "darwin"}
         and sys.implementation.name == "cpython"
         and ((3, 12) if on_mac else (3, 11)) <= sys.version_info[:2] <= (3, 14)
-        and "t" not in sys.abiflags  # free-threaded: the packages need the lock
+        and "t" not in sys.abiflags  # free-threaded builds: the dependencies need the GIL
         and sys.maxsize > 2**32
         and platform.machine() in {"x86_64", "aarch64", "arm64"}
         and (on_mac or has_glibc())
@@ -182,7 +178,7 @@ def is_supported() -> bool:
 
 
 def has_glibc() -> bool:
-    """Whether the C library is glibc, and not too old."""
+    """Return whether the C library is glibc 2.28 or later."""
     name, version = platform.libc_ver()
     return name == "glibc" and [int(part) for part in version.split(".")[:2]] >= [2, 28]
 
@@ -191,40 +187,41 @@ def has_glibc() -> bool:
 
 
 def create_environment(directory: Path) -> Path:
-    """Make a virtual environment with pip in it; the path of its interpreter."""
+    """Create a virtual environment with pip, and return the path of its interpreter."""
     run([sys.executable, "-m", "venv", "--clear", directory])
     return directory / "bin" / "python"
 
 
 def install(python: Path, lock: str, *, target: "Path | None" = None) -> None:
-    """Install what a lock file lists, refusing any file whose hash it does not list."""
+    """Install the packages in a lock file, verifying their hashes."""
     pip = [str(python), "-m", "pip", "-v", "--disable-pip-version-check", "--no-input"]
     how = ["--retries", "4", "--no-compile", "--no-warn-script-location", "--only-binary", ":all:"]
-    how += ["--no-build-isolation"]  # what has no wheel is made with what tools.txt lists
-    how += ["--use-pep517"]  # or Debian 12's pip runs a setup.py that cannot import its own modules
+    how += ["--no-build-isolation"]  # source packages are built with the tools in tools.txt
+    # otherwise Debian 12's pip runs a setup.py that cannot import its own modules
+    how += ["--use-pep517"]
     where = ["--target", str(target)] if target else []
     what = ["--require-hashes", "--no-deps", "-r", str(LOCKS / f"{lock}.txt")]
     fetch([*pip, "install", *how, *where, *what])
 
 
 def fetch(pip: "list[str | Path]") -> None:
-    """Run pip; say soon if the package index keeps it waiting, and so if that is why it fails."""
+    """Run pip. Report early if the package index is slow, and blame it if pip then fails."""
     output, told = "", False
     with start(pip) as process:
         for piece in pieces(process):
             output += piece
-            # Before its first words it has asked for nothing yet; when it installs it has it all.
+            # Silence means waiting for the index only between pip's first output and installing.
             waits = output and not piece and "\nInstalling " not in output
             if (waits or NO_ANSWER.search(output)) and not told:
                 told = True
-                say(f"still waiting for {index_in(output)}; if in vain, {ADVICE}")
+                say(f"still waiting for {index_in(output)}; if this continues, {ADVICE}")
     if process.returncode != 0 and NO_ANSWER.search(output) and "HASHES" not in output:
-        raise BuildError(f"{index_in(output)} does not answer: {ADVICE}")
+        raise BuildError(f"{index_in(output)} does not respond: {ADVICE}")
     check(pip, process.returncode, output[max(output.find("ERROR: "), 0) :])
 
 
 def pieces(process: "subprocess.Popen[bytes]") -> "Iterator[str]":
-    """Yield what a process says, as it says it, and nothing whenever it was silent for long."""
+    """Yield a process's output as it arrives, and "" after each ``SILENT_SECONDS`` of silence."""
     pipe = cast("IO[bytes]", process.stdout).fileno()
     while True:
         if not select.select([pipe], [], [], SILENT_SECONDS)[0]:
@@ -237,7 +234,7 @@ def pieces(process: "subprocess.Popen[bytes]") -> "Iterator[str]":
 
 
 def index_in(output: str) -> str:
-    """Name what pip asks, if it has said so: without passwords, and nothing of its usual place."""
+    """Describe the package index. pip prints only a non-default one, with passwords masked."""
     named = re.search("^Looking in indexes: (.*)", output, re.MULTILINE)
     return f"the package index {named.group(1).strip()}" if named else "the package index"
 
@@ -255,8 +252,8 @@ def start(command: "list[str | Path]") -> "subprocess.Popen[bytes]":
     kept = {name: value for name, value in os.environ.items() if not name.startswith(unwanted)}
     return subprocess.Popen(
         command,
-        # A fixed hash seed gives sets, and so compiled files, one order. Modules that lie in the
-        # current directory are nothing to us.
+        # A fixed hash seed makes set order, and so the bytecode, reproducible. PYTHONSAFEPATH
+        # ignores modules in the current directory.
         env={**kept, "PYTHONHASHSEED": "0", "PYTHONSAFEPATH": "1"},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
@@ -265,15 +262,15 @@ def start(command: "list[str | Path]") -> "subprocess.Popen[bytes]":
 
 
 def check(command: "list[str | Path]", status: int, output: str) -> None:
-    """Raise what a command said if it failed."""
+    """Raise BuildError with the command's output if it failed."""
     if status != 0 and os.strerror(errno.ENOSPC) in output:
-        raise BuildError("the disk is full: make room, or set TMPDIR to where there is some")
+        raise BuildError("the disk is full: free some space, or set TMPDIR to another disk")
     if status != 0:
         words = " ".join(map(str, command))
         raise BuildError(f"{output.rstrip()}\nfailed ({status}): {words}")
 
 
-# What goes into the file.
+# The archive's contents.
 
 
 def prune(staging: Path) -> None:
@@ -303,13 +300,13 @@ def compile_all(python: Path, staging: Path, *options: str) -> None:
 
 
 def pack(python: Path, staging: Path, packed: Path) -> None:
-    """Let shiv make an archive of it."""
+    """Pack the staging directory with shiv."""
     options = ["--reproducible", "--uncompressed", "--entry-point", ENTRY_POINT]
     run([python, "-m", "shiv", *options, "--site-packages", staging, "--output-file", packed])
 
 
 def finish(packed: Path, staging: Path, start: Path, finished: Path) -> None:
-    """Write shiv's archive anew: our start in the place of its own, compiled files, all fixed."""
+    """Rewrite shiv's archive reproducibly, with our launcher and the compiled files."""
     contents = {
         name: content
         for name, content in read_archive(packed).items()
@@ -327,13 +324,13 @@ def finish(packed: Path, staging: Path, start: Path, finished: Path) -> None:
 
 
 def read_archive(path: Path) -> "dict[str, bytes]":
-    """All files of a zip archive by name."""
+    """Return the contents of a zip archive's files by name."""
     with zipfile.ZipFile(path) as archive:
         return {name: archive.read(name) for name in archive.namelist() if name[-1] != "/"}
 
 
 def main_source() -> str:
-    """``.build/main.py`` with what this build is for filled in."""
+    """Return ``.build/main.py`` with this build's platform filled in."""
     built_for = {
         "python": list(sys.version_info[:2]),
         "name": sys.implementation.name,
@@ -352,7 +349,7 @@ def main_source() -> str:
 
 
 def build_id(contents: "dict[str, bytes]") -> str:
-    """Names the contents: two builds that differ never share an unpacked copy."""
+    """Return a hash of the contents, so that different builds unpack to different directories."""
     digest = hashlib.sha256()
     for name, content in sorted(contents.items()):
         digest.update(f"{name}\0{len(content)}\0".encode())
@@ -361,7 +358,7 @@ def build_id(contents: "dict[str, bytes]") -> str:
 
 
 def write_archive(contents: "dict[str, bytes]", path: Path) -> None:
-    """Write a zip archive that runs as a program, the same bytes for the same contents."""
+    """Write an executable zip archive; equal contents give equal bytes."""
     with path.open("wb") as file:
         file.write(f"#!{SHEBANG}\n".encode())
         with zipfile.ZipFile(file, "w") as archive:
@@ -374,7 +371,7 @@ def write_archive(contents: "dict[str, bytes]", path: Path) -> None:
 
 
 def place(finished: Path, output: Path) -> None:
-    """Put the file where it was asked for; one that is running is replaced, not overwritten."""
+    """Copy the file to ``output`` atomically, which is safe while an older one is running."""
     beside = output.with_name(f".{output.name}.{os.getpid()}")
     try:
         shutil.copy(finished, beside)

@@ -1,20 +1,23 @@
-"""Unpacks anchor.pyz where it can be run from, and calls the program.
+"""Unpacks anchor.pyz into a cache directory and runs the program from there.
 
-An interpreter cannot load compiled modules out of a zip file, so the first start of a build
-unpacks it, into ``anchor.pyz_<build id>/`` below the first of these directories that will do:
+Python cannot load extension modules from a zip file, so a build's first start unpacks it into
+``anchor.pyz_<build id>/`` under the first usable one of these directories:
 
-1. ``$SHIV_ROOT``, 2. ``$XDG_CACHE_HOME/anchor``, 3. ``$HOME/.cache/anchor``,
-4. ``$CACHE_DIRECTORY`` (systemd), 5. ``anchor-<user id>`` in ``$TMPDIR``, /tmp, /var/tmp.
+1. ``$SHIV_ROOT``
+2. ``$XDG_CACHE_HOME/anchor``
+3. ``$HOME/.cache/anchor``
+4. ``$CACHE_DIRECTORY`` (systemd)
+5. ``anchor-<user id>`` in ``$TMPDIR``, /tmp or /var/tmp
 
-One will do if it is this user's, others cannot write to it, it is not mounted ``noexec``, and
-there is room. One that somebody else has planted is passed over. A directory that is unpacked
-already will do too if it belongs to root and cannot be written, as in a container image.
+A directory is usable if this user owns it, others cannot write to it, it is not mounted ``noexec``,
+and it has free space. A directory that another user planted is skipped. A read-only directory owned
+by root is also usable if the build is already unpacked there, as in a container image.
 
-What was unpacked is believed for as long as the machine stays up: a power cut may have left
-files empty. After that, and in the temporary directories, which get cleaned up file by file,
-every file is compared with the archive once more, and only what differs is written. An
-interrupted first start is mended in the same way. A lock makes the second of two first starts
-wait for the first. Unpacked builds are never removed: an older anchor may be running from one.
+Unpacked files are trusted until the next boot, because a power failure may leave them empty. After
+a boot, and always in temporary directories (which are cleaned file by file), each file is compared
+with the archive and rewritten if it differs. This also repairs an interrupted first start. A lock
+serializes concurrent first starts. Unpacked builds are never removed, because an older anchor may
+be running from one.
 """
 
 from __future__ import annotations
@@ -33,12 +36,12 @@ PIECE_BYTES = 1 << 16
 BOOT_ID_PATH = "/proc/sys/kernel/random/boot_id"
 
 
-class Unusable(Exception):  # noqa: N818 - it is an answer, not an error
-    """This directory will not do; the message says why."""
+class Unusable(Exception):  # noqa: N818 - reads as a condition
+    """The directory cannot be used; the message says why."""
 
 
 def launch(archive_path: str) -> None:
-    """Unpack the archive unless that has been done, and run it. Does not return."""
+    """Unpack the archive if necessary, and run it. Does not return."""
     if os.getpid() == 1:
         hear_sigterm()
     # Children are started as [sys.executable, sys.argv[0], …], maybe from another directory.
@@ -57,15 +60,15 @@ def launch(archive_path: str) -> None:
 
 
 def hear_sigterm() -> None:
-    """Let a container be stopped while this unpacks: process 1 hears only what it asks for."""
+    """Exit on SIGTERM while unpacking. PID 1 ignores signals for which it has no handler."""
     import signal
 
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
 
 
 def run(root: str, name: str, entry_point: str) -> None:
-    """Call the program, as shiv's bootstrap would; that takes 60 ms to open the archive again."""
-    # What is set for another archive of shiv's, as SHIV_INTERPRETER, is nothing to our children.
+    """Call the entry point directly; shiv's bootstrap would spend 60 ms reopening the archive."""
+    # Variables meant for another shiv archive, such as SHIV_INTERPRETER, must not reach children.
     for variable in [name for name in os.environ if name.startswith("SHIV_")]:
         del os.environ[variable]
     os.environ["SHIV_ROOT"] = root
@@ -75,7 +78,7 @@ def run(root: str, name: str, entry_point: str) -> None:
 
 
 def refuse(archive_path: str, passed_over: list[str]) -> None:
-    """Say in one line what was tried and what to do about it."""
+    """Exit with one line that lists the directories tried and the remedy."""
     tried = ", ".join(passed_over)
     sys.exit(
         f"{os.path.basename(archive_path)}: found no directory to unpack to and run from: {tried}; "
@@ -84,7 +87,7 @@ def refuse(archive_path: str, passed_over: list[str]) -> None:
 
 
 def settings(archive_path: str) -> tuple[str, str]:
-    """Tell the directory's name, which is the archive's own and its build id, and what to call."""
+    """Return the unpack directory's name (archive name and build ID) and the entry point."""
     import json
     import zipimport
 
@@ -94,7 +97,7 @@ def settings(archive_path: str) -> tuple[str, str]:
 
 
 def candidates(environment: Mapping[str, str]) -> Iterator[tuple[str, bool]]:
-    """Where to unpack to, best first, and whether the place is a temporary one."""
+    """Yield the candidate directories in order of preference, and whether each is temporary."""
 
     def given(name: str) -> str:
         # An empty or relative path in these is to be ignored (XDG base directories, 0.8).
@@ -131,7 +134,7 @@ def provide(archive_path: str, root: str, name: str, *, temporary: bool) -> None
 
 
 def check_safe(root: str) -> None:
-    """Refuse a directory in which anybody else could plant what we are about to run."""
+    """Reject a directory in which another user could plant code."""
     status = os.stat(root)
     if status.st_uid not in (os.geteuid(), 0):
         raise Unusable("belongs to another user")
@@ -140,13 +143,13 @@ def check_safe(root: str) -> None:
 
 
 def check_executable(root: str) -> None:
-    """Refuse a file system that compiled modules cannot be loaded from."""
+    """Reject a file system from which extension modules cannot be loaded."""
     if os.statvfs(root).f_flag & getattr(os, "ST_NOEXEC", 0):
         raise Unusable("mounted noexec")
 
 
 def boot_id() -> str:
-    """Tells this run of the machine from any other; empty where nothing does."""
+    """Return the kernel's boot ID, or "" if it is unavailable."""
     try:
         with open(BOOT_ID_PATH, encoding="ascii") as file:
             return file.read().strip()
@@ -155,7 +158,7 @@ def boot_id() -> str:
 
 
 def is_marked(marker: str) -> bool:
-    """Whether unpacking was finished, or checked again, since the machine started."""
+    """Return whether the files were unpacked or verified since the last boot."""
     try:
         with open(marker, encoding="ascii", errors="replace") as file:
             return file.read() == boot_id()
@@ -164,7 +167,7 @@ def is_marked(marker: str) -> bool:
 
 
 def unpack_once(archive_path: str, root: str, target: str, marker: str, *, temporary: bool) -> None:
-    """Unpack under a lock, unless somebody else has done so meanwhile."""
+    """Unpack under a lock, unless another process has done so meanwhile."""
     import fcntl
     import zipfile
 
@@ -172,7 +175,8 @@ def unpack_once(archive_path: str, root: str, target: str, marker: str, *, tempo
         fcntl.flock(lock, fcntl.LOCK_EX)
         if is_marked(marker) and not temporary:
             return
-        umask = os.umask(0o022)  # readable for all if root is, writable for nobody else
+        # readable by all if the root directory is; writable only by the owner
+        umask = os.umask(0o022)
         try:
             with zipfile.ZipFile(archive_path) as archive:
                 unpack(archive, target)
@@ -183,7 +187,7 @@ def unpack_once(archive_path: str, root: str, target: str, marker: str, *, tempo
 
 
 def unpack(archive: zipfile.ZipFile, target: str) -> None:
-    """Make ``target`` hold what the archive does, writing only what is not there already."""
+    """Extract the archive to ``target``, skipping files that are intact."""
     for entry in archive.infolist():
         if not entry.filename.startswith("site-packages/"):
             continue
@@ -195,7 +199,7 @@ def unpack(archive: zipfile.ZipFile, target: str) -> None:
 
 
 def is_intact(path: str, entry: zipfile.ZipInfo) -> bool:
-    """Whether a file is there with the size and the CRC that the archive tells."""
+    """Return whether the file exists with the size and CRC recorded in the archive."""
     import zlib
 
     try:
@@ -211,12 +215,12 @@ def is_intact(path: str, entry: zipfile.ZipInfo) -> bool:
 
 
 def pieces(file: IO[bytes]) -> Iterator[bytes]:
-    """Read a file piece by piece: the largest would stay in this process's memory for good."""
+    """Read a file in chunks; reading the largest at once would permanently grow this process."""
     return iter(lambda: file.read(PIECE_BYTES), b"")
 
 
 def write(path: str, content: IO[bytes], mode: int) -> None:
-    """Write a file in one piece: a running program keeps the old one, never sees half."""
+    """Replace a file atomically, so that a running program never sees a partial one."""
     beside = f"{path}.partial"
     with open(beside, "wb") as file:
         file.writelines(pieces(content))

@@ -1,6 +1,6 @@
-"""The first thing anchor.pyz runs: it checks for the right Python, and cuts it off from the rest.
+"""The entry point of anchor.pyz: checks the interpreter and isolates it from installed packages.
 
-Written so that any Python since 2.7 can read it; what comes after needs the right one.
+This file must parse in Python 2.7 and later; the code after it needs the right version.
 """
 
 import os
@@ -12,7 +12,7 @@ SUPPORTED = ""
 
 
 def running():
-    """Tell what this is, in the words of BUILT_FOR."""
+    """Describe the running interpreter in the format of BUILT_FOR."""
     implementation = getattr(sys, "implementation", None)
     return {
         "python": list(sys.version_info[:2]),
@@ -25,7 +25,7 @@ def running():
 
 
 def described(what):
-    """One of these in words, such as `CPython 3.11 on linux x86_64`."""
+    """Format a platform, such as `CPython 3.11 on linux x86_64`."""
     name = {"cpython": "CPython", "pypy": "PyPy"}.get(what["name"], what["name"])
     words = "%s %s%s on %s %s" % (
         name,
@@ -39,7 +39,7 @@ def described(what):
 
 
 def check():
-    """Refuse any other Python or machine in one line."""
+    """Exit with a one-line error unless the interpreter and platform match the build."""
     if running() == BUILT_FOR:
         return
     words = (os.path.basename(sys.argv[0]), described(BUILT_FOR), described(running()), SUPPORTED)
@@ -48,28 +48,28 @@ def check():
 
 
 def isolate():
-    """Start anew unless nothing that is installed on this machine can be seen from here.
+    """Re-execute Python in isolated mode, unless it already runs that way.
 
-    What the file brings is all it needs. Anything else, from PYTHONPATH, a site-packages or a .pth
-    file there, could only take the place of something it brings.
+    The archive contains all dependencies. Packages from PYTHONPATH, site-packages or a .pth file
+    could only shadow them.
     """
     if not (sys.flags.isolated and sys.flags.no_site):
-        # Without a name that can be found, Python does not know where it is itself.
+        # sys.executable is empty if Python cannot resolve its own argv[0].
         python = sys.executable or os.readlink("/proc/self/exe")
         os.execv(python, [python, "-I", "-S"] + sys.orig_argv[1:])
 
 
 def hear_ctrl_c():
-    """Let it end this at once, without a traceback, until the program hears it itself."""
+    """Make Ctrl-C exit without a traceback until the program installs its own handler."""
     import _signal  # the public module takes longer to load
 
     is_usual = _signal.getsignal(_signal.SIGINT) is _signal.default_int_handler
-    if is_usual and os.getpid() != 1:  # which would not hear it any more
+    if is_usual and os.getpid() != 1:  # PID 1 would ignore the default action
         _signal.signal(_signal.SIGINT, _signal.SIG_DFL)
 
 
 def main():
-    """Check, then go on to launcher.py."""
+    """Check the interpreter, then run launcher.py."""
     check()
     hear_ctrl_c()
     isolate()

@@ -1,7 +1,7 @@
-"""Turn the .proto files into the modules the packages keep behind one file each.
+"""Generate the Python modules for the .proto files.
 
-Run it with grpcio-tools installed, from anywhere: ``python proto/generate.py``.
-``--check`` writes nothing and exits 1 when what is committed is out of date.
+Run ``python proto/generate.py`` from any directory, with grpcio-tools installed. ``--check`` writes
+nothing, and exits with 1 if the committed modules are out of date.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ PACKAGE_OF = {"raft": "transport", "forward": "transport", "fsm": "fsm", "etcd":
 
 
 def generated() -> dict[Path, str]:
-    """The text of every generated module, by the path it belongs at."""
+    """Return the text of every generated module by its destination path."""
     texts: dict[Path, str] = {}
     with tempfile.TemporaryDirectory() as out:
         arguments = ["protoc", f"--python_out={out}", f"--pyi_out={out}"]
@@ -32,14 +32,14 @@ def generated() -> dict[Path, str]:
         for name, package in PACKAGE_OF.items():
             for ending in ("py", "pyi"):
                 text = (Path(out) / f"{name}_pb2.{ending}").read_text()
-                # protoc knows no Python packages: it imports its neighbours by bare name.
+                # protoc ignores Python packages and imports sibling modules by their bare name.
                 text = text.replace("import raft_pb2", f"from anchor.{package} import raft_pb2")
                 texts[ROOT / "anchor" / package / f"{name}_pb2.{ending}"] = text
     return texts
 
 
 def main() -> int:
-    """Write the modules, or with ``--check`` tell which are out of date."""
+    """Write the modules, or with ``--check`` list those that are out of date."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--check", action="store_true")
     check = parser.parse_args().check

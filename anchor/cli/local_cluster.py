@@ -286,7 +286,7 @@ class Supervisor:
         return "http" if self.plan.nodes[0].credentials is None else "https"
 
     def _credential_files(self) -> tuple[Path, Path] | tuple[None, None]:
-        """Return the CA certificate and admin token files, which are beside the node directories."""
+        """Return the CA and admin token files, which are next to the node directories."""
         credentials = self.plan.nodes[0].credentials
         if credentials is None:
             return None, None
@@ -310,7 +310,7 @@ class Supervisor:
             f"  {program} put mykey myvalue --endpoints {first}",
             f"  {program} get mykey --endpoints {last}",
             f"  {program} status --endpoints {endpoints}",
-            f"anchor: Ctrl-C stops them; the same command restarts them from {self.plan.directory}/.",
+            f"anchor: Ctrl-C stops them; the same command resumes from {self.plan.directory}/.",
         ):
             self._printer.print_line(line.encode(errors="backslashreplace"))
 

@@ -1,4 +1,4 @@
-"""A client for anchor's HTTP interface; standard library only.
+"""A client for anchor's HTTP API. It needs only the standard library.
 
 ::
 
@@ -6,72 +6,68 @@
 
     with Client("host1:8001,host2:8001") as client:
         client.put("greeting", b"hello")
-        client.get("greeting")        # b"hello", or None where there is no such key
+        client.get("greeting")        # b"hello", or None if the key does not exist
         entry = client.entry("greeting")
-        client.put_if("greeting", b"hi", mod_index=entry.mod_index)
-        client.keys("greet").entries  # what there is that begins so
+        client.put_if("greeting", b"hi", mod_index=entry.mod_index)  # compare-and-swap
+        client.keys("greet").entries  # the keys with this prefix
         client.delete("greeting")
         with client.watch(prefix="greet") as changes:
-            for change in changes:    # as they happen
+            for change in changes:    # blocks until the next change
                 print(change.key, change.value)
         with client.lock("nightly") as lock:
-            work(lock.token)          # until lock.lost
+            work(lock.token)          # a fencing token; stop when lock.lost is true
 
-What it promises
-================
+Guarantees
+==========
 
-- One deadline for each call (``timeout`` seconds), however many endpoints are tried in it.
-- A read is tried again, at the next endpoint, after anything that may pass: an endpoint that
-  cannot be reached, a cluster without a leader, an overloaded node. Between rounds it waits with
-  full jitter, so that many clients do not come back at the same instant.
-- So is a write, because the cluster recognizes it: it goes in a session, with a number, and is done
-  once, however often it is sent. Each write in progress has a session of its own; they are opened
-  when they are needed and deleted by ``close()``. With ``sessions=False``, for a program that does
-  one write and ends, each write has a random key instead, remembered for ten minutes.
-- :class:`CommitUnknown` is raised when the deadline passes and the fate of a write is still open,
-  or when the cluster has forgotten the session meanwhile. Every other error of a write means that
-  it had no effect.
-- Members that were not named are found through those that were, and used when those fail.
-- While not all members know sessions (a rolling upgrade) a write is tried again only where it
-  certainly had no effect. So are changes of the members.
-- A watch gives each change once, in order, with none missing, whatever happens to nodes and
-  connections meanwhile; or it raises :class:`Compacted`.
-- A lock, or the leadership of an election, is lost to its holder before anybody else has it.
-- One tree of errors under :class:`ClientError`: :class:`PreconditionFailed`, :class:`NoLeader`,
-  :class:`Unreachable`, :class:`CommitUnknown`, :class:`Refused` (:class:`Compacted` is one).
-- A :class:`Client` may be shared by threads and by greenlets, and be taken into a fork. It keeps
+- Each call has one deadline (``timeout`` seconds), however many endpoints it tries.
+- A read fails over to the next endpoint after any transient error: an unreachable endpoint, a
+  missing leader or an overloaded node. Between rounds the client backs off with full jitter.
+- Writes are retried too, and applied at most once: each carries a session ID and a sequence number,
+  by which the cluster deduplicates it. Each concurrent write uses its own session. Sessions are
+  opened on demand and deleted by ``close()``. With ``sessions=False``, meant for a program that
+  writes once and exits, each write carries a random idempotency key instead, which the cluster
+  retains for 10 minutes.
+- :class:`CommitUnknown` is raised if a write's outcome is still unknown at the deadline, or if the
+  cluster lost the session in the meantime. Any other error means that the write had no effect.
+- The client discovers the other members through the given endpoints, and fails over to them.
+- During a rolling upgrade from a version without sessions, a write is retried only if it certainly
+  had no effect. Membership changes always follow that rule.
+- A watch delivers every change exactly once and in order, across node and connection failures, or
+  raises :class:`Compacted`.
+- The holder of a lock, or an election's leader, sees it as lost before another client can get it.
+- All errors derive from :class:`ClientError`: :class:`PreconditionFailed`, :class:`NoLeader`,
+  :class:`Unreachable`, :class:`CommitUnknown`, :class:`Locked`, :class:`BadCredentials` and
+  :class:`Refused`, with its subclass :class:`Compacted`.
+- A :class:`Client` can be shared by threads and greenlets, and used after a fork. It keeps
   connections open and reuses them.
 
-Keys are bytes, or text that stands for its UTF-8; values are bytes, or text likewise.
+Keys and values are bytes. Strings are encoded as UTF-8.
 
-For asyncio
-===========
+asyncio
+=======
 
-:mod:`anchor.client.aio` has a ``Client`` with the same methods, to be awaited, and the same
-promises. It says there what a task that is cancelled leaves behind.
+:mod:`anchor.client.aio` has a ``Client`` with the same methods as coroutines, and the same
+guarantees. It also documents the effects of cancellation.
 
-How it is made
+Implementation
 ==============
 
-What is decided is written once, as coroutines, for both clients; how to wait is given to them.
+The logic is written once, as coroutines in ``core/``. Each client supplies the I/O.
 
-=================  ===========================================================================
-``asking``         all that can be asked of a cluster
-``retrying``       one call, many tries: when, where and how long
-``writes``         how a write is made safe to send again, with ``sessions``
-``watching``       changes without a gap or a repeat
-``holding``        locks, with ``elections``
-``answers``        what an answer means
-``endpoints``      where to ask
-``credentials``    whom to believe, and how to prove who asks
-``download``       a large answer, taken as it comes
-``clock``          how long ago something was; ``addresses``: where a host is
-``forking``        what a fork must not take along
-``connections``    connections kept open, and one exchange over one of them
-``client``         the client that blocks, with ``watch`` and ``lock``
-``blocking``       how it waits, with ``sockets``
-``aio``            the client for asyncio, which waits with ``connection``, ``sockets`` there
-=================  ===========================================================================
+===================  ======================================================================
+``client.py``        the blocking client, with ``watch.py`` and ``lock.py``
+``sync_io.py``       its I/O, over ``sockets.py``; ``download.py`` streams large responses
+``aio/``             the asyncio client and its I/O
+``core/``            API calls, retries, deduplication, watch resumption, the lock protocol
+``connections.py``   requests, responses and the connection pool
+``endpoints.py``     endpoint order and member discovery
+``sessions.py``      the session pool
+``entries.py``       result types; ``transactions.py`` builds transactions
+``errors.py``        the exceptions
+``clock.py``         a clock that also advances while the machine is suspended
+``compat.py``        the module paths and names of earlier releases
+===================  ======================================================================
 """
 
 from anchor.client.client import Client

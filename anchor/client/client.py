@@ -1,4 +1,4 @@
-"""The client for threads and greenlets: each of its calls returns when it is done."""
+"""The blocking ``Client``, for threads and greenlets."""
 
 from __future__ import annotations
 
@@ -30,15 +30,15 @@ _Asking: TypeAlias = Asking[Watch]
 
 
 def _sleep(seconds: float) -> None:
-    time.sleep(seconds)  # looked up now: gevent may have patched it since this was imported
+    time.sleep(seconds)  # looked up at call time, in case gevent patched it
 
 
 def _same(ask: Callable[Concatenate[_Asking, P], T]) -> Callable[Concatenate[Client, P], T]:
-    """Make a method of one of Asking, with its arguments and its description."""
+    """Turn a method of ``Operations`` into a ``Client`` method with the same signature."""
 
     @functools.wraps(ask)
     def call(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return ask(client._asking, *args, **kwargs)  # noqa: SLF001 - it is a method
+        return ask(client._asking, *args, **kwargs)  # noqa: SLF001 - becomes a method of Client
 
     return call
 
@@ -46,29 +46,29 @@ def _same(ask: Callable[Concatenate[_Asking, P], T]) -> Callable[Concatenate[Cli
 def _blocking(
     ask: Callable[Concatenate[_Asking, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Client, P], T]:
-    """Make a method likewise, which returns what the coroutine does."""
+    """Turn a coroutine method of ``Operations`` into a blocking ``Client`` method."""
 
     @functools.wraps(ask)
     def call(client: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return at_once(ask(client._asking, *args, **kwargs))  # noqa: SLF001 - it is a method
+        return at_once(ask(client._asking, *args, **kwargs))  # noqa: SLF001 - becomes a method of Client
 
     return call
 
 
 class Client:
-    """Talks to a cluster through any of its nodes. See the package for what it promises.
+    """A client that uses any node of a cluster. :mod:`anchor.client` lists its guarantees.
 
-    ``endpoints`` are HTTP addresses, ``"host1:8001,host2:8001"`` or an iterable of them.
-    ``timeout`` is for a whole call, in seconds; while no endpoint accepts a connection it gives up
-    after ``patience`` seconds already. ``sessions=False`` is for a program that writes once and
-    ends: no session is opened, or left behind. ``sleep`` can be replaced by tests.
+    ``endpoints`` are HTTP addresses: ``"host1:8001,host2:8001"`` or an iterable. ``timeout`` limits
+    a whole call, including retries, in seconds. ``patience`` is a shorter limit that applies while
+    no endpoint accepts a connection. ``sessions=False`` suits a program that writes once and exits,
+    because it opens no session. Tests can replace ``sleep``.
 
-    ``ca`` names the file of the authority that vouches for nodes, ``token`` or ``token_file`` say
-    who asks, and so do ``cert`` and ``key``. See :mod:`anchor.client.core.credentials` for what holds
-    without them.
+    ``ca`` is the CA certificate file for verifying nodes. The client authenticates with ``token``,
+    ``token_file``, or a client certificate in ``cert`` and ``key``. See
+    :mod:`anchor.client.core.credentials` for the defaults.
     """
 
-    def __init__(  # noqa: PLR0913 - what a client can be told
+    def __init__(  # noqa: PLR0913 - the client's options
         self,
         endpoints: str | Iterable[str],
         *,
@@ -109,12 +109,12 @@ class Client:
 
     @property
     def endpoints(self) -> tuple[str, ...]:
-        """The endpoints that were given."""
+        """The endpoints passed to the constructor."""
         return self._asking.endpoints
 
     @property
     def timeout(self) -> float:
-        """Seconds for a call that is not given its own."""
+        """The default timeout of a call, in seconds."""
         return self._asking.timeout
 
     @timeout.setter
@@ -123,7 +123,7 @@ class Client:
 
     @property
     def patience(self) -> float:
-        """Seconds for a call while no endpoint accepts a connection."""
+        """The timeout that applies while no endpoint accepts a connection, in seconds."""
         return self._asking.patience
 
     @patience.setter
@@ -139,16 +139,16 @@ class Client:
         value: str | bytes | None = None,
         on_lost: Callable[[], None] | None = None,
     ) -> Lock:
-        """Give a lock, for ``with`` or ``acquire``: they return once it is held.
+        """Return a lock, to be acquired with ``with`` or ``acquire``.
 
-        They wait for ``wait`` seconds, or as long as it takes, and raise Locked then. If the holder
-        dies, the next one has the lock after ``ttl`` seconds. ``value`` tells others who holds it;
-        ``on_lost`` is called, by a thread of its own, when it is lost.
+        Acquiring raises Locked after ``wait`` seconds; by default it waits indefinitely. If the
+        holder dies, the lock is released after ``ttl`` seconds. ``value`` identifies the holder to
+        other clients. ``on_lost`` is called from a background thread if the lock is lost.
         """
         return Lock(self._asking.holding(name, value, ttl), wait, on_lost)
 
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
-        """Give an election: who wins it leads, until it resigns or was dead for ``ttl`` seconds."""
+        """Return an election. The winner leads until it resigns or is dead for ``ttl`` seconds."""
         return Election(self._asking, name, ttl)
 
     close = _blocking(_Asking.close)
@@ -179,4 +179,4 @@ class Client:
     transfer_leadership = _blocking(_Asking.transfer_leadership)
     administer = _blocking(_Asking.administer)
 
-    _call = _blocking(_Asking._call)  # noqa: SLF001 - for the questions of a subclass
+    _call = _blocking(_Asking._call)  # noqa: SLF001 - lets subclasses send other requests

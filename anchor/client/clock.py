@@ -1,4 +1,4 @@
-"""The clock of the client: what it may still rely on also ages while the machine sleeps."""
+"""The client's clock. It includes suspended time, during which sessions and locks expire too."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)  # macOS has no s
 
 
 def clock() -> float:
-    """Seconds of a clock that no one sets, and that goes on in a sleep where there is one."""
+    """Return monotonic seconds, including suspended time where the platform supports it."""
     return time.clock_gettime(_CLOCK)

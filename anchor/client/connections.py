@@ -1,11 +1,11 @@
-"""Connections kept open, and one exchange over one of them.
+"""Requests, responses and the connection pool.
 
-The question that matters for a write is whether its bytes may have left. So an exchange fails in
-two ways: :class:`NotSent`, when no connection could be had, and :class:`Broken`, when anything
-went wrong after that.
+Whether a write can be retried depends on whether it may have been sent. So an exchange fails with
+either :class:`NotSent` (no connection was established) or :class:`ConnectionBroken` (any later
+failure).
 
-How to wait is left to the :class:`Connection`: there is one that blocks, in
-:mod:`anchor.client.sync_io`, and one for asyncio, in :mod:`anchor.client.aio.connection`.
+I/O is behind the :class:`Connection` protocol, implemented in :mod:`anchor.client.sync_io` and
+:mod:`anchor.client.aio.connection`.
 """
 
 from __future__ import annotations
@@ -29,64 +29,64 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator, Mapping
 
 IDLE_SECONDS_MAX = 30.0
-"""A connection idle for longer is not reused: the other side may be about to close it."""
+"""A connection that was idle longer is not reused, because the server may be closing it."""
 
 IDLE_PER_ENDPOINT_MAX = 16
 
 SILENCE_SECONDS = 1.0
-"""A node that has not answered by then waits for something, or is not at work at all."""
+"""After this long without a response, the client checks that the node is alive."""
 
 _REFUSAL = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA)")
 
 
 class ExchangeError(Exception):
-    """No answer came."""
+    """The request got no response."""
 
 
-class NotSent(ExchangeError):  # noqa: N818 - says what happened
-    """No connection could be had: the request certainly never left."""
+class NotSent(ExchangeError):  # noqa: N818 - reads as a condition
+    """No connection was established, so the request was certainly not sent."""
 
 
-class Broken(ExchangeError):  # noqa: N818 - says what happened
-    """The connection failed, or took too long, once the request may have left."""
+class Broken(ExchangeError):  # noqa: N818 - reads as a condition
+    """The connection failed or timed out after the request may have been sent."""
 
 
 class NotHTTP(Broken):
-    """What came back is no HTTP at all."""
+    """The response was not HTTP."""
 
 
 @frozen
 class Answer:
-    """What an endpoint said."""
+    """An HTTP response."""
 
     status: int
     headers: http.client.HTTPMessage
     body: bytes
     rest: Stream | None = None
-    """Where more of it comes, if it was to be endless."""
+    """The body of a streaming response."""
 
 
 class Resending(enum.Enum):
-    """What it means to send a request a second time."""
+    """Whether a request can be sent again after an unknown outcome."""
 
     HARMLESS = "it changes nothing, or nothing that matters"
-    RECOGNIZED = "the cluster knows it by its number or key, and does it once"
-    UNSAFE = "it may be done twice, and undo what somebody else did meanwhile"
+    RECOGNIZED = "the cluster deduplicates it by its sequence number or idempotency key"
+    UNSAFE = "it could be applied twice and overwrite another client's write"
 
 
 @frozen
 class Request:
-    """One request; ``path`` is already percent-encoded."""
+    """An HTTP request. ``path`` is already percent-encoded."""
 
     method: str
     path: str
     body: bytes | None = None
     headers: Mapping[str, str] = field(default_factory=dict)
-    is_endless: bool = False  # then a good answer is left open after its head
+    is_endless: bool = False  # a 200 response is returned with its body unread
 
     @property
     def resending(self) -> Resending:
-        """What it means to send this a second time."""
+        """Whether this request can be sent again."""
         if self.method in {"GET", "HEAD"} or self.path.startswith("/sessions"):
             return Resending.HARMLESS
         if self.headers.keys() & {"X-Session", "Idempotency-Key"}:
@@ -95,14 +95,14 @@ class Request:
 
     @property
     def all_headers(self) -> dict[str, str]:
-        """The headers to send, but for those that follow from the connection and the body."""
+        """The headers to send, except for those that ``http.client`` adds."""
         headers = {"Connection": "keep-alive", **self.headers}
         if self.body is not None:
             headers.setdefault("Content-Type", "application/octet-stream")
         return headers
 
     def having(self, **headers: str) -> Request:
-        """Return the same with these headers too; an underscore stands for a dash."""
+        """Return a copy with additional headers. Underscores in their names become dashes."""
         if not headers:
             return self
         more = {name.replace("_", "-"): value for name, value in headers.items()}
@@ -111,51 +111,50 @@ class Request:
 
 
 class Stream(Protocol):
-    """The body of an answer that has no end.
+    """The body of a streaming response.
 
-    A call of ``more`` that is interrupted loses nothing: the next one goes on from there, or says
-    that this was the end.
+    An interrupted ``read_chunk`` never skips data: the next call continues or reports the end.
     """
 
     endpoint: str
 
     async def more(self, seconds: float) -> bytes:
-        """Wait so long for a piece, empty at the end; raises Unreachable if it breaks off."""
+        """Wait up to ``seconds`` for a chunk, empty at the end. Raises Unreachable on failure."""
 
     def cut(self) -> None:
-        """End it under whoever reads."""
+        """Shut the connection down, which wakes a blocked reader."""
 
     def close(self) -> None:
-        """Let go of it; not while somebody reads."""
+        """Close the connection. No reader may be active."""
 
 
 class Connection(Protocol):
-    """An open connection, used for one exchange at a time.
+    """An open connection that carries one exchange at a time.
 
-    What waits ends with the deadline of ``ask``, by a TimeoutError. Other failures are an OSError,
-    an HTTPException or a ValueError.
+    Operations raise TimeoutError at the deadline passed to ``write_request``. Other failures raise
+    OSError, HTTPException or ValueError.
     """
 
     async def ask(self, request: Request, deadline: float) -> None:
-        """Send a request; the deadline is on the monotonic clock."""
+        """Send a request. ``deadline`` is on the monotonic clock."""
 
     async def hears_within(self, seconds: float) -> bool:
-        """Wait for the beginning of an answer, but not for longer than this."""
+        """Wait up to ``seconds`` for the response to start; return whether it did."""
 
     async def answer(self, request: Request) -> tuple[Answer, bool]:
-        """Wait for the answer; and whether the connection can be used again."""
+        """Return the response, and whether the connection can be reused."""
 
     def fileno(self) -> int:
-        """Give the descriptor of the socket."""
+        """Return the socket's file descriptor."""
 
     def close(self) -> None:
-        """Close it."""
+        """Close the connection."""
 
 
 class Connections:
-    """Idle connections by endpoint; safe to share between threads, and to take into a fork.
+    """A pool of idle connections by endpoint. It is thread-safe and fork-safe.
 
-    ``connect`` makes one to an endpoint within so many seconds, or raises NotSent.
+    ``connect(endpoint, timeout)`` opens a new connection or raises NotSent.
     """
 
     def __init__(
@@ -170,7 +169,7 @@ class Connections:
         tell_in_child(self)
 
     def forked(self) -> None:
-        """Leave the connections to the parent, whose they are."""
+        """Drop the connections, which belong to the parent process."""
         self._lock = threading.Lock()
         self._idle: dict[str, list[tuple[float, Connection]]] = {}
 
@@ -182,13 +181,10 @@ class Connections:
         connect_timeout: float,
         when_silent: Callable[[], Awaitable[None]] | None = None,
     ) -> Answer:
-        """Send a request to one endpoint and wait for its answer, at most ``timeout`` seconds.
+        """Send a request to one endpoint and wait up to ``timeout`` seconds for the response.
 
-        After a second of silence ``when_silent`` is asked, and may raise Broken to wait no longer.
-
-        Raises:
-            NotSent, Broken, NotHTTP: there is no answer.
-
+        After ``SILENCE_SECONDS`` without a response, ``on_silence`` is called; it can raise
+        ConnectionBroken to give up. Raises NotSent, ConnectionBroken or NotHTTP.
         """
         deadline = time.monotonic() + timeout
         connection = self._reuse(endpoint)
@@ -204,21 +200,21 @@ class Connections:
             raise
         except TimeoutError:
             connection.close()
-            raise Broken(f"{endpoint} did not answer in time") from None
+            raise Broken(f"{endpoint} did not respond in time") from None
         except (OSError, http.client.HTTPException, ValueError) as error:
             connection.close()
             raise _failure(endpoint, error) from None
         except BaseException:
             connection.close()
             raise
-        if reusable and answer.status != 401:  # or it would bring the same token again
+        if reusable and answer.status != 401:  # a new connection rereads the token
             self._keep(endpoint, connection)
         elif answer.rest is None:
             connection.close()
         return answer
 
     def close(self) -> None:
-        """Close what is idle; connections in use are closed when their exchange ends."""
+        """Close the idle connections. Those in use are closed when their exchange ends."""
         with self._lock:
             self._closed = True
             idle = [connection for kept in self._idle.values() for _, connection in kept]
@@ -227,7 +223,7 @@ class Connections:
             connection.close()
 
     def _reuse(self, endpoint: str) -> Connection | None:
-        """Return a connection that still looks alive: the freshest first."""
+        """Return the most recently used idle connection that is still open, if any."""
         while True:
             with self._lock:
                 kept = self._idle.get(endpoint)
@@ -249,17 +245,17 @@ class Connections:
 
 @contextlib.contextmanager
 def connecting(endpoint: str) -> Iterator[None]:
-    """Say with NotSent why no connection could be had."""
+    """Convert the errors of a connection attempt to NotSent."""
     try:
         yield
     except TimeoutError:
-        raise NotSent(f"{endpoint} did not answer in time") from None
+        raise NotSent(f"{endpoint} did not respond in time") from None
     except (OSError, UnicodeError) as error:
         raise NotSent(f"{endpoint}: {reason(error)}") from None
 
 
 def _has_ended(connection: Connection) -> bool:
-    """Whether an idle connection has something to read: its end, or what nobody asked for."""
+    """Return whether an idle connection is readable, which means EOF or unexpected data."""
     with contextlib.suppress(OSError, ValueError):
         poll = select.poll()
         poll.register(connection, select.POLLIN)
@@ -268,34 +264,34 @@ def _has_ended(connection: Connection) -> bool:
 
 
 def _failure(endpoint: str, error: Exception) -> ExchangeError:
-    usual = f"is that its --port? HTTP is usually {HTTP_PORT_OFFSET} higher"
-    if _is_refusal(error):  # which TLS 1.3 tells late, and before anything is done
+    usual = f"is that its peer port (--port)? The HTTP port is usually {HTTP_PORT_OFFSET} higher"
+    if _is_refusal(error):  # TLS 1.3 reports it after the handshake, but before processing
         if "REQUIRED" in str(error):
-            return NotSent(f"{endpoint} wants a node's certificate; {usual}")
-        return NotSent(f"{endpoint} does not take this client's certificate")
+            return NotSent(f"{endpoint} requires a node certificate; {usual}")
+        return NotSent(f"{endpoint} rejected this client's certificate")
     if _is_garbage(error):
-        return NotHTTP(f"{endpoint} does not speak HTTP; {usual}")
-    return Broken(f"{endpoint} broke off: {reason(error)}")
+        return NotHTTP(f"{endpoint} is not an HTTP server; {usual}")
+    return Broken(f"{endpoint} dropped the connection: {reason(error)}")
 
 
 def _is_refusal(error: Exception) -> bool:
-    """Whether the other side ended the handshake for what this one has shown."""
+    """Return whether the server rejected the client certificate, or its absence."""
     return isinstance(error, ssl.SSLError) and bool(_REFUSAL.search(error.reason or ""))
 
 
 def _is_garbage(error: Exception) -> bool:
-    """Whether what came is not even the first line of an answer."""
+    """Return whether the response does not start with an HTTP status line."""
     return isinstance(error, http.client.BadStatusLine) and not isinstance(
         error, http.client.RemoteDisconnected
     )
 
 
 def reason(error: Exception) -> str:
-    """Say in a few words what went wrong on a connection."""
+    """Return a short description of a connection error."""
     if isinstance(error, http.client.RemoteDisconnected):
-        return "it closed the connection without an answer"
+        return "closed without a response"
     if isinstance(error, ssl.SSLError) and "EOF" in str(error):  # the class varies with Python
-        return "it closed the connection without ending TLS"
+        return "closed without a TLS close_notify"
     if isinstance(error, ssl.SSLError) and error.reason:
         return error.reason.replace("_", " ").lower()
     if isinstance(error, OSError) and error.strerror:

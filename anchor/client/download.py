@@ -1,4 +1,4 @@
-"""A large answer, taken as it comes."""
+"""Streams a large response, such as a backup or an export, with the blocking client."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ RETRY_SECONDS = 0.25
 
 
 def open_download(client: Client, request: Request) -> Download:
-    """Ask the client's endpoints in turn until one begins to answer; raises a ClientError."""
+    """Try the client's endpoints in order until one starts to respond. Raises ClientError."""
     began = time.monotonic()
     deadline, give_up = began + client.timeout, began + min(client.timeout, client.patience)
     last: ClientError | None = None
@@ -40,7 +40,7 @@ def open_download(client: Client, request: Request) -> Download:
 
 
 def _begin(client: Client, endpoint: str, request: Request, left: float) -> Download:
-    """Ask one endpoint. Where there are others it may not take all the time that is left."""
+    """Request from one endpoint, leaving time for the others if there are any."""
     is_alone = len(client.endpoints) == 1
     connection = client.connect(endpoint, left if is_alone else min(left, CONNECT_SECONDS))
     deadline = time.monotonic() + (left if is_alone else SHARE * left)
@@ -49,7 +49,7 @@ def _begin(client: Client, endpoint: str, request: Request, left: float) -> Down
         if not is_alone and not connection.timed.hears_within(SILENCE_SECONDS):
             client.see_that_it_works(endpoint)
         response = connection.getresponse()
-        if response.status != 200:  # then it is a problem, and judged by raising it
+        if response.status != 200:  # raises the response's error
             judge(request, Answer(response.status, response.headers, response.read(1 << 16)))
         return Download(connection, response, client.timeout)
     except Broken as error:
@@ -57,10 +57,11 @@ def _begin(client: Client, endpoint: str, request: Request, left: float) -> Down
         raise TryAgain(Unreachable(str(error))) from None
     except TimeoutError:
         connection.close()
-        raise TryAgain(Unreachable(f"{endpoint} did not answer in time")) from None
+        raise TryAgain(Unreachable(f"{endpoint} did not respond in time")) from None
     except (OSError, http.client.HTTPException, ValueError) as error:
         connection.close()
-        raise TryAgain(Unreachable(f"{endpoint} broke off: {why_it_broke(error)}")) from None
+        why = why_it_broke(error)
+        raise TryAgain(Unreachable(f"{endpoint} dropped the connection: {why}")) from None
     except BaseException:
         with contextlib.suppress(OSError):
             connection.close()

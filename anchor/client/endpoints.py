@@ -1,11 +1,11 @@
-"""Where to ask: the endpoints that were given, and what the cluster said of itself.
+"""Chooses the endpoint for each attempt, and discovers members that were not configured.
 
-Every ``/status`` that passes by teaches: who answers at that endpoint, which other members there
-are, where they serve clients, and who leads; answers under ``/kv`` name the leader too. Members
-that were not given are the last to be asked, unless they lead.
+Every ``/status`` response reveals the node's identity, the other members' client addresses and the
+leader. Responses under ``/kv`` also name the leader. Discovered members are tried last, unless they
+are the leader.
 
-An address that a member advertises may mean something else from here: 127.0.0.1, or a host name
-of another network. So such an endpoint is believed only once it has said itself that it is that
+An advertised address may lead elsewhere from the client's machine, such as 127.0.0.1 or a name in
+another network. A discovered endpoint is therefore used only after it has identified itself as that
 member of that cluster.
 """
 
@@ -26,29 +26,29 @@ if TYPE_CHECKING:
 
 
 class Endpoints:
-    """HTTP addresses, each ``host:port``, in the order of their promise; shared by threads.
+    """The configured and discovered endpoints, each ``[scheme://]host:port``; thread-safe.
 
-    A scheme may stand before each; ``resolve`` gives one to those that members tell.
+    ``resolve`` adds the scheme to a discovered address.
     """
 
     def __init__(self, given: tuple[str, ...], resolve: Callable[[str], str] | None = None) -> None:
         self.given = given
         self._resolve = resolve
-        self.told_at = -math.inf  # when a status was last asked for, see Calls
+        self.told_at = -math.inf  # when members were last discovered
         self.forked()
         tell_in_child(self)
         self._answered_last = given[0]
         self._cluster_id: str | None = None
         self._leader_id: str | None = None
-        self._ids: dict[str, str] = {}  # endpoint to member id, as the member itself says
-        self._advertised: dict[str, str] = {}  # member id to endpoint, as others say
+        self._ids: dict[str, str] = {}  # endpoint to member ID, as reported by that member
+        self._advertised: dict[str, str] = {}  # member ID to endpoint, as reported by others
 
     def forked(self) -> None:
-        """What is known stays true in a child."""
+        """Replace the lock; the known endpoints remain valid in a forked child."""
         self._lock = threading.Lock()
 
     def name(self, address: str) -> str:
-        """Give the endpoint at an address: encrypted if those that were given are."""
+        """Return the endpoint for an address, with the scheme of the configured endpoints."""
         if "://" in address or address in self.given:
             return address
         scheme, separator, _ = self.given[0].partition("://")
@@ -57,9 +57,9 @@ class Endpoints:
         return address if self._resolve is None else self._resolve(address)
 
     def next(self, tried: AbstractSet[str], last: Sequence[str] = ()) -> str | None:
-        """Choose where to try now: who answered last, then who leads, then the others.
+        """Return the next untried endpoint: the last successful one, the leader, then the rest.
 
-        Those that are to be ``last`` come after all others, in that order.
+        The endpoints in ``last`` come after all others, in that order.
         """
         with self._lock:
             order = self._in_order()
@@ -68,32 +68,32 @@ class Endpoints:
             return next((each for each in order if each not in tried), None)
 
     def all(self) -> list[str]:
-        """Every endpoint there is, those that were given first."""
+        """Return all endpoints, the configured ones first."""
         with self._lock:
             return [*self.given, *self._not_given()]
 
     def answered(self, endpoint: str) -> None:
-        """Note that an endpoint settled a request: the next one goes there first."""
+        """Record a successful request, so that the next one tries this endpoint first."""
         with self._lock:
             self._answered_last = endpoint
 
     def heard(self, answer: Answer) -> None:
-        """Note who leads, as any answer under ``/kv`` says."""
+        """Record the leader named in a response under ``/kv``."""
         leader_id = answer.headers.get("X-Raft-Leader")
         if leader_id:
             self._leader_id = leader_id
 
     def is_to_be_confirmed(self, endpoint: str) -> bool:
-        """Whether nobody but other members has vouched for an endpoint."""
+        """Return whether a discovered endpoint has not yet identified itself."""
         with self._lock:
             return endpoint not in self.given and endpoint not in self._ids
 
     def learn(self, endpoint: str, status: dict[str, Any]) -> bool:
-        """Take in what an endpoint said of itself and of others; whether it belongs here."""
+        """Record an endpoint's identity and members; return whether the endpoint is usable."""
         node_id, cluster_id = status.get("node_id"), status.get("cluster_id")
         if not isinstance(node_id, str) or not isinstance(cluster_id, str):
             return endpoint in self.given
-        if status.get("wrong_cluster"):  # what it knows is of no use to anybody
+        if status.get("wrong_cluster"):  # its member list is not that of our cluster
             return endpoint in self.given
         peers = status.get("peers", status.get("members"))
         told = [status, *(peers if isinstance(peers, list) else [])]
@@ -120,7 +120,7 @@ class Endpoints:
         leader = self._leader_id and self._endpoint_of(self._leader_id)
         if leader:
             yield leader
-        # From the last one on, so that not all clients come down on the same next one.
+        # Rotate from the last successful endpoint, so that clients fail over to different nodes.
         given = self.given
         at = given.index(self._answered_last) if self._answered_last in given else 0
         yield from given[at:] + given[:at]
@@ -142,11 +142,11 @@ class Endpoints:
 
 
 def parse_endpoints(endpoints: str | Iterable[str]) -> tuple[str, ...]:
-    """Read ``"host1:8001,https://host2:8001"`` or several of them; raises ValueError."""
+    """Parse ``"host1:8001,https://host2:8001"`` or an iterable. Raises ValueError."""
     parts = endpoints.split(",") if isinstance(endpoints, str) else endpoints
     parsed = tuple(dict.fromkeys(_parse(part.strip()) for part in parts if part.strip()))
     if not parsed:
-        raise ValueError("a client needs at least one endpoint, like localhost:8001")
+        raise ValueError("a client needs at least one endpoint, such as localhost:8001")
     return parsed
 
 
@@ -156,12 +156,12 @@ def _parse(text: str) -> str:
 
 
 def host_and_port(endpoint: str) -> tuple[str, int]:
-    """Take an endpoint apart, and leave its scheme out."""
+    """Return an endpoint's host and port, without the scheme."""
     return split_address(endpoint.rpartition("://")[2])
 
 
 def _advertised(told: list[Any]) -> Iterable[tuple[str, str]]:
-    """Pick the ids and addresses out of what a status says of members."""
+    """Yield the ID and client address of each valid member record."""
     for each in told:
         if not isinstance(each, dict):
             continue

@@ -1,4 +1,4 @@
-"""A key with all that is known of it, and keys as they are listed: what JSON says of them."""
+"""The result types for keys, listings and changes, and their JSON parsers."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ if TYPE_CHECKING:
 
 
 def _later() -> int:
-    """Make a field that is newer than programs which compare entries to some of their own."""
+    """Return a field that ``==`` ignores, because it was added after the first release."""
     return field(default=0, compare=False)
 
 
 @frozen
 class Entry:
-    """A key, its value, and when it came to it.
+    """A key with its value and metadata.
 
-    ``create_index`` and ``mod_index`` are the indexes in the log of the write that made the key
-    and of the last one; ``version`` counts the writes since it was made, itself included. The
-    revisions are of the same two writes, or 0 if the cluster does not count them yet.
+    ``create_index`` and ``mod_index`` are the log indexes of the key's first and latest write, and
+    ``version`` counts its writes. The revisions belong to the same two writes; they are 0 if the
+    cluster does not support revisions yet.
     """
 
     key: bytes
@@ -39,10 +39,11 @@ class Entry:
 
 @frozen
 class Change:
-    """A change of a key: ``entry`` is what it became, None if it was deleted.
+    """A change to a key. ``entry`` is the new state, or None if the key was deleted.
 
-    ``previous`` is what it was, if that was asked for. ``more``: the next change was made together
-    with this one, in a transaction. ``expired``: nobody deleted it, its time was up.
+    ``previous`` is the prior state, if the watch requested it. ``more`` means that the next change
+    belongs to the same transaction. ``expired`` means that the key was deleted by its TTL or
+    session.
     """
 
     revision: int
@@ -54,16 +55,17 @@ class Change:
 
     @property
     def value(self) -> bytes | None:
-        """What the key has now; None if it was deleted."""
+        """The new value, or None if the key was deleted."""
         return None if self.entry is None else self.entry.value
 
 
 @frozen
 class ListedKey:
-    """A key without its value, or if ``is_prefix`` the beginning of keys that are listed as one.
+    """A key in a listing, without its value; or a group of keys if ``is_prefix``.
 
-    ``seconds_left``: in about so many seconds it ends, if nobody does anything; None: it stays.
-    ``session``: the number of the session that it ends with, the first half of its id.
+    ``seconds_left`` is the approximate time until the key expires unless it is renewed, or None.
+    ``session`` is the number of the session that it is attached to: the first half of the session
+    ID.
     """
 
     key: bytes
@@ -73,16 +75,16 @@ class ListedKey:
     size_bytes: int = 0
     create_revision: int = _later()
     mod_revision: int = _later()
-    seconds_left: float | None = field(default=None, compare=False)  # it is another each time
+    seconds_left: float | None = field(default=None, compare=False)  # changes with every read
     session: str | None = field(default=None, compare=False)
 
 
 @frozen
 class KeyPage:
-    """Keys in order, all as of one moment. More of them come after ``next``, unless it is None.
+    """One page of sorted keys from a consistent snapshot. ``next`` is None on the last page.
 
-    ``revision`` is that moment, 0 if the cluster does not count them yet: the next page can be of
-    the same, and a watch go on from there.
+    ``revision`` is the snapshot's revision, or 0 if the cluster does not support revisions yet. Use
+    it to read further pages at the same revision, or to start a watch.
     """
 
     entries: tuple[ListedKey, ...]
@@ -91,15 +93,15 @@ class KeyPage:
 
 
 def path_of(key: str | bytes) -> str:
-    """Write where a key is."""
+    """Return the URL path of a key."""
     raw = key.encode() if isinstance(key, str) else key
     if not raw:
-        raise ValueError("a key has at least one byte")
+        raise ValueError("a key must have at least one byte")
     return "/kv/" + quote_from_bytes(raw, safe="/")
 
 
 def page_of(answer: Answer) -> KeyPage:
-    """Read a listing; raises Refused ``not_anchor``."""
+    """Parse a listing response. Raises Refused (``not_anchor``)."""
     read = json_object(answer)
     try:
         following = read["next"]
@@ -128,13 +130,13 @@ def _listed(entry: dict[str, Any]) -> ListedKey:
 
 
 def seconds_left_in(told: dict[str, Any]) -> float | None:
-    """Read when a key ends; raises TypeError, ValueError."""
+    """Return the seconds until a key expires, or None. Raises TypeError or ValueError."""
     ends = told.get("ends") or {}
     return float(ends["seconds_left"]) if "seconds_left" in ends else None
 
 
 def entry_of(answer: Answer) -> Entry:
-    """Read an entry from an answer; raises Refused ``not_anchor``."""
+    """Parse a response with one entry. Raises Refused (``not_anchor``)."""
     read = json_object(answer)
     try:
         return entry_in(read, bytes_of(read["key"], read["key_encoding"]))
@@ -143,7 +145,7 @@ def entry_of(answer: Answer) -> Entry:
 
 
 def entry_in(told: dict[str, Any], key: bytes) -> Entry:
-    """Read what is told of a key; raises KeyError, TypeError, ValueError."""
+    """Parse the JSON fields of an entry. Raises KeyError, TypeError or ValueError."""
     return Entry(
         key,
         bytes_of(told["value"], told.get("encoding", "utf-8")),
@@ -156,7 +158,7 @@ def entry_in(told: dict[str, Any], key: bytes) -> Entry:
 
 
 def change_of(told: dict[str, Any]) -> Change:
-    """Read a line of a watch; raises KeyError, TypeError, ValueError."""
+    """Parse a line of a watch. Raises KeyError, TypeError or ValueError."""
     key = bytes_of(told["key"], told.get("key_encoding", "utf-8"))
     previous = told.get("previous")
     return Change(
@@ -169,8 +171,8 @@ def change_of(told: dict[str, Any]) -> Change:
     )
 
 
-def bytes_of(text: Any, encoding: Any) -> bytes:  # noqa: ANN401 - as JSON has it
-    """Read a key or a value; raises ValueError."""
+def bytes_of(text: Any, encoding: Any) -> bytes:  # noqa: ANN401 - any JSON value
+    """Decode a key or value from JSON. Raises ValueError."""
     if not isinstance(text, str) or encoding not in {"utf-8", "base64"}:
         raise ValueError(encoding)
     return text.encode() if encoding == "utf-8" else base64.b64decode(text, validate=True)

@@ -1,40 +1,40 @@
-"""What can go wrong with a call, each error one line for the person who reads it."""
+"""The client's exceptions. Each has a one-line message."""
 
 from __future__ import annotations
 
 
 class ClientError(Exception):
-    """The root of all."""
+    """The base class of all client errors."""
 
 
 class Unreachable(ClientError):  # noqa: N818 - reads better in an except
-    """No endpoint gave an answer in time. A write that raises this had no effect."""
+    """No endpoint responded in time. A write that raises this had no effect."""
 
 
 class NoLeader(ClientError):  # noqa: N818 - reads better in an except
-    """Endpoints answer, but the cluster has no leader. A write that raises this had no effect."""
+    """Endpoints respond, but the cluster has no leader. A write that raises this had no effect."""
 
 
 class CommitUnknown(ClientError):  # noqa: N818 - reads better in an except
-    """A write was sent and its fate is not known: it may have happened, may yet, or never will."""
+    """A write was sent and its outcome is unknown: it may be applied now, later or never."""
 
 
 class BadCredentials(ClientError):  # noqa: N818 - reads better in an except
-    """What this client was to prove itself with, or to know a node by, cannot be used."""
+    """The token, client certificate or CA certificate is unreadable or invalid."""
 
 
 class Locked(ClientError):  # noqa: N818 - reads better in an except
-    """Somebody else has the lock, and kept it for longer than one would wait.
+    """Another client still held the lock when ``wait`` expired.
 
-    ``holder`` is what that one says of itself, None if nobody knows; ``key`` is its place in line,
-    which names who says nothing.
+    ``holder`` is the holder's value, or None if it is unknown. ``key`` is the holder's queue key,
+    which identifies a holder whose value is empty.
     """
 
     def __init__(self, holder: bytes | None, key: bytes = b"") -> None:
         name = "" if not holder else f" by {_shown(holder)}"
         if key and not holder:
-            name = f" by who has the key {_shown(key)}"
-        super().__init__(f"it is held{name}")
+            name = f" by the owner of the key {_shown(key)}"
+        super().__init__(f"the lock is held{name}")
         self.holder = holder
         self.key = key
 
@@ -44,21 +44,22 @@ def _shown(text: bytes) -> str:
 
 
 class PreconditionFailed(ClientError):  # noqa: N818 - reads better in an except
-    """The key is not as the write expected it, and nothing was changed.
+    """A conditional write did not match the key, and nothing was changed.
 
-    ``mod_index`` is that of the key at that moment, None if it was not there.
+    ``mod_index`` is the key's actual ``mod_index``, or None if it did not exist.
     """
 
     def __init__(self, mod_index: int | None) -> None:
-        now = "the key is not there" if mod_index is None else f"its mod_index is {mod_index}"
-        super().__init__(f"not as expected: {now}")
+        now = "the key does not exist" if mod_index is None else f"the mod_index is {mod_index}"
+        super().__init__(f"precondition failed: {now}")
         self.mod_index = mod_index
 
 
 class Refused(ClientError):  # noqa: N818 - reads better in an except
-    """A node answered with an error. ``code`` is the stable name of it, ``status`` HTTP's.
+    """A node rejected the request. ``code`` is the stable error code, ``status`` the HTTP status.
 
-    A write that raises this had no effect; but of ``load``, ``lines_done`` lines are done.
+    A write that raises this had no effect, except that ``load`` applied its first ``lines_done``
+    lines.
     """
 
     def __init__(self, code: str, detail: str, status: int) -> None:
@@ -70,9 +71,9 @@ class Refused(ClientError):  # noqa: N818 - reads better in an except
 
 
 class Compacted(Refused):
-    """It is about a revision that the cluster has forgotten.
+    """The requested revision was compacted.
 
-    A watch that raises this has missed changes: read what there is now, and watch from there.
+    A watch that raises this has missed changes. Read the current state, and watch from there.
     """
 
     def __init__(self, detail: str, oldest_revision: int) -> None:

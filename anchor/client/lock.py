@@ -1,4 +1,4 @@
-"""Locks and elections for threads and greenlets."""
+"""Locks and elections for the blocking client."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ if TYPE_CHECKING:
 
 
 class Lock(Held):
-    """A lock of the cluster: one holder at a time, first come, first served.
+    """A distributed lock, granted in arrival order.
 
-    ``token`` is higher for each new holder. Send it along to whatever the lock guards, which has to
-    refuse a lower one than it has seen: a holder that was paused may not know that it holds nothing
-    any more. As far as a program can know, ``lost`` tells, before anybody else has the lock.
+    ``token`` is a fencing token that increases with each holder. Pass it to the guarded resource,
+    which must reject tokens lower than one it has seen, because a paused holder may not know that
+    it lost the lock. A running holder sees ``lost`` before another client can acquire the lock.
     """
 
     def __init__(
@@ -36,21 +36,21 @@ class Lock(Held):
         tell_in_child(self)
 
     def forked(self) -> None:
-        """Leave the lock to the parent: the thread that keeps it is there."""
+        """Reset in a forked child. The lock and its renewal thread stay with the parent."""
         self._released = threading.Event()
 
     def acquire(self) -> None:
-        """Wait until it is ours; raises Locked when the time to wait is up, or a ClientError."""
+        """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
         at_once(self._holding.acquire(self._wait))
         try:
             self._released = released = threading.Event()
             threading.Thread(target=self._keep, args=(released,), daemon=True, name="lock").start()
-        except BaseException:  # too many threads, or a signal: nobody would ever release it
+        except BaseException:  # too many threads, or a signal: the caller will not release it
             self.release()
             raise
 
     def release(self) -> None:
-        """Let the next one have it."""
+        """Release the lock."""
         self._released.set()
         at_once(self._holding.release())
 
@@ -75,14 +75,14 @@ class Lock(Held):
 
 
 class Leadership(Lock):
-    """What whoever won an election has: a lock that is held already, to be released by ``with``."""
+    """The result of winning an election: a lock that is already held. ``with`` releases it."""
 
     def __enter__(self) -> Self:
         return self
 
 
 class Election:
-    """One leader at a time among those who campaign under a name; it is a lock with that name."""
+    """Elects one leader among the candidates that campaign for a name. It is that name's lock."""
 
     def __init__(self, asking: Asking[Any], name: str | bytes, ttl: float) -> None:
         self._asking = asking
@@ -97,10 +97,10 @@ class Election:
         wait: float | None = None,
         on_lost: Callable[[], None] | None = None,
     ) -> Leadership:
-        """Wait until this program leads; ``value`` tells the others who that is.
+        """Wait until elected. ``value`` identifies this candidate to the others.
 
-        Look at ``lost`` of what it returns while you lead; ``release`` it, or ``resign``, to let
-        another one lead. The arguments are those of ``Client.lock``.
+        Check ``lost`` on the result while leading, and call its ``release``, or ``resign``, to step
+        down. The other arguments are those of ``Client.lock``.
         """
         leadership = Leadership(self._asking.holding(self._name, value, self._ttl), wait, on_lost)
         leadership.acquire()
@@ -108,15 +108,15 @@ class Election:
         return leadership
 
     def resign(self) -> None:
-        """Lead no longer; fine for who does not."""
+        """Give up leadership; does nothing if this candidate is not the leader."""
         leadership, self._leadership = self._leadership, None
         if leadership is not None:
             leadership.release()
 
     def leader(self) -> Leader | None:
-        """Ask who leads; None if nobody does."""
+        """Return the current leader, or None if there is none."""
         return leader_of(at_once(self._asking.lines_of(self._name).first()))
 
     def observe(self) -> Leaders:
-        """Follow who leads: an iterator that begins with who does now."""
+        """Return an iterator that yields the current leader, then each new one."""
         return Leaders(self._asking.succession(self._name))

@@ -1,16 +1,16 @@
-"""Sessions: what makes a write safe to send again (Raft thesis §6.3).
+"""Client sessions, which make writes safe to retry (Raft thesis §6.3).
 
-The cluster remembers for each session the answers to its last writes, by number. A write sent
-again with its number gets its first answer and changes nothing. The rules here:
+The cluster caches the responses to each session's recent writes by sequence number. A retried write
+gets the original response and is not applied again.
 
-1. A session has one write in progress at a time, so each thread that writes takes one of its own.
-2. The next number is one more than the last settled one. A number is used for one request only: a
-   session whose last write has no answer is given up, never reused.
-3. What was answered is acknowledged with the next write, so that the cluster can forget it.
-4. A session unused for longer than SAFE_SHARE of its time to live is given up rather than trusted.
-   The clock is this host's, and the count begins when a write is first sent, which is before the
-   cluster's begins.
-5. What is given up ends by itself; what is left at the end is deleted, if that is quickly done.
+1. A session has one write in flight, so each writing thread takes its own session.
+2. Sequence numbers are consecutive, and each is used for only one request. A session whose last
+   write has an unknown outcome is abandoned.
+3. Each write acknowledges the previous response, so that the cluster can evict it.
+4. A session that was idle for more than SAFE_FRACTION of its TTL is abandoned. The client measures
+   this on its own clock from when a write was first sent, which is before the cluster starts
+   counting.
+5. Abandoned sessions expire. ``close`` deletes the others if it can do so quickly.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Caller, Calls
 
 TTL_SECONDS = 60.0
-"""Or more, where calls may take long: they must not outlive their session."""
+"""The minimum TTL. It is raised for long timeouts, because a call must not outlive its session."""
 
 TTL_SECONDS_MAX = 86_400.0
 SAFE_SHARE = 0.5
 
 CLOSE_SECONDS = 1.0
-"""As long may it take to delete all sessions; those that are left then end by themselves."""
+"""The time limit for deleting all sessions. Any that remain expire later."""
 
 
 @dataclass(slots=True)
 class Session:
-    """A session of this client. ``sequence`` is the number of the last write that was settled."""
+    """An open session. ``sequence`` is the number of its last completed write."""
 
     id: str
     ttl_seconds: float
@@ -50,19 +50,19 @@ class Session:
     sequence: int = 0
 
     def number(self, request: Request) -> Request:
-        """Return a write with the next number."""
+        """Return the write with the session's ID and next sequence number."""
         return request.having(
             X_Session=self.id, X_Sequence=str(self.sequence + 1), X_Acked=str(self.sequence)
         )
 
     def settle(self, began: float) -> None:
-        """Count the write that was numbered last and first sent then: it has its answer."""
+        """Record that the pending write, first sent at ``sent_at``, got its response."""
         self.sequence += 1
         self.used_at = began
 
 
 class Sessions:
-    """The sessions no write is using now, the one used last on top; shared by threads."""
+    """A thread-safe LIFO pool of idle sessions."""
 
     def __init__(self, calls: Calls, ttl_seconds: float) -> None:
         self.closed = False
@@ -72,12 +72,12 @@ class Sessions:
         tell_in_child(self)
 
     def forked(self) -> None:
-        """Leave the sessions to the parent: two processes must not number writes of one."""
+        """Drop the parent's sessions: two processes must not share sequence numbers."""
         self._lock = threading.Lock()
         self._idle: list[Session] = []
 
     async def take(self, span: Span) -> Session:
-        """Return a session for one write, a new one where there is none; raises ClientError."""
+        """Return a session for one write, opening one if none is idle. Raises ClientError."""
         with self._lock:
             self._drop_the_useless()
             if self._idle:
@@ -85,12 +85,12 @@ class Sessions:
         return await open_session(self._calls, self._ttl_seconds, span)
 
     def give_back(self, session: Session) -> None:
-        """Let the next write have a session whose last write is settled, or had no effect."""
+        """Return a session to the pool. Its last write must have completed or had no effect."""
         with self._lock:
             self._idle.append(session)
 
     async def close(self) -> None:
-        """Delete the sessions, within a short time. Those in use end by themselves."""
+        """Delete the idle sessions, within ``CLOSE_SECONDS``. Sessions in use expire later."""
         with self._lock:
             self.closed = True
             self._drop_the_useless()
@@ -107,7 +107,7 @@ class Sessions:
 
 
 async def open_session(calls: Caller, ttl_seconds: float, span: Span) -> Session:
-    """Open one; raises a ClientError."""
+    """Open a session. Raises ClientError."""
     began = clock()
     body = json.dumps({"ttl_seconds": ttl_seconds}).encode()
     answer = await calls.call(

@@ -1,7 +1,7 @@
-"""Sockets whose every wait ends with one deadline.
+"""Blocking sockets whose operations share one deadline.
 
-A socket's own timeout begins anew with each byte that comes: a node that sends one now and then
-would be waited for without end. So it is set before each wait, to what is left until the deadline.
+A socket's own timeout restarts with every byte, so a trickling server could block the client
+forever. The timeout is therefore reset before each operation to the time remaining.
 """
 
 from __future__ import annotations
@@ -23,16 +23,16 @@ if TYPE_CHECKING:
 
 
 class TimedSocket:
-    """What ``http.client`` needs of a socket; ``deadline`` is on the monotonic clock."""
+    """The socket interface that ``http.client`` needs. ``deadline`` is on the monotonic clock."""
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
-        self.has_ended = False  # the other side has said all
+        self.has_ended = False  # the last read returned EOF
         self._sock = sock
         self._is_encrypted = False
 
     def encrypt(self, context: ssl.SSLContext, host: str) -> None:
-        """Shake hands; raises OSError, and the connection is closed then."""
+        """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
         try:
             self.limit()
             self._sock = context.wrap_socket(
@@ -44,41 +44,41 @@ class TimedSocket:
         self._is_encrypted = True
 
     def sendall(self, content: bytes) -> None:
-        """Send all of it; raises TimeoutError at the deadline."""
+        """Send all bytes. Raises TimeoutError at the deadline."""
         if not self._is_encrypted:
             self.limit()
             self._sock.sendall(content)
             return
         rest = memoryview(content)
-        while rest:  # each record would have the whole time anew
+        while rest:  # TLS sendall would restart the timeout for each record
             self.limit()
             rest = rest[self._sock.send(rest) :]
 
     def makefile(self, _mode: str) -> io.BufferedReader:
-        """Give what is received; reading raises TimeoutError at the deadline."""
+        """Return a file for reading, which raises TimeoutError at the deadline."""
         return io.BufferedReader(_Received(self._sock.makefile("rb", buffering=0), self))
 
     def hears_within(self, seconds: float) -> bool:
-        """Wait for something to read, but not for longer than this."""
+        """Wait up to ``seconds`` for data; return whether there is any."""
         poll = select.poll()
         poll.register(self._sock, select.POLLIN)
         return bool(poll.poll(1000 * max(0.0, min(seconds, self.deadline - time.monotonic()))))
 
     def fileno(self) -> int:
-        """Give the descriptor, -1 once it is closed."""
+        """Return the file descriptor, or -1 after ``close``."""
         return self._sock.fileno()
 
     def cut(self) -> None:
-        """End the connection under whoever waits on it, in another thread perhaps."""
-        with contextlib.suppress(OSError):  # it has ended
+        """Shut the connection down, which wakes a thread that is blocked on it."""
+        with contextlib.suppress(OSError):  # already disconnected
             self._sock.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """Close it, once what was made of it is closed too."""
+        """Close the socket. This takes effect once the files from ``makefile`` are closed too."""
         self._sock.close()
 
     def limit(self) -> None:
-        """Let the next wait end with the deadline."""
+        """Set the socket's timeout to the time remaining. Raises TimeoutError if there is none."""
         remaining = self.deadline - time.monotonic()
         if remaining <= 0:
             raise TimeoutError
@@ -86,7 +86,7 @@ class TimedSocket:
 
 
 class _Received(io.RawIOBase):
-    """Reads from a socket, and limits each wait for it."""
+    """Reads from a socket, applying the deadline to each read."""
 
     def __init__(self, raw: socket.SocketIO, timed: TimedSocket) -> None:
         self._raw = raw
@@ -95,7 +95,7 @@ class _Received(io.RawIOBase):
     def readable(self) -> bool:
         return True
 
-    def readinto(self, buffer: Any) -> int | None:  # noqa: ANN401 - as its base has it
+    def readinto(self, buffer: Any) -> int | None:  # noqa: ANN401 - as in the base class
         self._timed.limit()
         size = self._raw.readinto(buffer)
         self._timed.has_ended = size == 0
@@ -107,7 +107,7 @@ class _Received(io.RawIOBase):
 
 
 async def open_socket(host: str, port: int, deadline: float) -> TimedSocket:
-    """Connect to a host; raises OSError, UnicodeError."""
+    """Connect to a host. Raises OSError or UnicodeError."""
     found: list[Found] = []
     looking = look_up(host, port, found.append)
     if looking is not None:

@@ -1,7 +1,7 @@
-"""How the client for threads and greenlets waits: it blocks.
+"""I/O for the blocking client.
 
-What the client decides is written once, as coroutines. Here nothing that they await ever suspends
-them, so each runs to its end as any function does: see :func:`at_once`.
+The client's logic is written as coroutines. The methods here block instead of suspending, so
+:func:`run_sync` can run such a coroutine to completion without an event loop.
 """
 
 from __future__ import annotations
@@ -28,27 +28,27 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _PIECE_BYTES = 1 << 20
-_SHORT = "it closed the connection in the middle"
+_SHORT = "the response is incomplete"
 
 
 def at_once(steps: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine that waits by blocking alone, and give what it returns."""
+    """Run a coroutine that never suspends, and return its result."""
     try:
         steps.send(None)
     except StopIteration as end:
-        return end.value  # type: ignore[no-any-return]  # it is what the coroutine returns
+        return end.value  # type: ignore[no-any-return]  # the coroutine's result
     steps.close()
-    raise RuntimeError("this waits for an event loop, and there is none here")
+    raise RuntimeError("the coroutine suspended, but the blocking client has no event loop")
 
 
 class Connection(http.client.HTTPConnection):
-    """An open connection. Every wait on it ends with ``timed.deadline``."""
+    """An open connection. All operations time out at ``timed.deadline``."""
 
     def __init__(self, endpoint: str, sock: TimedSocket, proof: Mapping[str, str]) -> None:
         super().__init__(*host_and_port(endpoint))
         self.endpoint = endpoint
         self.sock = self.timed = sock
-        self._proof = proof  # who asks
+        self._proof = proof  # the Authorization header, if any
 
     async def ask(self, request: Request, deadline: float) -> None:
         self.send_request(request, deadline)
@@ -60,23 +60,23 @@ class Connection(http.client.HTTPConnection):
         response = self.getresponse()
         if request.is_endless and response.status == 200:
             return Answer(200, response.headers, b"", Download(self, response)), False
-        if response.length is not None and response.length <= _PIECE_BYTES:  # as usual
+        if response.length is not None and response.length <= _PIECE_BYTES:  # the common case
             body = response.read()
-        else:  # as much memory as really comes
+        else:  # allocate for the bytes received, not the declared length
             body = b"".join(iter(lambda: response.read(_PIECE_BYTES), b""))
-        if response.length:  # closed before all that was announced
+        if response.length:  # shorter than its Content-Length
             raise http.client.IncompleteRead(body, response.length)
         return Answer(response.status, response.headers, body), not response.will_close
 
     def getresponse(self) -> http.client.HTTPResponse:
-        """Wait for the head of an answer; one that breaks off in the middle is none."""
+        """Read the response head. A truncated head raises IncompleteRead."""
         response = super().getresponse()
-        if self.timed.has_ended:  # while there was more to read of it
+        if self.timed.has_ended:  # EOF within the head
             raise http.client.IncompleteRead(b"")
         return response
 
     def send_request(self, request: Request, deadline: float) -> None:
-        """Send a request; all that is done with the connection then ends with the deadline."""
+        """Send a request, and set the deadline for it and its response."""
         self.timed.deadline = deadline
         request = request.having(**self._proof)
         self.request(request.method, request.path, request.body, request.all_headers)
@@ -86,14 +86,14 @@ class Connection(http.client.HTTPConnection):
 
 
 def connect(endpoint: str, timeout: float, credentials: Credentials | None = None) -> Connection:
-    """Connect to an endpoint; the timeout is for all that is done with it. Raises NotSent."""
+    """Connect to an endpoint; ``timeout`` also covers later operations. Raises NotSent."""
     return at_once(connected(endpoint, timeout, credentials))
 
 
 async def connected(
     endpoint: str, timeout: float, credentials: Credentials | None = None
 ) -> Connection:
-    """Do the same, as a coroutine."""
+    """``connect`` as a coroutine."""
     deadline = time.monotonic() + timeout
     host, port = host_and_port(endpoint)
 
@@ -107,7 +107,7 @@ async def connected(
 
 
 def sleeping(sleep: Callable[[float], None]) -> Callable[[float], Coroutine[Any, Any, None]]:
-    """Make a coroutine function of one that sleeps."""
+    """Wrap a blocking sleep function as a coroutine function."""
 
     async def slept(seconds: float) -> None:
         sleep(seconds)
@@ -116,7 +116,7 @@ def sleeping(sleep: Callable[[float], None]) -> Callable[[float], Coroutine[Any,
 
 
 class Download:
-    """The body of an answer. Each wait for more of it ends after ``timeout`` seconds."""
+    """A streamed response body. Each read times out after ``timeout`` seconds."""
 
     def __init__(
         self, connection: Connection, response: http.client.HTTPResponse, timeout: float = 0.0
@@ -138,42 +138,43 @@ class Download:
         self.close()
 
     def close(self) -> None:
-        """Let go of it; not while another thread reads, which has to be ``cut`` off first."""
+        """Close the connection. If another thread is reading, call ``abort`` first."""
         self._response.close()
         self._connection.close()
 
     def cut(self) -> None:
-        """End it under whoever reads."""
+        """Shut the connection down, which wakes a blocked reader."""
         self._connection.timed.cut()
 
     def read(self, size: int) -> bytes:
-        """Give up to ``size`` bytes, none at the end; raises Unreachable if it breaks off."""
+        """Return up to ``size`` bytes, or b"" at the end. Raises Unreachable on failure."""
         try:
             self._connection.timed.deadline = time.monotonic() + self.timeout
             piece = self._response.read1(size)
         except TimeoutError:
-            raise Unreachable(f"{self.endpoint} sends nothing more") from None
+            raise Unreachable(f"{self.endpoint} stopped sending data") from None
         except (OSError, http.client.HTTPException, ValueError) as error:
-            raise Unreachable(f"{self.endpoint} broke off: {why_it_broke(error)}") from None
-        if size and not piece and self._response.length:  # of those that were announced
-            raise Unreachable(f"{self.endpoint} broke off: {_SHORT}")
+            why = why_it_broke(error)
+            raise Unreachable(f"{self.endpoint} dropped the connection: {why}") from None
+        if size and not piece and self._response.length:  # shorter than its Content-Length
+            raise Unreachable(f"{self.endpoint} dropped the connection: {_SHORT}")
         return piece
 
     async def more(self, seconds: float) -> bytes:
-        """Read what comes. If it is interrupted, in a chunk perhaps, that was the end."""
+        """Read the next chunk. An interruption closes the stream, since it may split a chunk."""
         self.timeout = seconds
         try:
             return self.read(_PIECE_BYTES)
         except Unreachable:
             raise
         except BaseException:
-            self.cut()  # a child process may have it too
+            self.cut()  # a forked child may share the socket
             self.close()
             raise
 
 
 def why_it_broke(error: Exception) -> str:
-    """Say in a few words why an answer came to an end in the middle."""
+    """Return a short description of why a response was cut short."""
     if isinstance(error, http.client.IncompleteRead):
         return _SHORT
     return reason(error)

@@ -1,16 +1,16 @@
-"""Transactions, as Python writes them: conditions and operations on keys.
+"""Builds the conditions and operations of a transaction, and parses its result.
 
 ::
 
     lock, work = Key("lock"), Key("work")
-    done = client.txn(
+    outcome = client.txn(
         if_=[lock.version == 0],
-        then=[lock.put("ann"), work.put("begun")],
+        then=[lock.put("ann"), work.put("started")],
         else_=[lock.get()],
     )
-    done.succeeded or done.results[0].entry  # who has it
+    outcome.succeeded or outcome.results[0].entry  # the current holder
 
-Each is an object as JSON has it in ``POST /txn``, so what is read from elsewhere will do as well.
+Conditions and operations are dicts in the JSON format of ``POST /txn``, so parsed JSON works too.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ if TYPE_CHECKING:
 
 
 class Condition(dict[str, Any]):
-    """What a key has to be for a transaction to do what follows ``then``."""
+    """A condition on a key, for the ``if_`` of a transaction."""
 
     def __bool__(self) -> NoReturn:
-        """Refuse: the cluster decides it, not this program."""
-        raise TypeError("a condition is for Client.txn(if_=[...]); it is not true or false here")
+        """Raise TypeError, because only the cluster can evaluate a condition."""
+        raise TypeError("a condition has no truth value; pass it to Client.txn(if_=[...])")
 
 
 class Compared:
-    """Something of a key that can be compared, by ``==``, ``!=``, ``<`` and ``>``."""
+    """A field of a key. Comparing it with ``==``, ``!=``, ``<`` or ``>`` builds a Condition."""
 
     __slots__ = ("_key", "_name")
-    __hash__ = None  # type: ignore[assignment]  # it equals nothing
+    __hash__ = None  # type: ignore[assignment]  # __eq__ does not test equality
 
     def __init__(self, key: Json, name: str) -> None:
         self._key = key
@@ -70,10 +70,10 @@ class Compared:
 
 
 class Key:
-    """A key of which a transaction says something.
+    """Builds the conditions and operations for one key.
 
-    Its ``version``, ``value``, ``mod_index``, ``create_revision`` and ``mod_revision`` are there to
-    be compared. A key that is not there has 0 in all numbers, and no value.
+    Compare ``version``, ``value``, ``mod_index``, ``create_revision`` or ``mod_revision`` to get a
+    condition. A missing key has 0 in all numeric fields, and no value.
     """
 
     __slots__ = (
@@ -96,25 +96,25 @@ class Key:
         self.mod_revision = Compared(itself, "mod_revision")
 
     def unused_prefix(self) -> Condition:
-        """Ask that no key begins so."""
+        """Return the condition that no key starts with this key."""
         return Condition({**self._named("key"), "prefix": True, "version": 0})
 
     def put(self, value: str | bytes, *, ttl: float | None = None) -> Json:
-        """Store a value under it, for ``ttl`` seconds if that is given."""
+        """Return an operation that sets the value, with a ``ttl`` in seconds if given."""
         text, encoding = _text("encoding", value)
         ends = {} if ttl is None else {"ttl": f"{ttl:.3f}s"}
         return {**self._named("put"), "value": text, **encoding, **ends}
 
     def delete(self) -> Json:
-        """Delete it; one that is not there is fine."""
+        """Return an operation that deletes the key, if it exists."""
         return self._named("delete")
 
     def delete_prefix(self) -> Json:
-        """Delete all keys that begin so."""
+        """Return an operation that deletes all keys that start with this key."""
         return {**self._named("delete"), "prefix": True}
 
     def get(self) -> Json:
-        """Read it: it is then the ``entry`` of the result."""
+        """Return an operation that reads the key into the ``entry`` of its result."""
         return self._named("get")
 
     def _named(self, field: str) -> dict[str, Any]:
@@ -123,9 +123,9 @@ class Key:
 
 @frozen
 class Result:
-    """What an operation did: the ``entry`` it read, or how many keys it ``deleted``.
+    """The result of one operation: the ``entry`` that it read, or the count that it ``deleted``.
 
-    ``version`` is that of a key that was put; 0 for who may not read it.
+    After a put, ``version`` is the key's new version, or 0 if the user may not read the key.
     """
 
     key: bytes
@@ -136,9 +136,9 @@ class Result:
 
 @frozen
 class Outcome:
-    """What became of a transaction: whether its conditions held, and a result for each operation.
+    """The result of a transaction: whether its conditions were true, and each operation's result.
 
-    ``revision`` is the one it made, or if it changed nothing the one it saw.
+    ``revision`` is the revision that it created, or the one that it read if it changed nothing.
     """
 
     succeeded: bool
@@ -147,7 +147,7 @@ class Outcome:
 
 
 def outcome_of(answer: Answer) -> Outcome:
-    """Read an answer; raises Refused ``not_anchor``."""
+    """Parse a transaction response. Raises Refused (``not_anchor``)."""
     told = json_object(answer)
     try:
         results = tuple(map(_result_of, told["results"]))
@@ -165,7 +165,7 @@ def _result_of(told: dict[str, Any]) -> Result:
 
 
 def _text(field: str, content: str | bytes) -> tuple[str, dict[str, str]]:
-    """Write it as JSON can: as text, or in base64, and then ``field`` says so."""
+    """Encode content for JSON as UTF-8 text, or as base64 with ``field`` set to "base64"."""
     raw = content.encode() if isinstance(content, str) else content
     try:
         return raw.decode(), {}

@@ -1,4 +1,4 @@
-"""Watches as iterators that block, for threads and greenlets."""
+"""Blocking iterators over changes and over election leaders."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class _Iterator(Generic[T]):
-    """What happens, one after the other, until it is closed."""
+    """A blocking iterator that yields events until it is closed."""
 
     def __init__(self, followed: Followed[T]) -> None:
         self._followed = followed
@@ -28,10 +28,10 @@ class _Iterator(Generic[T]):
         tell_in_child(self)
 
     def forked(self) -> None:
-        """Leave the connection to the parent, and go on over another one."""
+        """Leave the connection to the parent process; the child reconnects on its next read."""
         stream = self._followed.leave()
         if self._reading.locked():
-            # By a thread that is not here: to close what it reads would wait for it.
+            # The reading thread does not exist in the child, and closing would wait for it.
             self._of_parent = stream
         elif stream is not None:
             stream.close()
@@ -52,9 +52,9 @@ class _Iterator(Generic[T]):
         self.close()
 
     def close(self) -> None:
-        """End it, also for another thread that waits for what comes next."""
+        """Close the iterator. A thread that waits for the next event stops iterating."""
         self._followed.close()
-        if self._reading.acquire(blocking=False):  # else whoever reads lets go of it
+        if self._reading.acquire(blocking=False):  # otherwise the reading thread disconnects
             try:
                 self._followed.let_go()
             finally:
@@ -69,11 +69,10 @@ class _Iterator(Generic[T]):
 
 
 class Watch(_Iterator[Change]):
-    """Changes in their order, each once, without end: an iterator. ``close`` it, or use ``with``.
+    """Yields each change once and in order. Call ``close``, or use ``with``.
 
-    ``revision``: all changes up to there have been given out. A program that remembers it can end,
-    begin anew and go on behind it with ``since``. To wait for the next change raises Compacted if
-    it is forgotten, or Refused.
+    To resume after a restart, store ``revision`` and pass it as ``since``. Iterating raises
+    Compacted if the next change was compacted, or Refused.
     """
 
     def __init__(self, following: Following) -> None:
@@ -82,17 +81,17 @@ class Watch(_Iterator[Change]):
 
     @property
     def revision(self) -> int:
-        """Up to where all changes have been given out."""
+        """The revision up to which all changes were delivered."""
         return self._following.revision
 
     def begin_anew(self) -> None:
-        """After Compacted, go on with what changes from now on: ``revision`` says where that is.
+        """After Compacted, restart at the current revision, which ``revision`` then reports.
 
-        It waits for the cluster as long as it takes; raises what waiting would not change.
+        Waits indefinitely for an unavailable cluster, and raises only permanent errors.
         """
         with self._reading:
             at_once(self._following.begin_anew())
 
 
 class Leaders(_Iterator[Leader]):
-    """Who leads, and whoever does after that, without end. ``close`` it, or use ``with``."""
+    """Yields the current leader, then each new one. Call ``close``, or use ``with``."""

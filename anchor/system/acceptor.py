@@ -1,4 +1,4 @@
-"""Taking connections in, also when the process has no file left for one more."""
+"""A gevent stream server that survives running out of file descriptors."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ _USED_UP = {errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM}
 
 
 class _UsedUpError(Exception):
-    """Has gevent wait a little before it tries again, as after any other exception."""
+    """Makes gevent back off before the next accept, as any exception does."""
 
 
 class Acceptor(StreamServer):
-    """gevent's server, but for a traceback at each connection that cannot be taken in."""
+    """A ``StreamServer`` that logs a rate-limited warning, not a traceback, when accept fails."""
 
     _said_at = -_QUIET_SECONDS
 
@@ -36,7 +36,7 @@ class Acceptor(StreamServer):
                 raise
             self._say(error)
             hub = get_hub()
-            if _UsedUpError not in hub.NOT_ERROR:  # what is raised there needs no traceback
+            if _UsedUpError not in hub.NOT_ERROR:  # gevent prints no traceback for these
                 hub.NOT_ERROR = (*hub.NOT_ERROR, _UsedUpError)
             raise _UsedUpError from None
 
@@ -45,7 +45,7 @@ class Acceptor(StreamServer):
         if now - self._said_at >= _QUIET_SECONDS:
             self._said_at = now
             _log.warning(
-                "cannot take more connections for now: %s; allow more open files (ulimit -n, "
-                "LimitNOFILE of systemd)",
+                "cannot accept connections: %s; raise the open file limit (ulimit -n, or "
+                "LimitNOFILE in systemd)",
                 error.strerror,
             )

@@ -1,4 +1,4 @@
-"""How much of the machine this process may have: its container, or its service, may get less.
+"""The CPU and memory available to this process, which a container or service may limit.
 
 The limits come from control groups, version 1 or 2. The tightest limit of the process's own cgroup
 and its ancestors applies.
@@ -21,14 +21,14 @@ _V2 = ""  # the unified hierarchy has no controller name
 
 
 def core_count() -> int:
-    """Give how many processors can work for this process at a time, one at least."""
+    """Return the number of cores that this process can use, at least 1."""
     cores = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
     quotas = [*_limits(_V2, "cpu.max"), *_limits("cpu", "cpu.cfs_quota_us", "cpu.cfs_period_us")]
     return max(min([cores, *(quota // period for quota, period in quotas)]), 1)
 
 
 def memory_bytes() -> int:
-    """Give how much memory there is for it."""
+    """Return the memory that this process can use."""
     machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
     limits = [*_limits(_V2, "memory.max"), *_limits("memory", "memory.limit_in_bytes")]
     return min([machine, *(limit for (limit,) in limits)])

@@ -1,4 +1,4 @@
-"""Greenlets that do something for whoever another one does it for."""
+"""Spawns greenlets that inherit the current request's context."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ _T = TypeVar("_T")
 
 
 def spawn_on_behalf(do: Callable[..., _T], *arguments: object) -> gevent.Greenlet[..., _T]:
-    """Spawn a greenlet with the context variables of this one: who asks, above all.
+    """Spawn a greenlet with a copy of the context variables, such as the authenticated user.
 
-    gevent's begin with none of them.
+    ``gevent.spawn`` starts with an empty context.
     """
     return gevent.spawn(copy_context().run, do, *arguments)

@@ -1,9 +1,9 @@
-"""Named points at which a process that is told to dies on the spot, as in a power cut.
+"""Failpoints: named places at which tests can kill the process to simulate a crash.
 
-``ANCHOR_CRASH_AT=append.after`` kills the process (SIGKILL) the first time it gets there,
-``append.after:7`` the seventh time. For tests, so only from the sources: whatever was built or
-installed ignores the variable, and says so (:func:`complaint`). Whether there is anything to do is
-decided at import; where there is not, :func:`point` is a function that does nothing.
+``ANCHOR_CRASH_AT=append.after`` sends SIGKILL the first time the process reaches that point, and
+``append.after:7`` the seventh time. Failpoints work only in a source checkout; a built or installed
+program ignores the variable and warns (:func:`ignored_warning`). The variable is read at import,
+and without it :func:`point` is a no-op.
 """
 
 from __future__ import annotations
@@ -20,65 +20,65 @@ if TYPE_CHECKING:
 VARIABLE = "ANCHOR_CRASH_AT"
 
 POINTS = {
-    "create.mark": "a new directory has its sync mark, and nothing else",
-    "create.state": "… and its empty state",
-    "create.database": "… and its database, which the sync mark does not count yet",
+    "create.mark": "a new data directory has only its sync mark",
+    "create.state": "it also has its empty state database",
+    "create.database": "it also has its log database, which the sync mark does not cover yet",
     "repair.before": "a file with a torn tail is about to be truncated",
     "append.before": "entries or a vote are about to be written to the log",
-    "append.after": "they are written, and not durable",
+    "append.after": "they are written but not durable",
     "vote.before": "a term or a vote is about to be written",
-    "vote.after": "it is written, and not durable",
-    "mark.before": "the sync mark is about to be moved on",
-    "mark.after": "it was moved on",
-    "sync.before": "the log is about to be made durable",
-    "sync.after": "it is durable, and nobody knows yet",
-    "background.before": "the kernel is about to be asked to make it durable meanwhile",
-    "background.after": "it has done so, and nobody knows yet",
-    "send.before": "entries were written here, and the others have not got them",
-    "send.after": "the others have them, perhaps before this disk does",
-    "promise.before": "what an acknowledgement or a vote promises is durable, and not sent",
-    "promise.after": "it was sent",
+    "vote.after": "it is written but not durable",
+    "mark.before": "the sync mark is about to advance",
+    "mark.after": "the sync mark has advanced",
+    "sync.before": "the log is about to be synced",
+    "sync.after": "the log is durable, but that has not been reported",
+    "background.before": "an asynchronous sync of the log is about to start",
+    "background.after": "it has completed, but that has not been reported",
+    "send.before": "entries are written locally but not sent to the peers",
+    "send.after": "they are sent, possibly before they are durable locally",
+    "promise.before": "the state behind an acknowledgement or vote is durable; it is not sent yet",
+    "promise.after": "the acknowledgement or vote is sent",
     "apply.before": "committed entries are about to be applied",
-    "apply.after": "they are applied, and their clients not answered",
-    "flush.before": "the state is about to be made durable",
-    "flush.after": "it is durable",
+    "apply.after": "they are applied, but their clients have no response yet",
+    "flush.before": "the state is about to be flushed",
+    "flush.after": "the state is durable",
     "checkpoint.before": "a snapshot's directory is empty",
-    "checkpoint.after": "it has the state's files, and no manifest",
+    "checkpoint.after": "it has the state's files but no manifest",
     "manifest.before": "its files are durable, and the manifest is about to be written",
-    "manifest.after": "the manifest is written, and not durable",
-    "rename.before": "all of the snapshot is durable, under its provisional name",
-    "rename.after": "it has its own name, perhaps not durably",
-    "record.before": "the log is about to be told of the snapshot",
-    "record.after": "it was told, not durably",
-    "drop.before": "the log's beginning is about to be dropped",
-    "drop.after": "it was dropped, not durably",
-    "reclaim.before": "the space of what was dropped is about to be given back",
-    "reclaim.after": "it was given back",
-    "receive.before": "a piece of a snapshot has come, and is about to be kept",
-    "receive.after": "it is kept, not durably",
-    "install.before": "a snapshot was received whole, and is about to become a state",
-    "install.placed": "its files are where the next state will be",
-    "switch.before": "the next state is open, and the old one is live",
-    "switch.after": "the next state is live, not durably",
-    "switch.durable": "it is, and the old one still lies there",
+    "manifest.after": "the manifest is written but not durable",
+    "rename.before": "the whole snapshot is durable under its temporary name",
+    "rename.after": "it has its final name, possibly not durably",
+    "record.before": "the snapshot is about to be recorded in the log",
+    "record.after": "it is recorded but not durable",
+    "drop.before": "the log's prefix is about to be deleted",
+    "drop.after": "it is deleted but not durably",
+    "reclaim.before": "the space of the deleted entries is about to be reclaimed",
+    "reclaim.after": "the space is reclaimed",
+    "receive.before": "a snapshot chunk has arrived and is about to be written",
+    "receive.after": "it is written but not durable",
+    "install.before": "a complete snapshot is about to be installed",
+    "install.placed": "its files are in the new state's directory",
+    "switch.before": "the new state is open, and the old one is still active",
+    "switch.after": "the new state is active but not durably",
+    "switch.durable": "the switch is durable, and the old state is not yet deleted",
 }
 
 
 def is_available(package: Path = Path(__file__).parents[1]) -> bool:
-    """Whether this process runs from the sources."""
+    """Return whether this process runs from a source checkout."""
     return (package.parent / "pyproject.toml").is_file()
 
 
 def complaint(environ: Mapping[str, str], *, available: bool | None = None) -> str | None:
-    """Say why the variable does nothing, if it is set and does nothing."""
+    """Return a warning if the variable is set but has no effect."""
     wanted = environ.get(VARIABLE, "")
     if not wanted:
         return None
     if not (is_available() if available is None else available):
-        return f"{VARIABLE}: ignored: crash points work from the sources only"
+        return f"{VARIABLE}: ignored: failpoints work only in a source checkout"
     if _parse(wanted) is None:
         return (
-            f"{VARIABLE}: ignored: is not a crash point's name, or NAME:NTH "
+            f"{VARIABLE}: ignored: expected a failpoint's NAME or NAME:NTH "
             "(see anchor/system/failpoints.py)"
         )
     return None
@@ -92,11 +92,11 @@ def _parse(wanted: str) -> tuple[str, int] | None:
 
 
 def _nothing(name: str) -> None:
-    """Go on."""
+    """The failpoint hook when none is armed."""
 
 
 class _Armed:
-    """Counts down to the end."""
+    """Kills the process the nth time that the named point is reached."""
 
     def __init__(self, name: str, nth: int) -> None:
         self._name = name

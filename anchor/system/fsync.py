@@ -1,7 +1,7 @@
-"""Making files durable, and the names they have. Blocking, GIL released.
+"""Makes files and directory entries durable. The calls block and release the GIL.
 
-A power cut may take a file's content or its name, whichever was not synced: the name is part of
-the directory that it is in, and that directory's own name of the next one.
+A power failure can lose a file's content or its name, whichever was not synced. The name is stored
+in the parent directory, whose own name is stored in its parent, and so on.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ if TYPE_CHECKING:
     from pathlib import Path
     from typing import BinaryIO
 
-# On macOS fsync leaves it all in the drive's own cache. This empties that, of whatever was synced.
+# On macOS, fsync leaves data in the drive's cache. F_FULLFSYNC flushes that cache too.
 _FULL_SYNC: int | None = getattr(fcntl, "F_FULLFSYNC", None)
-_NO_FULL_SYNC = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)  # said by network file systems
+_NO_FULL_SYNC = (errno.ENOTSUP, errno.EINVAL, errno.ENOTTY)  # from network file systems
 
 
 def sync(file: int) -> None:
@@ -41,33 +41,32 @@ def sync_file(path: Path) -> None:
 
 
 def complete_sync(path: Path) -> None:
-    """Make durable what somebody else has synced by fsync alone, on the file system of this file.
+    """Flush the drive cache for data that a library synced with plain fsync on this file system.
 
-    Only on macOS is there anything left to do.
+    This is needed only on macOS.
     """
     if _FULL_SYNC is not None:
         sync_file(path)
 
 
 def sync_directory(path: Path) -> None:
-    """Make the names of what is in a directory durable."""
+    """Make a directory's entries durable."""
     try:
         _open_and_sync(path, os.O_RDONLY | os.O_DIRECTORY)
     except PermissionError:
-        os.sync()  # it may be written to, but not be read, and so not be opened: then everything is
+        os.sync()  # a write-only directory cannot be opened, so sync everything
 
 
 def sync_place(directory: Path) -> None:
-    """Make it durable that a directory is where it is: its name, its parent's name, and so on.
+    """Make a directory's path durable by syncing its ancestors.
 
-    Which of them were made a moment ago, by us or by a start that was killed since, nobody knows;
-    to sync those that are old takes next to nothing. Two kinds of parent are left alone, for we
-    cannot have made anything in them, and what others made there was there before us: those of
-    another file system, and those that we may not write to (or not even look at).
+    Any of them may have been created just now, or by an earlier start that was killed, and syncing
+    an old one is cheap. Ancestors on another file system or without write permission are skipped,
+    because this program cannot have created anything in them.
     """
     here = directory.stat()
     while True:
-        directory = directory / ".."  # as the system sees it, whatever links led here
+        directory = directory / ".."  # the physical parent, regardless of symbolic links
         try:
             parent = directory.stat()
         except PermissionError:
@@ -81,7 +80,7 @@ def sync_place(directory: Path) -> None:
 
 @contextmanager
 def whole_file(path: Path) -> Iterator[BinaryIO]:
-    """Open a file to be written; it gets its name when it is whole and durable, or is gone."""
+    """Open a temporary file that replaces ``path`` once it is complete and durable."""
     unfinished = path.with_name(f".{path.name}.{os.getpid()}.part")
     try:
         with unfinished.open("xb") as file:

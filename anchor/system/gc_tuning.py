@@ -1,30 +1,30 @@
-"""Has Python look less often for cycles of objects that nobody else refers to."""
+"""Tunes Python's cyclic garbage collector."""
 
 from __future__ import annotations
 
 import gc
 
-# 700, as Python has it, are those of one batch of requests, and of one module that is loaded: an
-# eighth of a node's start would go into looking.
+# Python's default of 700 is reached by one batch of requests or one import. Collections would then
+# take an eighth of a node's start-up time.
 OBJECTS_A_COLLECTION = 20_000
 
 
 def look_less_often() -> None:
-    """Let many more objects come before each look."""
+    """Collect less often."""
     gc.set_threshold(OBJECTS_A_COLLECTION, 10, 10)
 
 
 def do_not_look() -> None:
-    """While a node starts: nearly all it makes then are modules and classes, and they stay."""
+    """Disable collection while a node starts: most of its objects then are permanent."""
     gc.disable()
 
 
 def look_at_what_comes() -> None:
-    """From now on; never at what is there."""
+    """Enable collection, excluding all objects that exist now."""
     gc.freeze()
     gc.enable()
 
 
 def spare_what_is_inherited() -> None:
-    """Before a fork: looking would write to the memory that both share, and so copy it."""
+    """Exclude existing objects before a fork, so that collections do not copy shared pages."""
     gc.freeze()

@@ -1,4 +1,4 @@
-"""Which names and addresses mean the machine itself."""
+"""Recognizes loopback host names and addresses."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ _LOCAL_NAMES = {"localhost", "localhost.localdomain", "ip6-localhost", "ip6-loop
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a host means the machine itself, on whichever machine it is read."""
+    """Return whether a host is a loopback name or address, without a DNS lookup."""
     name = host.lower().rstrip(".")
     if name in _LOCAL_NAMES or name.endswith(".localhost"):  # RFC 6761 §6.3
         return True

@@ -1,4 +1,4 @@
-"""How a process ends: with its parent, or at once."""
+"""Terminates a forked process, immediately or when its parent dies."""
 
 from __future__ import annotations
 
@@ -13,15 +13,15 @@ _PR_SET_PDEATHSIG = 1
 
 
 def die_with_parent(parent_pid: int) -> None:
-    """Have the kernel kill this process when its parent dies, however that happens (Linux)."""
+    """Make the kernel kill this process when its parent dies for any reason (Linux)."""
     if sys.platform == "linux":
         ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != parent_pid:  # it died just before
+    if os.getppid() != parent_pid:  # the parent died before prctl
         end_process(1)
 
 
 def end_process(status: int) -> NoReturn:
-    """End this process now, past everything that the parent's frames below would do."""
+    """Flush output and exit now, without unwinding the stack inherited from the parent."""
     logging.shutdown()
     for stream in (sys.stdout, sys.stderr):
         stream.flush()

@@ -14,7 +14,10 @@ class Requester(Protocol):
         """A number that is the same for all requests of one connection."""
 
     def has_cancelled(self, *, others_wait: bool) -> bool:
-        """Return whether the client has given up. A doubt counts only if other requests wait."""
+        """Return whether the client has given up.
+
+        An uncertain sign counts only if ``others_wait``.
+        """
 
 
 current_requester: ContextVar[Requester | None] = ContextVar("requester", default=None)

@@ -1,7 +1,7 @@
-"""Tells the service manager how the service is that it has started: sd_notify(3) of systemd.
+"""Sends status notifications to systemd; see sd_notify(3).
 
-It names a socket in the environment, and how often it wants to hear that all is well. Whatever else
-this process starts shall not speak for it, so the variables are taken out of there.
+systemd passes the socket address and watchdog interval in environment variables. They are removed
+from the environment, so that child programs cannot send notifications for the service.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _SOCKET, _INTERVAL, _PROCESS = "NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"
 
 
 class ServiceManager:
-    """Whoever wants to be told; nobody, if nothing in the environment says so."""
+    """The connection to the service manager. It does nothing if the environment names none."""
 
     def __init__(self, environ: MutableMapping[str, str]) -> None:
         names = (_SOCKET, _INTERVAL, _PROCESS)
@@ -28,21 +28,21 @@ class ServiceManager:
 
     @property
     def listens(self) -> bool:
-        """Whether there is anybody to tell."""
+        """Whether a service manager expects notifications."""
         return bool(self._address)
 
     @property
     def watchdog_seconds(self) -> float:
-        """Within which time it wants WATCHDOG=1, or else starts the service anew; 0: never."""
+        """The interval within which WATCHDOG=1 must be sent to avoid a restart; 0 if disabled."""
         interval = self._variables.get(_INTERVAL, "")
         return int(interval) / 1e6 if interval.isdecimal() else 0.0
 
     def tell(self, *lines: str) -> None:
-        """Tell it this, like READY=1; nothing can be done where it does not get there."""
+        """Send state lines such as READY=1. Delivery errors are ignored."""
         if self._address:
             with suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as way:
                 way.sendto("\n".join(lines).encode(), self._address)
 
     def give_back(self, environ: MutableMapping[str, str]) -> None:
-        """Let the program that takes the place of this one tell it."""
+        """Put the variables back, for the program that replaces this one by exec."""
         environ.update(self._variables)

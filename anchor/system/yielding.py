@@ -1,9 +1,9 @@
-"""Long work in small pieces, with turns for everybody else between them.
+"""Cooperative yielding, so that long work does not block the event loop.
 
-``gevent.sleep(0)`` lets greenlets run that are ready, and looks at the sockets only after some
-fifty of such turns: beside a long export a client would wait for a quarter of a second. A real
-sleep has the loop look at them each time. One of a microsecond is over before the loop has asked
-for how long it may wait, and costs 7 µs; ten times as long would cost a millisecond.
+``gevent.sleep(0)`` runs the ready greenlets, but polls the sockets only after about 50 such yields,
+so a client would wait 250 ms during a long export. A real sleep polls every time. A sleep of 1 µs
+has expired before the loop computes its poll timeout, and costs 7 µs; a sleep of 10 µs would cost 1
+ms.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ SHORTEST_SECONDS = 1e-6
 
 
 def give_way() -> None:
-    """Let all others have a turn, those too whose sockets have news."""
+    """Yield to the event loop, and make it poll the sockets."""
     gevent.sleep(SHORTEST_SECONDS)
 
 
@@ -26,26 +26,26 @@ _next_in_line = BoundedSemaphore()
 
 
 def line_up() -> None:
-    """Give way, and go on when it is one's turn among all who work long.
+    """Yield, and resume in FIFO order with other long tasks, one per loop iteration.
 
-    If each of a hundred had one between two looks at the sockets, all others would wait for all.
+    Otherwise 100 long tasks would each run between two polls, and delay all other requests.
     """
     with _next_in_line:
         give_way()
 
 
 class Turns:
-    """Shares the time of one piece of long work: call ``take_turns`` after each of its steps."""
+    """Makes one long task yield regularly. Call ``maybe_yield`` after each of its steps."""
 
-    __slots__ = ("_ends",)
+    __slots__ = ("_yield_at",)
 
     def __init__(self) -> None:
-        self._ends = time.perf_counter() + TURN_SECONDS
+        self._yield_at = time.perf_counter() + TURN_SECONDS
 
     def take_turns(self) -> bool:
-        """Give way if this turn has lasted long enough; whether it did."""
-        if time.perf_counter() < self._ends:
+        """Yield if the task has run for ``YIELD_INTERVAL_SECONDS``; return whether it did."""
+        if time.perf_counter() < self._yield_at:
             return False
         line_up()
-        self._ends = time.perf_counter() + TURN_SECONDS
+        self._yield_at = time.perf_counter() + TURN_SECONDS
         return True

@@ -1,6 +1,6 @@
-"""The verb ``recover``: shows what a stopped node has, asks, and goes on with that.
+"""The ``recover`` subcommand: shows a stopped node's state and forces a new membership.
 
-What it does to the directory, and why that is safe, is in :mod:`anchor.storage.recovery`.
+:mod:`anchor.storage.recovery` explains the changes to the data directory and why they are safe.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 def run(plan: RunRecover) -> int:
-    """Do it and return the exit code."""
+    """Run the subcommand and return the exit code."""
     os.umask(0o077)
     try:
         state = examine(plan.directory)
@@ -37,7 +37,7 @@ def run(plan: RunRecover) -> int:
         if errors := mistakes_in(state, plan.members):
             return _fail(USAGE, (f"--members: {message}" for message in errors))
         if not plan.confirmed and not sys.stdin.isatty():
-            return _fail(USAGE, ["it asks before it does anything: give --yes without a terminal"])
+            return _fail(USAGE, ["cannot ask for confirmation without a terminal; pass --yes"])
         print(_describe(state), _warning(state, plan), sep="\n\n", flush=True)
         if not plan.confirmed and not _is_confirmed(state):
             return _fail(ERROR, ["not confirmed; nothing was changed"])
@@ -51,7 +51,7 @@ def run(plan: RunRecover) -> int:
 def _is_confirmed(state: Remains) -> bool:
     node_id = state.identity.node_id
     try:
-        return input(f"\nType {node_id} to go on: ").strip() == node_id
+        return input(f"\nType {node_id} to confirm: ").strip() == node_id
     except EOFError:
         return False
 
@@ -109,18 +109,18 @@ def _describe(state: Remains) -> str:
 
 
 def _warning(state: Remains, plan: RunRecover) -> str:
-    """What will be done, and what may be lost by it."""
+    """Describe the recovery and the writes that it may lose."""
     index, term, committed = state.last_index, state.last_term, state.applied_index
     removed = sorted(state.configuration.members.keys() - plan.members.keys())
-    removal = f"{_join(removed)} are out" if len(removed) > 1 else f"{_join(removed)} is out"
+    removal = f"{_join(removed)} will be removed"
     lines = [
-        "From now on the members are " + _join(f"{i} at {a}" for i, a in plan.members.items())
+        "The new members will be " + _join(f"{i} at {a}" for i, a in plan.members.items()) + "."
         if len(plan.members) > 1
-        else f"From now on {state.identity.node_id} is the only member, of a new cluster.",
+        else f"{state.identity.node_id} will be the only member of a new cluster.",
         (
-            f"LOST is every write after entry {index} of term {term}: others may hold more, and "
-            "some of it may have been answered OK. Look at each node that is left with --show; "
-            "take the one with the highest last term, of those the one with the highest last index."
+            f"Every write after entry {index} of term {term} will be LOST, including acknowledged "
+            "writes that only other nodes have. Run --show on each surviving node, and recover the "
+            "one with the highest last term, then the highest last index."
         ),
     ]
     if index > committed:
@@ -129,13 +129,13 @@ def _warning(state: Remains, plan: RunRecover) -> str:
         )
     if removed and len(plan.members) > 1:
         lines.append(
-            f"{removal}, and must NEVER be started again with the data they have: wipe them. "
-            "Recover none of the other members: they follow this one."
+            f"{removal} and must NEVER be restarted with the current data: wipe the data "
+            "directories. Do not recover the other members: they will follow this node."
         )
     elif removed:
         lines.append(
-            f"{removal}: they cannot get into the new cluster with the data they have. Wipe them, "
-            "then let them join."
+            f"{removal} and cannot join the new cluster with the current data. Wipe the data "
+            "directories, then join the nodes again."
         )
     return "\n".join(textwrap.fill(line, WIDTH, break_long_words=False) for line in lines)
 
@@ -144,9 +144,9 @@ def _next_steps(recovered: Remains) -> str:
     members = recovered.configuration.members
     own = members[recovered.identity.node_id]
     return textwrap.fill(
-        f"Done: {_join(sorted(members))} in cluster {recovered.identity.cluster_id}, "
-        f"by entry {recovered.last_index} of term {recovered.last_term}. "
-        f"Start {own.id} so that others reach it at {own.address}.",
+        f"Recovered cluster {recovered.identity.cluster_id} at entry {recovered.last_index} of term "
+        f"{recovered.last_term}, with the members {_join(sorted(members))}. "
+        f"Start {own.id} with the peer address {own.address}.",
         WIDTH,
         break_long_words=False,
     )

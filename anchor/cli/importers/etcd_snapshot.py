@@ -124,7 +124,7 @@ def _parse_record(content: bytes, offset: int) -> KeyValue:
 def _too_large(key: bytes, description: str, limit: int) -> ImportFormatError:
     name = printable(key.decode("utf-8", "surrogateescape"), 100)
     return ImportFormatError(
-        f"the key {name} {description}, over the limit of {limit}; delete it in etcd and save another snapshot"
+        f"the key {name} {description}, over the limit of {limit}; delete it in etcd and save again"
     )
 
 

@@ -12,17 +12,14 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 MAX_ELEMENT_CHARACTERS = 32 << 20
-"""Exceeds the size of the largest value in any encoding.
-
-22=class Unreadable(Exception):  # noqa: N818
-"""
+"""Exceeds the size of the largest value in any encoding."""
 
 _LONGEST_LITERAL = len("-Infinity") + 3
 _ETCD_START = re.compile(r'\{\s*"(header|kvs)"\s*:')
 _decode = json.JSONDecoder().raw_decode
 
 
-class ImportFormatError(Exception):  # noqa: N818
+class ImportFormatError(Exception):
     """The rest of an import file cannot be read. The message has the position and the reason."""
 
 
@@ -163,7 +160,7 @@ class _JsonReader:
         return is_at_end or error.msg.startswith("Unterminated string")
 
     def _read_more(self) -> None:
-        """Read at least as much as is buffered, so that a long value is reparsed only a few times."""
+        """At least double the buffer, so that a long value is reparsed only a few times."""
         if not self._is_valid_utf8:
             reason = "invalid UTF-8; save the file as UTF-8"
             raise self._error(reason, len(self._text))

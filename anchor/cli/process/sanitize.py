@@ -1,4 +1,4 @@
-"""Resets process state inherited from the parent that could keep a node from starting or stopping."""
+"""Resets inherited process state that could keep a node from starting or stopping."""
 
 from __future__ import annotations
 

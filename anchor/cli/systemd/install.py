@@ -117,7 +117,7 @@ def _check(settings: Settings, *, is_stopped: bool) -> None:
     for flag, path in paths.items():
         if path is not None and is_hidden(path.resolve()):
             raise StartError(
-                f"{flag} {path}: the service cannot access this path; move it, for example to {STATE}"
+                f"{flag} {path}: the service cannot access this path; use one under {STATE}"
             )
     _check_directory(settings.directory)
     if is_stopped:  # otherwise the service itself may hold the ports, even while restarting

@@ -1,4 +1,4 @@
-"""The client for asyncio; standard library only.
+"""The asyncio client. It needs only the standard library.
 
 ::
 
@@ -10,16 +10,16 @@
             async for change in changes:
                 ...
 
-It has the names, arguments, errors and values of :class:`anchor.client.Client`, and keeps the same
-promises: the package above has them. What differs:
+It has the same names, arguments, errors, results and guarantees as :class:`anchor.client.Client`,
+with these differences:
 
-- What waits is awaited. Callbacks (``on_lost``, ``on_quiet``) are plain functions.
-- A watch begins as its ``async with`` does, or with the first change that is waited for.
-- Any call may be cancelled, also by ``asyncio.timeout``. A write that was cancelled may have been
-  done, as with :class:`~anchor.client.CommitUnknown`; the writes after it are not touched by that.
-  A watch goes on where it was, with the next change.
-- A client may be shared by any number of tasks. CALLS_AT_ONCE of their reads are under way at a
-  time, and as many writes; the others wait for their turn, which takes from their time.
+- Blocking methods are coroutines. Callbacks (``on_lost``, ``on_quiet``) are ordinary functions.
+- A watch starts when its ``async with`` is entered, or when the first change is awaited.
+- Any call can be canceled, for example by ``asyncio.timeout``. A canceled write may have been
+  applied, as with :class:`~anchor.client.CommitUnknown`; later writes are unaffected. A watch
+  continues with the next change.
+- Any number of tasks can share a client. At most ``MAX_CONCURRENT_CALLS`` reads, and as many
+  writes, are in flight; other calls queue, and the wait counts against their timeout.
 """
 
 from anchor.client import (

@@ -1,4 +1,4 @@
-"""The client for tasks: each of its calls is awaited."""
+"""The asyncio ``Client``."""
 
 from __future__ import annotations
 
@@ -27,23 +27,13 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Span
 
 CALLS_AT_ONCE = 100
-"""More would not be done sooner: each takes a connection, and each write a session."""
+"""More calls would not finish sooner: each needs a connection, and each write a session."""
 
 
 class Client(Asking[Watch]):
-    """Talks to a cluster through any of its nodes. See the package for what it promises.
+    """An asyncio client for a cluster. See :class:`anchor.client.Client` for the arguments."""
 
-    ``endpoints`` are HTTP addresses, ``"host1:8001,host2:8001"`` or an iterable of them.
-    ``timeout`` is for a whole call, in seconds; while no endpoint accepts a connection it gives up
-    after ``patience`` seconds already. ``sessions=False`` is for a program that writes once and
-    ends: no session is opened, or left behind. ``sleep`` can be replaced by tests.
-
-    ``ca`` names the file of the authority that vouches for nodes, ``token`` or ``token_file`` say
-    who asks, and so do ``cert`` and ``key``. See :mod:`anchor.client.core.credentials` for what holds
-    without them.
-    """
-
-    def __init__(  # noqa: PLR0913 - what a client can be told
+    def __init__(  # noqa: PLR0913 - the client's options
         self,
         endpoints: str | Iterable[str],
         *,
@@ -92,30 +82,30 @@ class Client(Asking[Watch]):
         value: str | bytes | None = None,
         on_lost: Callable[[], None] | None = None,
     ) -> Lock:
-        """Give a lock, for ``async with`` or ``acquire``; see the other client."""
+        """Return a lock for ``async with`` or ``acquire``; see ``anchor.client.Client.lock``."""
         return Lock(self.holding(name, value, ttl), wait, on_lost)
 
     def election(self, name: str | bytes, *, ttl: float = LOCK_TTL_SECONDS) -> Election:
-        """Give an election; see the other client."""
+        """Return an election; see ``anchor.client.Client.election``."""
         return Election(self, name, ttl)
 
 
 def taking_turns(settle: Settle) -> Settle:
-    """Let so many requests be settled at once: first come, first served, within their time."""
+    """Wrap ``send`` so that excess calls wait in FIFO order, within their own deadlines."""
     of: asyncio.AbstractEventLoop | None = None
     turns = asyncio.Semaphore(CALLS_AT_ONCE)
 
     async def settled(request: Request, span: Span) -> Answer:
         nonlocal of, turns
-        if of is not (loop := asyncio.get_running_loop()):  # a semaphore is of one loop
+        if of is not (loop := asyncio.get_running_loop()):  # a semaphore is bound to one loop
             of, turns = loop, asyncio.Semaphore(CALLS_AT_ONCE)
         free = turns
         try:
             async with asyncio.timeout(span.left if free.locked() else None):
                 await free.acquire()
         except TimeoutError:
-            others = f"{CALLS_AT_ONCE} other calls of this client were under way"
-            raise Unreachable(f"there was no turn in time: {others}") from None
+            others = f"{CALLS_AT_ONCE} other calls of this client were in flight"
+            raise Unreachable(f"timed out before sending the request: {others}") from None
         try:
             return await settle(request, span)
         finally:

@@ -1,4 +1,4 @@
-"""A connection that waits as asyncio does."""
+"""An HTTP connection for the asyncio client."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ class Connection:
     def __init__(self, endpoint: str, sock: TimedSocket, proof: Mapping[str, str]) -> None:
         self.endpoint = endpoint
         self.timed = sock
-        self._proof = proof  # who asks
-        self.received = bytearray()  # and not taken yet
+        self._proof = proof  # the Authorization header, if any
+        self.received = bytearray()  # not yet parsed
 
     async def ask(self, request: Request, deadline: float) -> None:
         self.timed.deadline = deadline
@@ -54,7 +54,7 @@ class Connection:
         return Answer(head.status, head.headers, b"".join(pieces)), reusable
 
     async def hear(self) -> bool:
-        """Wait for more; False if this was the end."""
+        """Receive more bytes into the buffer; return False at the end of the stream."""
         piece = await self.timed.receive()
         self.received += piece
         return bool(piece)
@@ -69,7 +69,7 @@ class Connection:
 async def connect(
     endpoint: str, timeout: float, credentials: Credentials | None = None
 ) -> Connection:
-    """Connect to an endpoint; raises NotSent."""
+    """Connect to an endpoint. Raises NotSent."""
     deadline = time.monotonic() + timeout
     host, port = host_and_port(endpoint)
 
@@ -92,7 +92,7 @@ class Stream:
         self._silent_since: float | None = None
 
     async def more(self, seconds: float) -> bytes:
-        # Who waits a little, again and again, has waited long in the end.
+        # Measure the silence across calls, so that repeated short, canceled waits add up.
         if self._silent_since is None:
             self._silent_since = time.monotonic()
         self._connection.timed.deadline = self._silent_since + seconds
@@ -103,7 +103,7 @@ class Stream:
                 if not await self._connection.hear():
                     self._body.end()
         except (OSError, http.client.HTTPException, ValueError) as error:
-            raise Unreachable(f"{self.endpoint} broke off: {error!r}") from None
+            raise Unreachable(f"{self.endpoint} dropped the connection: {error!r}") from None
         self._silent_since = None
         return piece
 

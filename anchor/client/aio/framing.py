@@ -1,7 +1,7 @@
-"""HTTP/1.1 as bytes: requests to send, and answers as they come, a piece at a time.
+"""HTTP/1.1 framing without I/O: serializes requests and parses responses incrementally.
 
-What a request looks like, and what a head means, ``http.client`` knows: both clients say and
-understand the same. It reads from files only, which wait; so the bodies are taken apart here.
+Requests and response heads go through ``http.client``, so both clients behave the same. Bodies are
+parsed here, because ``http.client`` reads only from blocking files.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ if TYPE_CHECKING:
 
 HEAD_BYTES_MAX = 1 << 16
 LINE_BYTES_MAX = 1 << 12
-"""The longest line between chunks: each is a number, and perhaps a word."""
+"""The limit for a chunk-size line, including extensions."""
 
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
 _SIZE = re.compile(rb"([0-9A-Fa-f]{1,15})[ \t]*(?:;.*)?")
 
 
 class _Writer(http.client.HTTPConnection):
-    """Keeps what it would send."""
+    """Collects the bytes that ``HTTPConnection`` would send."""
 
     def __init__(self, host: str, port: int) -> None:
         super().__init__(host, port)
@@ -36,14 +36,14 @@ class _Writer(http.client.HTTPConnection):
 
 
 def written(endpoint: str, request: Request) -> bytes:
-    """Write a request; raises ValueError if it cannot be one."""
+    """Serialize a request. Raises ValueError if it is invalid."""
     writer = _Writer(*host_and_port(endpoint))
     writer.request(request.method, request.path, request.body, request.all_headers)
     return b"".join(writer.written)
 
 
 class _Received:
-    """What ``http.client`` reads a head from."""
+    """A fake socket from which ``http.client`` reads a response head."""
 
     def __init__(self, received: bytes) -> None:
         self._received = received
@@ -53,9 +53,9 @@ class _Received:
 
 
 def take_head(received: bytearray, method: str, *, ended: bool) -> http.client.HTTPResponse | None:
-    """Remove the head of an answer from what was received; None if it is not here whole.
+    """Remove and return the response head, or return None if it is incomplete.
 
-    Raises HTTPException if it is none, is too long, or ``ended`` before it was here whole.
+    Raises HTTPException if the head is invalid or too long, or if the stream ``ended`` within it.
     """
     while True:
         found = _END_OF_HEAD.search(received)
@@ -66,7 +66,7 @@ def take_head(received: bytearray, method: str, *, ended: bool) -> http.client.H
             return None
         size = len(received) if found is None else found.end()
         if found is not None and received.startswith(b"HTTP/1.1 100"):
-            del received[:size]  # it only says: go on
+            del received[:size]  # skip "100 Continue"
             continue
         head = http.client.HTTPResponse(_Received(received[:size]), method=method)  # type: ignore[arg-type]
         head.begin()
@@ -77,16 +77,17 @@ def take_head(received: bytearray, method: str, *, ended: bool) -> http.client.H
 
 
 class Body:
-    """Takes a body out of what was received, by how its head announced it (RFC 9112 §6.3)."""
+    """Parses a response body with the framing that its head declares (RFC 9112 §6.3)."""
 
     def __init__(self, head: http.client.HTTPResponse) -> None:
         self._is_chunked = bool(head.chunked)
-        self._left = 0 if self._is_chunked else head.length  # of the chunk; None: until the end
+        # bytes left in the chunk; None: until EOF
+        self._left = 0 if self._is_chunked else head.length
         self._take_line = self._take_size
         self.ended = self._left == 0 and not self._is_chunked
 
     def take(self, received: bytearray) -> bytes:
-        """Remove and return what is here of it; raises ValueError, HTTPException."""
+        """Remove and return the available body bytes. Raises ValueError or HTTPException."""
         pieces = []
         while received and not self.ended:
             if self._left == 0:
@@ -103,7 +104,7 @@ class Body:
         return b"".join(pieces)
 
     def end(self) -> None:
-        """Take in that no more will come; raises IncompleteRead if there is more of it."""
+        """Handle the end of the stream. Raises IncompleteRead if the body is incomplete."""
         if self._left is not None and not self.ended:
             raise http.client.IncompleteRead(b"", self._left or None)
         self.ended = True
@@ -111,13 +112,13 @@ class Body:
     def _take_size(self, line: bytes) -> None:
         size = _SIZE.fullmatch(line)
         if size is None:
-            raise ValueError("a chunk has no size")
+            raise ValueError("invalid chunk size")
         self._left = int(size[1], 16)
         self._take_line = self._take_end if self._left else self._take_trailer
 
     def _take_end(self, line: bytes) -> None:
         if line:
-            raise ValueError("a chunk is longer than it said")
+            raise ValueError("a chunk is longer than its declared size")
         self._take_line = self._take_size
 
     def _take_trailer(self, line: bytes) -> None:
@@ -125,7 +126,7 @@ class Body:
 
 
 def _take_line(received: bytearray) -> bytes | None:
-    """Remove a line, and return it without its end; None if it is not here whole."""
+    """Remove and return a line without its line ending, or return None if it is incomplete."""
     end = received.find(b"\n", 0, LINE_BYTES_MAX)
     if end < 0:
         if len(received) >= LINE_BYTES_MAX:

@@ -1,4 +1,4 @@
-"""Locks and elections for tasks."""
+"""Locks and elections for the asyncio client."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ class Lock(Held):
         self._keeping: asyncio.Task[None] | None = None
 
     async def acquire(self) -> None:
-        """Wait until it is ours; raises Locked when the time to wait is up, or a ClientError."""
+        """Wait for the lock. Raises Locked if ``wait`` expires, or another ClientError."""
         await self._holding.acquire(self._wait)
         self._keeping = asyncio.create_task(self._keep())
 
     async def release(self) -> None:
-        """Let the next one have it."""
+        """Release the lock."""
         keeping, self._keeping = self._keeping, None
         try:
             if keeping is not None:
@@ -56,7 +56,7 @@ class Lock(Held):
 
     async def _keep(self) -> None:
         async def is_released(seconds: float) -> bool:
-            await asyncio.sleep(seconds)  # whoever releases it cancels this
+            await asyncio.sleep(seconds)  # release() cancels this task
             return False
 
         await self._holding.keep(is_released)
@@ -87,22 +87,22 @@ class Election:
         wait: float | None = None,
         on_lost: Callable[[], None] | None = None,
     ) -> Leadership:
-        """Wait until this program leads; ``value`` tells the others who that is."""
+        """Wait until elected. ``value`` identifies this candidate to the others."""
         leadership = Leadership(self._asking.holding(self._name, value, self._ttl), wait, on_lost)
         await leadership.acquire()
         self._leadership = leadership
         return leadership
 
     async def resign(self) -> None:
-        """Lead no longer; fine for who does not."""
+        """Give up leadership; does nothing if this candidate is not the leader."""
         leadership, self._leadership = self._leadership, None
         if leadership is not None:
             await leadership.release()
 
     async def leader(self) -> Leader | None:
-        """Ask who leads; None if nobody does."""
+        """Return the current leader, or None if there is none."""
         return leader_of(await self._asking.lines_of(self._name).first())
 
     def observe(self) -> Leaders:
-        """Follow who leads: an iterator that begins with who does now."""
+        """Return an iterator that yields the current leader, then each new one."""
         return Leaders(self._asking.succession(self._name))

@@ -1,7 +1,7 @@
-"""Sockets that wait as asyncio does, each time until one deadline at most.
+"""Non-blocking sockets for asyncio, whose operations share one deadline.
 
-Nothing is read before it is asked for, and nothing is kept between two waits but the socket. So
-whoever is cancelled while it waits loses nothing, and leaves nothing behind.
+Nothing is read ahead or buffered between waits, so canceling a wait loses no data and leaves no
+reader registered.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ _PIECE_BYTES = 1 << 18
 
 
 class TimedSocket:
-    """A socket whose waits end with a TimeoutError at ``deadline``, on the monotonic clock."""
+    """A socket whose operations raise TimeoutError at ``deadline`` (monotonic clock)."""
 
     def __init__(self, sock: socket.socket, deadline: float) -> None:
         self.deadline = deadline
         self._sock = sock
-        self._pending: Callable[[], int] = int  # bytes that are decrypted and not received
+        self._pending: Callable[[], int] = int  # the count of decrypted, unread bytes
 
     async def encrypt(self, context: ssl.SSLContext, host: str) -> None:
-        """Shake hands; raises OSError, and the connection is closed then."""
+        """Perform the TLS handshake. On failure, closes the socket and raises OSError."""
         loop = asyncio.get_running_loop()
         try:
             self._sock = secured = context.wrap_socket(
@@ -57,7 +57,7 @@ class TimedSocket:
             raise
 
     async def send(self, content: bytes) -> None:
-        """Send all of it."""
+        """Send all bytes."""
         rest = memoryview(content)
         while rest:
             try:
@@ -65,15 +65,15 @@ class TimedSocket:
             except (BlockingIOError, InterruptedError, ssl.SSLWantWriteError):
                 loop = asyncio.get_running_loop()
                 await self._wait(loop.add_writer, loop.remove_writer)
-            except ssl.SSLWantReadError:  # new keys are on their way
+            except ssl.SSLWantReadError:  # a TLS key update is in progress
                 loop = asyncio.get_running_loop()
                 await self._wait(loop.add_reader, loop.remove_reader)
 
     async def receive(self) -> bytes:
-        """Wait for something, nothing at the end; others have their turn in any case."""
+        """Return the next bytes, or b"" at the end of the stream. Always yields to the loop."""
         loop = asyncio.get_running_loop()
         while True:
-            if self._pending():  # here already, and nothing would tell
+            if self._pending():  # already decrypted, so the socket would not become readable
                 await asyncio.sleep(0)
             else:
                 await self._wait(loop.add_reader, loop.remove_reader)
@@ -81,7 +81,7 @@ class TimedSocket:
                 return self._sock.recv(_PIECE_BYTES)
 
     async def hears_within(self, seconds: float) -> bool:
-        """Wait for something to read, but not for longer than this."""
+        """Wait up to ``seconds`` for data; return whether there is any."""
         if self._pending():
             return True
         loop = asyncio.get_running_loop()
@@ -93,28 +93,28 @@ class TimedSocket:
             raise TimeoutError
 
     def fileno(self) -> int:
-        """Give the descriptor, -1 once it is closed."""
+        """Return the file descriptor, or -1 after ``close``."""
         return self._sock.fileno()
 
     def cut(self) -> None:
-        """End the connection under whoever waits on it."""
-        with contextlib.suppress(OSError):  # it has ended
+        """Shut the connection down, which wakes a task that waits on it."""
+        with contextlib.suppress(OSError):  # already disconnected
             self._sock.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
-        """Close it; not while somebody waits on it."""
+        """Close the socket. No task may be waiting on it."""
         self._sock.close()
 
 
 async def _is_ready(
     sock: socket.socket, until: float, begin: Callable[..., None], end: Callable[[int], Any]
 ) -> bool:
-    """Wait until a socket can be read or written, as ``begin`` has it; False if it was too late."""
+    """Wait for the readiness that ``register`` subscribes to; return False on timeout."""
     loop = asyncio.get_running_loop()
     ready: asyncio.Future[bool] = loop.create_future()
     descriptor = sock.fileno()
     begin(descriptor, _settle, ready, True)
-    # At least a moment: what is there already is in time.
+    # Wait at least 1 ms, so that a socket that is already ready does not time out.
     timer = loop.call_later(max(0.001, until - time.monotonic()), _settle, ready, False)
     try:
         return await ready
@@ -129,18 +129,18 @@ def _settle(future: asyncio.Future[Any], result: object) -> None:
 
 
 async def open_socket(host: str, port: int, deadline: float) -> TimedSocket:
-    """Connect to a host; raises OSError, UnicodeError."""
+    """Connect to a host. Raises OSError or UnicodeError."""
     found = await _look_up(host, port, deadline)
     return TimedSocket(await first_to_accept(found, deadline, _connect), deadline)
 
 
 async def _look_up(host: str, port: int, deadline: float) -> Found:
-    """Find the addresses of a host: in a thread, which may outlast the deadline."""
+    """Resolve a host name in a thread, which may outlive the deadline."""
     loop = asyncio.get_running_loop()
     looked_up: asyncio.Future[Found] = loop.create_future()
 
     def tell(found: Found) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop is closed: nobody waits any more
+        with contextlib.suppress(RuntimeError):  # the loop was closed
             loop.call_soon_threadsafe(_settle, looked_up, found)
 
     look_up(host, port, tell)

@@ -1,4 +1,4 @@
-"""Watches as iterators for ``async for``."""
+"""Asynchronous iterators over changes and over election leaders."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ T = TypeVar("T")
 
 
 class _Iterator(Generic[T]):
-    """What happens, one after the other, until it is closed."""
+    """An asynchronous iterator that yields events until it is closed."""
 
     def __init__(self, followed: Followed[T]) -> None:
         self._followed = followed
@@ -41,9 +41,9 @@ class _Iterator(Generic[T]):
         await self.close()
 
     async def close(self) -> None:
-        """End it, also for another task that waits for what comes next."""
+        """Close the iterator. A task that waits for the next event stops iterating."""
         self._followed.close()
-        if not self._reading.locked():  # else whoever reads lets go of it
+        if not self._reading.locked():  # otherwise the reading task disconnects
             self._followed.let_go()
 
     async def __anext__(self) -> T:
@@ -61,11 +61,10 @@ class _Iterator(Generic[T]):
 
 
 class Watch(_Iterator[Change]):
-    """Changes in their order, each once, without end. ``close`` it, or use ``async with``.
+    """Yields each change once and in order. Call ``close``, or use ``async with``.
 
-    ``revision``: all changes up to there have been given out. A program that remembers it can end,
-    begin anew and go on behind it with ``since``. To wait for the next change raises Compacted if
-    it is forgotten, or Refused.
+    To resume after a restart, store ``revision`` and pass it as ``since``. Iterating raises
+    Compacted if the next change was compacted, or Refused.
     """
 
     def __init__(self, following: Following) -> None:
@@ -74,13 +73,13 @@ class Watch(_Iterator[Change]):
 
     @property
     def revision(self) -> int:
-        """Up to where all changes have been given out; 0 before it has begun."""
+        """The revision up to which all changes were delivered; 0 before the watch starts."""
         return self._following.revision
 
     async def begin_anew(self) -> None:
-        """After Compacted, go on with what changes from now on: ``revision`` says where that is.
+        """After Compacted, restart at the current revision, which ``revision`` then reports.
 
-        It waits for the cluster as long as it takes; raises what waiting would not change.
+        Waits indefinitely for an unavailable cluster, and raises only permanent errors.
         """
         async with self._reading:
             self._has_begun = True
@@ -88,4 +87,4 @@ class Watch(_Iterator[Change]):
 
 
 class Leaders(_Iterator[Leader]):
-    """Who leads, and whoever does after that, without end. ``close`` it, or use ``async with``."""
+    """Yields the current leader, then each new one. Call ``close``, or use ``async with``."""

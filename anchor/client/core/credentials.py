@@ -1,15 +1,15 @@
-"""How a client proves who it is, and how it knows a node.
+"""The client's TLS settings and authentication credentials.
 
-What it is told counts; else what the environment says (``ANCHOR_CA``, ``ANCHOR_CERT``,
-``ANCHOR_KEY``, ``ANCHOR_TOKEN_FILE``, ``ANCHOR_TOKEN``); else what ``secure new`` has made last for
-this user. Whether a connection is encrypted stands in the endpoint:
+Arguments override the environment (``ANCHOR_CA``, ``ANCHOR_CERT``, ``ANCHOR_KEY``,
+``ANCHOR_TOKEN_FILE``, ``ANCHOR_TOKEN``), which overrides the default directory: the one that this
+user last created with ``secure new``. The endpoint decides whether TLS is used:
 
-- ``https://host:port`` is, ``http://host:port`` is not.
-- ``host:port`` is, if the client was told anything of the above. If that was merely found, a port
-  of this machine itself may speak either: whoever tries out a cluster here need not care.
+- ``https://host:port`` uses TLS, and ``http://host:port`` does not.
+- ``host:port`` uses TLS if the client has any of these settings. If they come only from the default
+  directory, a loopback endpoint may fall back to plaintext, so that local test clusters need no
+  configuration.
 
-A token goes over encrypted connections alone. One that was found goes to nodes that the authority
-beside it vouches for, and never along with somebody else's authority.
+A token is sent only over TLS. The default directory's token is used only with that directory's CA.
 """
 
 from __future__ import annotations
@@ -45,21 +45,21 @@ _SPEAKS_NO_TLS = {
     "HTTP_REQUEST", "PACKET_LENGTH_TOO_LONG", "RECORD_LAYER_FAILURE", "UNKNOWN_PROTOCOL",
     "UNSUPPORTED_PROTOCOL", "WRONG_VERSION_NUMBER",
 }  # fmt: skip
-_OTHER_AUTHORITY = "if it is from another secure new, name that one's: --ca and --token-file"
+_OTHER_AUTHORITY = "if it comes from another 'secure new', pass that --ca and --token-file"
 _HAS_ENDED, _UNKNOWN_AUTHORITY, _OTHER_NAME = {10}, {18, 19, 20, 21}, {62, 64}  # X509_V_ERR_…
 
 
 class Credentials:
-    """Files are read when they are needed, and again when they have changed."""
+    """TLS settings and a token. Files are read on first use, and again when they change."""
 
     def __init__(self, told: Mapping[str, str], folder: Path | None = None) -> None:
-        """``told`` is by the names in VARIABLES; what it lacks may be in the ``folder``."""
+        """``settings`` uses the keys of VARIABLES; ``directory`` supplies the defaults."""
         self._authority = told.get("ca", "")
         self._pair = told.get("cert", ""), told.get("key", "")
         self._token_file = told.get("token_file", "")
         self._token = told.get("token", "")
         self.is_found = not told
-        self._is_remembered = False  # whether nobody has named the authority
+        self._is_remembered = False  # the CA comes from the default directory
         if folder is not None:
             authority = folder / CA_FILE
             self._is_remembered = not self._authority
@@ -71,15 +71,15 @@ class Credentials:
         self._made: tuple[list[int], ssl.SSLContext] | None = None
 
     def resolve(self, endpoint: str) -> str:
-        """Say of an endpoint without a scheme whether it is encrypted, if that is settled."""
+        """Add ``https://`` to a bare endpoint, unless it may fall back to plaintext."""
         if "://" in endpoint or (self.is_found and _is_here(endpoint)):
             return endpoint
         return f"https://{endpoint}"
 
     def context(self) -> ssl.SSLContext:
-        """Give what connections are encrypted with; raises BadCredentials."""
+        """Return the TLS context. Raises BadCredentials."""
         try:
-            times = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - each time
+            times = [os.stat(file).st_mtime_ns for file in self._files]  # noqa: PTH116 - runs for every connection
         except OSError as error:
             raise BadCredentials(f"{error.filename}: {_why(error)}") from None
         if self._made is None or self._made[0] != times:
@@ -90,11 +90,11 @@ class Credentials:
         try:
             context = ssl.create_default_context(cafile=self._authority or None)
         except (ssl.SSLError, OSError) as error:
-            raise _bad(self._authority, error, "is no certificate in PEM") from None
+            raise _bad(self._authority, error, "is not a PEM certificate") from None
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        # Debian 12's Python sets this, and a truncated response would look complete.
+        # Debian 12's Python sets this option, with which a truncated response looks complete.
         context.options &= ~getattr(ssl, "OP_IGNORE_UNEXPECTED_EOF", 0)
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes do, and curl
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # as nodes and curl do
         context.set_alpn_protocols(["http/1.1"])
         certificate, key = self._pair
         if certificate:
@@ -102,58 +102,59 @@ class Credentials:
                 context.load_cert_chain(certificate, key or None, password=lambda: b"")
             except (ssl.SSLError, OSError) as error:
                 if key:
-                    files, why = f"{certificate}, {key}", "are no certificate and its key in PEM"
+                    files, why = f"{certificate}, {key}", "are not a PEM certificate and its key"
                 else:
-                    files, why = certificate, "has no key beside the certificate; name its file too"
+                    files, why = certificate, "contains no private key; specify the key file too"
                 raise _bad(files, error, why) from None
         return context
 
     def proof(self) -> dict[str, str]:
-        """Give the header fields that say who asks; raises BadCredentials."""
+        """Return the Authorization header, if there is a token. Raises BadCredentials."""
         token = self._token
         if self._token_file:
             try:
                 token = Path(self._token_file).read_text(encoding="ascii").strip()
             except (OSError, ValueError) as error:
-                raise _bad(self._token_file, error, "holds no token") from None
+                raise _bad(self._token_file, error, "is not a valid token") from None
         elif not token:
             return {}
         if not (token and token.isascii() and token.isprintable() and " " not in token):
-            raise BadCredentials(f"{self._token_file or 'the token'}: holds no token")
+            raise BadCredentials(f"{self._token_file or 'the token'}: is not a valid token")
         return {"Authorization": f"Bearer {token}"}
 
     def why_not(self, error: ssl.SSLError, endpoint: str) -> str:
-        """Say in one line why no encrypted connection could be had."""
+        """Return a one-line explanation of a failed TLS handshake."""
         plain = endpoint.removeprefix("https://")
         if isinstance(error, ssl.SSLCertVerificationError):
             return f"{endpoint}: {self._why_not_trusted(error, plain)}"
         if speaks_no_tls(error):
-            return f"{endpoint} does not speak TLS; http://{plain} does without"
-        return f"{endpoint}: no encrypted connection: {error.reason or error}"
+            return f"{endpoint} does not use TLS; connect to http://{plain} instead"
+        return f"{endpoint}: TLS handshake failed: {error.reason or error}"
 
     def _why_not_trusted(self, error: ssl.SSLCertVerificationError, plain: str) -> str:
         if error.verify_code in _OTHER_NAME:
-            return f"its certificate is not for {split_address(plain)[0]}; call it as that says"
+            host = split_address(plain)[0]
+            return f"its certificate is not valid for {host}; use a host name that it lists"
         if error.verify_code in _HAS_ENDED:
-            return "its certificate has ended; see secure renew, and this machine's clock"
+            return "its certificate has expired; see 'secure renew', and check this machine's clock"
         if error.verify_code not in _UNKNOWN_AUTHORITY:
-            return f"its certificate is refused: {error.verify_message}"
+            return f"its certificate was rejected: {error.verify_message}"
         if self._authority:
             cure = f"; {_OTHER_AUTHORITY}" if self._is_remembered else ""
-            return f"its certificate is not from the authority in {self._authority}{cure}"
-        return "its certificate is from an unknown authority; name its file: --ca, or ANCHOR_CA"
+            return f"its certificate is not signed by the CA in {self._authority}{cure}"
+        return "its certificate is signed by an unknown CA; set --ca or ANCHOR_CA"
 
 
 def find_credentials(
     endpoints: tuple[str, ...], given: Mapping[str, StrPath | None]
 ) -> tuple[tuple[str, ...], Credentials | None]:
-    """Find what a client needs to talk to these endpoints; None if it encrypts nothing.
+    """Return the endpoints, with a scheme where it is known, and the credentials.
 
-    Gives the endpoints too, with a scheme where that is settled now.
+    The credentials are None if the client does not use TLS.
     """
     told = {name: os.fspath(value) for name, value in given.items() if value}
     if told.keys() >= _TOKENS:
-        raise ValueError("a client takes either a token or the file of one")
+        raise ValueError("pass either token or token_file, not both")
     for name, variable in VARIABLES.items():
         value = os.environ.get(variable)
         if value and name not in told and not (name in _TOKENS and _TOKENS & told.keys()):
@@ -170,9 +171,9 @@ async def open_connection(
     credentials: Credentials | None,
     opened: Callable[[ssl.SSLContext | None], Awaitable[S]],
 ) -> tuple[S, dict[str, str]]:
-    """Open a socket, encrypted if the endpoint is; and give what to say on it of who asks.
+    """Open a socket, with TLS if the endpoint uses it; return it and the auth headers.
 
-    Raises NotSent, BadCredentials.
+    Raises NotSent or BadCredentials.
     """
     with connecting(endpoint):
         if credentials is None or endpoint.startswith("http://"):
@@ -187,7 +188,7 @@ async def open_connection(
 
 
 def speaks_no_tls(error: OSError) -> bool:
-    """Whether the other side answered as if it had not been asked to encrypt."""
+    """Return whether the handshake failed because the server does not use TLS."""
     return isinstance(error, ssl.SSLError) and error.reason in _SPEAKS_NO_TLS
 
 
@@ -213,4 +214,4 @@ def _bad(files: str, error: Exception, otherwise: str) -> BadCredentials:
 
 def _why(error: Exception) -> str:
     text = getattr(error, "strerror", None) or str(error)
-    return f"cannot be read: {text[:1].lower()}{text[1:]}"
+    return f"cannot read the file: {text[:1].lower()}{text[1:]}"

@@ -1,4 +1,4 @@
-"""Elections: who has a lock, leads; and says so by the value of the key that is first in line."""
+"""Elections. The holder of a lock is the leader, and its queue key's value identifies it."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ if TYPE_CHECKING:
 
 @frozen
 class Leader:
-    """Who leads: what it says of itself, and its token, which is higher for each new leader."""
+    """An election's leader: its campaign value, and a fencing token that grows with each leader."""
 
     value: bytes
     token: int
 
 
 def leader_of(entry: Entry | None) -> Leader | None:
-    """Give who leads, by the first key in line."""
+    """Return the leader, given the first entry of the lock queue."""
     return None if entry is None else Leader(entry.value, entry.create_revision)
 
 
 class Succession:
-    """Follows who leads, one thing at a time: whoever calls sees to that.
+    """Yields each new leader of an election. The caller must serialize calls.
 
-    It looks who is first whenever the key of the one that was goes or changes.
+    It watches the lock queue and rereads its head whenever the leader's key changes or is deleted.
     """
 
     def __init__(self, calls: Calls, lines: Lines, following: Following) -> None:
@@ -42,15 +42,15 @@ class Succession:
         self._lines = lines
         self._following = following
         self._first: Entry | None = None
-        self._is_known = False  # that this one is still the first
+        self._is_known = False  # whether ``_first`` is still the head of the queue
         self._closed = False
 
     async def begin(self) -> None:
-        """Have a node tell what changes. Once, and first."""
+        """Start the watch. Call it once, before ``next``."""
         await self._following.begin()
 
     async def next(self) -> Leader | None:
-        """Wait until there is another leader than at the last time; None if it was closed."""
+        """Wait for a leader that differs from the previous one; return None after ``close``."""
         before = self._first
         while not self._closed:
             if not self._is_known:
@@ -62,7 +62,7 @@ class Succession:
         return None
 
     async def _follow(self) -> None:
-        """Wait for a change after which another one may lead."""
+        """Wait for the next change, and note whether it may have changed the leader."""
         try:
             change = await self._following.next()
         except Compacted:
@@ -74,7 +74,7 @@ class Succession:
             )
 
     async def _look(self) -> Entry | None:
-        """Ask who is first, however long the cluster is away; raises what waiting cannot change."""
+        """Read the head of the queue, retrying transient errors indefinitely."""
         backoff: Backoff = self._calls.backoff(Span.of(math.inf, math.inf))
         while not self._closed:
             try:
@@ -86,14 +86,14 @@ class Succession:
         return None
 
     def close(self) -> None:
-        """End it, also for whoever waits for the next leader."""
+        """Stop observing, and wake a pending ``next``."""
         self._closed = True
         self._following.close()
 
     def let_go(self) -> None:
-        """Close the connection; not while somebody reads."""
+        """Close the connection. No reader may be active."""
         self._following.let_go()
 
     def leave(self) -> Stream | None:
-        """Give the connection away."""
+        """Detach the connection and return it."""
         return self._following.leave()

@@ -1,7 +1,7 @@
-"""What a fork takes along: locks that another thread held at that moment, and never lets go of.
+"""Resets client state in a forked child.
 
-Only the thread that forks goes on in the child. So whoever has a lock says so here, and is told in
-the child to begin anew: with a free lock, and without what it shares with the parent.
+Only the forking thread survives in the child, so a lock that another thread held would never be
+released. Objects with locks or connections register here, and replace them in ``forked``.
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ from typing import Protocol
 
 
 class Forked(Protocol):
-    """Something that can find itself in a child process."""
+    """An object that resets itself in a forked child."""
 
     def forked(self) -> None:
-        """Begin anew: this is a child, and no other thread is here."""
+        """Reset locks and shared state. Runs in the child, which has no other threads."""
 
 
 _known: weakref.WeakSet[Forked] = weakref.WeakSet()
 
 
 def tell_in_child(owner: Forked) -> None:
-    """Have ``owner.forked()`` called in each child, as long as there is an owner."""
+    """Call ``owner.forked()`` in every forked child, for as long as ``owner`` is alive."""
     _known.add(owner)
 
 

@@ -1,9 +1,9 @@
-"""Writes, and how each is made safe to send again.
+"""Makes writes safe to retry, in one of three ways.
 
-In a session: the rule for a client that stays. With a key drawn at random: for a program that does
-one write and ends, or a client that was closed. Unmarked: while not all members of the cluster can
-recognize a write (a rolling upgrade, or an older version); then it is sent again only where it
-certainly had no effect.
+1. A session and sequence number: the default.
+2. A random idempotency key: for ``sessions=False``, and after the client was closed.
+3. Neither, while some members cannot deduplicate writes (an older version, or a rolling upgrade
+   from one). The write is then retried only if it certainly had no effect.
 """
 
 from __future__ import annotations
@@ -22,26 +22,28 @@ if TYPE_CHECKING:
     from anchor.client.sessions import Session, Sessions
 
 RECOGNIZES_SINCE_PROTOCOL = 3
-"""From this ``protocol_version`` of ``/status`` on the cluster knows keys; an older node would
-take no notice of one, and do the write twice."""
+"""The first ``protocol_version`` with idempotency keys.
+
+An older node would ignore the key and apply a retried write twice.
+"""
 
 UNMARKED_SECONDS = 5.0
-"""After it was told that there are no sessions yet, a client does not ask again for so long."""
+"""How long to write without sessions after the cluster reported that it has none."""
 
 _NO_SUCH_THING = frozenset({404, 405, 501})
 
 
 class Writes:
-    """Does writes; shared by threads. Without ``sessions`` each write has a key of its own."""
+    """Sends writes; thread-safe. Without ``sessions``, each write gets an idempotency key."""
 
     def __init__(self, calls: Calls, sessions: Sessions | None) -> None:
         self._calls = calls
         self._sessions = sessions
-        self._is_recognized = False  # once it is, it is for good: a cluster never unlearns
+        self._is_recognized = False  # never reset: a cluster's protocol only advances
         self._unmarked_until = 0.0
 
     async def write(self, request: Request, span: Span) -> Answer:
-        """Do a write and return the answer that settles it; raises ClientError."""
+        """Send a write and return its final response. Raises ClientError."""
         try:
             if self._sessions is None or self._sessions.closed:
                 return await self._with_key(request, span)
@@ -58,14 +60,14 @@ class Writes:
             try:
                 return await self._as_next_of(session, request, span, sessions)
             except SessionLost as lost:
-                # And with it any trace of this write: there was none.
+                # The write had no effect, so it can be retried in another session.
                 if not span.suffices:
                     raise lost.error from None
-            if session.sequence == 0:  # it was new: another one may fare no better
+            if session.sequence == 0:  # even a new session was lost, so back off
                 await backoff.pause()
 
     async def _take(self, sessions: Sessions, span: Span, backoff: Backoff) -> Session:
-        """Take a session; raises _CannotBeMarked if there are none to be had in this cluster."""
+        """Take a session. Raises _DeduplicationUnsupported if the cluster has no sessions."""
         while True:
             try:
                 session = await sessions.take(span)
@@ -81,14 +83,13 @@ class Writes:
             else:
                 self._is_recognized = True
                 return session
-            await (
-                backoff.pause()
-            )  # a node that just started may not know yet what the cluster speaks
+            # A node that just started may not know the cluster's protocol version yet.
+            await backoff.pause()
 
     async def _as_next_of(
         self, session: Session, request: Request, span: Span, sessions: Sessions
     ) -> Answer:
-        """Do it as the next write of a session, which is given up unless all is clear."""
+        """Send the session's next write. The session is abandoned if the outcome is unknown."""
         began = clock()
         try:
             answer = await self._calls.call(session.number(request), span)
@@ -96,7 +97,8 @@ class Writes:
             sessions.give_back(session)
             raise
         except Refused as refusal:
-            if not refusal.code.startswith("http_"):  # by a node, which vouches for it
+            # a node rejected it, so it certainly had no effect
+            if not refusal.code.startswith("http_"):
                 sessions.give_back(session)
             raise
         session.settle(began)
@@ -111,14 +113,14 @@ class Writes:
         return await self._calls.call(request.having(Idempotency_Key=secrets.token_hex(16)), span)
 
     async def _is_recognized_now(self, span: Span) -> bool:
-        """Ask whether the cluster knows keys."""
+        """Return whether the cluster supports idempotency keys."""
         try:
             status = json_object(await self._calls.call(STATUS, span))
         except Refused as refused:
-            return refused.code == "forbidden"  # a node that knows rights knows keys too
+            return refused.code == "forbidden"  # authorization is newer than idempotency keys
         version = status.get("protocol_version")
         return isinstance(version, int) and version >= RECOGNIZES_SINCE_PROTOCOL
 
 
-class _CannotBeMarked(Exception):  # noqa: N818 - a turn of events, not an error
-    """The cluster would not recognize this write; nothing was done."""
+class _CannotBeMarked(Exception):  # noqa: N818 - control flow, not an error
+    """The cluster cannot deduplicate this write, which was not sent."""

@@ -1,18 +1,17 @@
-"""Locks: a key in a line, and a session that keeps it there.
+"""The lock protocol: a queue of keys, each attached to its owner's session.
 
-Whoever wants a lock opens a session for it alone, and puts a key below the lock's name that ends
-with this session. The keys stand in the order in which they were made, whatever they are called,
-and whose is first has the lock. The revision that made it is the token: it grows from each holder
-to the next, also across a restore of the cluster. The rules here:
+A client opens a dedicated session and puts a key under the lock's name that expires with the
+session. Keys are ordered by create revision, and the owner of the first key holds the lock. That
+revision is the fencing token. It increases with each holder, even across a cluster restore.
 
-1. Each waits for the key before its own to go, and for nobody else's.
-2. What renews the session is a transaction that changes nothing, but sees that the key is there. So
-   whoever deletes the key takes the lock away.
-3. A holder counts SAFE_SHARE of the session's time, by its own host's clock, from when it sent the
-   last renewal that was answered. The cluster counts all of it, and begins later. So when the
-   holder's time is up, nobody else has the lock yet.
-4. Who gives up, or never heard whether it stands in line, deletes the session, and the key goes
-   with it. If nobody hears that either, both end by themselves.
+1. Each waiter watches only the key directly before its own.
+2. The session is renewed by a read-only transaction that checks that the key exists. Deleting the
+   key therefore revokes the lock.
+3. The holder trusts the lock for SAFE_FRACTION of the TTL, measured on its own clock from when it
+   sent the last successful renewal. The cluster waits the full TTL and starts counting later, so
+   the holder gives up before anyone else can get the lock.
+4. A client that gives up, or does not know whether it was queued, deletes its session and with it
+   the key. If that request fails too, both expire.
 """
 
 from __future__ import annotations
@@ -43,17 +42,20 @@ if TYPE_CHECKING:
     from anchor.client.transactions import Condition, Outcome
 
 TTL_SECONDS = 15.0
-"""So long after a holder has died can the next one have its lock."""
+"""The default time from a holder's death until its lock is released."""
 
 RENEW_SHARE = 1 / 3
 SAFE_SHARE = 2 / 3
 GRACE_SHARE = 9 / 10
-"""Of the session's time: when it is renewed, when the lock counts as lost, and when whatever it
-guards has to have ended. Clocks may differ by what is left."""
+"""Fractions of the TTL after which the session is renewed, the lock counts as lost, and the guarded
+work must have stopped.
+
+The remainder allows for clock drift.
+"""
 
 _WAIT_SHARE = 1 / 10
 _TRY_SHARE = 1 / 5
-"""Of that time too: how long one question waits for the key before, and for its answer in all."""
+"""Fractions of the TTL for one long poll on the preceding key, and for its whole request."""
 
 RELEASE_SECONDS = 5.0
 
@@ -61,24 +63,24 @@ _AS_ENTRY = {"Accept": "application/json"}
 
 
 class Line(NamedTuple):
-    """Who has a lock, and who waits for it, in order; as of a revision, or a little later."""
+    """A lock's holder followed by its waiters, as of ``revision`` or slightly later."""
 
     places: list[ListedKey]
     revision: int
 
 
 class Lines:
-    """Reads the lines of locks; ``seconds`` are the timeout and the patience of a call."""
+    """Reads a lock's queue. ``timeouts`` are the client's ``timeout`` and ``patience``."""
 
     def __init__(self, calls: Caller, name: str | bytes, seconds: tuple[float, float]) -> None:
         if not name:
-            raise ValueError("a lock has a name")
+            raise ValueError("the lock name must not be empty")
         self.prefix = (name.encode() if isinstance(name, str) else name) + b"/"
         self.seconds = seconds
         self._calls = calls
 
     async def read(self) -> Line:
-        """Ask who is there. Other keys below the name are none of ours."""
+        """Return the queue, ignoring unrelated keys under the lock's name."""
         places: list[ListedKey] = []
         revision = 0
         after: bytes | None = b""
@@ -91,7 +93,7 @@ class Lines:
         return Line(sorted(places, key=lambda each: each.create_revision), revision)
 
     async def first(self) -> Entry | None:
-        """Ask who has the lock, and what it says of itself; None if nobody has it."""
+        """Return the holder's entry, or None if the lock is free."""
         while places := (await self.read()).places:
             path = path_of(places[0].key)
             answer = await self._call(Request("GET", path, None, _AS_ENTRY))
@@ -100,7 +102,7 @@ class Lines:
         return None
 
     def _is_place(self, listed: ListedKey) -> bool:
-        """Whether it is called after the session that it ends with; etcd's clients omit zeros."""
+        """Return whether the key is named after its session. etcd clients omit leading zeros."""
         session = (listed.session or "").encode()
         return bool(session) and listed.key[len(self.prefix) :] in {session, session.lstrip(b"0")}
 
@@ -108,14 +110,15 @@ class Lines:
         return await self._calls.call(request, Span.of(*self.seconds))
 
 
-class PlaceLost(Exception):  # noqa: N818 - a turn of events, not an error
-    """Others may be before us now, whoever waited or held before."""
+class PlaceLost(Exception):  # noqa: N818 - control flow, not an error
+    """This client's queue entry may be gone, so others may now be ahead of it."""
 
 
 class Holding:
-    """What one does to get a lock and keep it, one thing at a time.
+    """Acquires, renews and releases a lock. The caller must serialize calls.
 
-    ``seconds_left`` may be asked at any time, and ``keep`` be under way when it is released.
+    The exceptions are ``seconds_left``, which is always safe, and ``release`` during
+    ``keep_alive``.
     """
 
     def __init__(self, calls: Caller, lines: Lines, value: str | bytes, ttl_seconds: float) -> None:
@@ -125,54 +128,52 @@ class Holding:
         self._value = value
         self._ttl_seconds = ttl_seconds
         self._session: Session | None = None
-        self._lost: Session | None = None  # the last one whose lock was
+        self._lost: Session | None = None  # the last session that lost the lock
         tell_in_child(self)
 
     def forked(self) -> None:
-        """Leave the lock to the parent."""
+        """Drop the session: the lock belongs to the parent process."""
         self._session = None
 
     @property
     def seconds_left(self) -> float:
-        """So long nobody else can have the lock, whatever happens; 0 if it is not held."""
+        """How long the lock is guaranteed to remain exclusive; 0 if it is not held."""
         is_lost = self._session is self._lost
         return 0.0 if is_lost or not self.token else self._left(SAFE_SHARE)
 
     @property
     def condition(self) -> Condition:
-        """What holds in the cluster as long as this is the lock's holder."""
+        """A transaction condition that is true while this client holds the lock."""
         if not self.token:
             raise RuntimeError("this lock is not held")
         return Key(self._key).create_revision == self.token
 
     @property
     def grace_seconds(self) -> float:
-        """So long is left to end what it guarded, once it is lost."""
+        """The time left to stop the guarded work after the lock is lost."""
         return self._left(GRACE_SHARE)
 
     def _left(self, share: float) -> float:
-        """How much of this share of the session's time."""
+        """Return the seconds until this fraction of the session's TTL has elapsed."""
         session = self._session
         if session is None:
             return 0.0
         return max(0.0, session.used_at + share * session.ttl_seconds - clock())
 
-    # ----------------------------------------------------------------- getting it
-
     async def acquire(self, wait_seconds: float | None) -> None:
-        """Wait until it is ours. Raises Locked after so long, or another ClientError."""
+        """Wait for the lock. Raises Locked after ``wait_seconds``, or another ClientError."""
         if self._session is not None or self.token:
-            raise RuntimeError("this lock was acquired before, or is waited for: release it first")
+            raise RuntimeError("this lock is already held or being acquired; release it first")
         ends = math.inf if wait_seconds is None else clock() + wait_seconds
         try:
             while not await self._wait_in_line(ends):
-                await self.release()  # and stand in line anew
+                await self.release()  # then queue again
         except BaseException:
             await self.release()
             raise
 
     async def _wait_in_line(self, ends: float) -> bool:
-        """Take a place, and wait until it is the first one; False if it was lost meanwhile."""
+        """Join the queue and wait to reach its head; return False if the entry was lost."""
         try:
             session = await self._line_up()
             while not self.token:
@@ -197,7 +198,7 @@ class Holding:
         return self.seconds_left > 0
 
     async def _line_up(self) -> Session:
-        """Put our key in line. If nobody is there, the lock is ours at once."""
+        """Add this client's key to the queue. If the queue was empty, the lock is acquired."""
         span = Span.of(*self._lines.seconds)
         self._session = session = await open_session(self._calls, self._ttl_seconds, span)
         self._key = self._place_of(session)
@@ -215,9 +216,9 @@ class Holding:
     async def _await_end_of(
         self, before: ListedKey, revision: int, session: Session, ends: float
     ) -> None:
-        """Wait until a place that was there at this revision is not; keep our place meanwhile.
+        """Wait until ``predecessor``, which existed at ``revision``, is deleted; renew meanwhile.
 
-        It may return sooner. Raises PlaceLost, Locked or another ClientError.
+        May return early. Raises QueueEntryLost, Locked or another ClientError.
         """
         ttl_seconds = self._ttl_seconds
         while True:
@@ -236,13 +237,13 @@ class Holding:
             except ClientError as error:
                 if not may_pass(error):
                     raise
-                continue  # it took all its time: the renewals will tell
+                continue  # the next renewal decides whether the entry is lost
             if answer.status == 404 or entry_of(answer).create_revision != before.create_revision:
-                return  # it is gone, or has come back behind us
+                return  # deleted, or recreated behind this client's entry
             revision = max(revision, revision_of(answer))
 
     async def _give_up(self) -> None:
-        """Raise Locked, with what the holder says of itself; unless it is our turn by now."""
+        """Raise Locked with the holder's value, unless this client has just become the holder."""
         try:
             first = await self._lines.first()
         except ClientError:
@@ -252,13 +253,11 @@ class Holding:
         if first.key != self._key:
             raise Locked(first.value, first.key)
 
-    # ----------------------------------------------------------------- keeping it
-
     async def keep(self, is_released: Callable[[float], Awaitable[bool]]) -> bool:
-        """Renew it until it is released, which is waited for so long each time.
+        """Renew the lock until it is released (return True) or lost (return False).
 
-        Returns False if it was lost instead. It may still be busy with that when the lock is taken
-        again, and has nothing to say of the new one.
+        ``is_released(seconds)`` waits that long for the release. A call that is still running when
+        the lock is acquired again does not affect the new acquisition.
         """
         session = self._session
         if session is None:
@@ -276,9 +275,9 @@ class Holding:
             await self._renew(session)
 
     async def _renew(self, session: Session) -> None:
-        """Have the session's time begin anew; raises PlaceLost.
+        """Renew the session. Raises QueueEntryLost.
 
-        The session is forgotten if others may be where we were already.
+        The session is dropped if another client may already hold the lock.
         """
         deadline = session.used_at + SAFE_SHARE * session.ttl_seconds
         span = Span(clock(), deadline, deadline)
@@ -298,7 +297,7 @@ class Holding:
     async def _transact(
         self, transaction: Mapping[str, Any], session: Session, span: Span
     ) -> Outcome:
-        """Do a transaction as the next one of a session, which that renews."""
+        """Send a transaction as the session's next write, which renews the session."""
         headers = {"Content-Type": "application/json"}
         request = Request("POST", "/txn", json.dumps(transaction).encode(), headers)
         began = clock()
@@ -310,10 +309,8 @@ class Holding:
         session.settle(began)
         return outcome_of(answer)
 
-    # ----------------------------------------------------------------- letting it go
-
     async def release(self) -> None:
-        """Let go of it, or of the place in line; if nobody hears that, it ends by itself."""
+        """Release the lock or leave the queue. If the request fails, the session expires."""
         session, self._session = self._session, None
         self.token = 0
         if session is None:
@@ -324,7 +321,7 @@ class Holding:
 
 
 class Held:
-    """What the locks of both clients tell of what they hold."""
+    """The state of a lock, shared by the blocking and the asyncio ``Lock``."""
 
     def __init__(
         self, holding: Holding, wait: float | None, on_lost: Callable[[], None] | None
@@ -335,27 +332,27 @@ class Held:
 
     @property
     def token(self) -> int:
-        """The fencing token; 0 before it is held, and after."""
+        """The fencing token; 0 while the lock is not held."""
         return self._holding.token
 
     @property
     def lost(self) -> bool:
-        """Whether somebody else may have it, now or soon: stop what it guards."""
+        """Whether another client may hold the lock now or soon. If so, stop the guarded work."""
         return not self._holding.seconds_left
 
     @property
     def seconds_left(self) -> float:
-        """So long nobody else can have it, even if the cluster is never heard of again."""
+        """How long the lock is guaranteed to remain exclusive, even without further renewals."""
         return self._holding.seconds_left
 
     @property
     def condition(self) -> Condition:
-        """What holds as long as this lock is held: for ``txn(if_=[lock.condition], then=[…])``."""
+        """A condition that is true while the lock is held: ``txn(if_=[lock.condition], …)``."""
         return self._holding.condition
 
     @property
     def grace_seconds(self) -> float:
-        """So long is left to end what it guarded, once it is lost."""
+        """The time left to stop the guarded work after the lock is lost."""
         return self._holding.grace_seconds
 
 

@@ -1,4 +1,4 @@
-"""The members of a cluster, as the status of one of them has them."""
+"""Builds a cluster's member list from one node's ``/status``."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from typing import Any
 
 
 def members_in(status: dict[str, Any]) -> list[dict[str, Any]]:
-    """Make a list of the members, the node itself among them, of what it says."""
+    """Return all members, including the node that reported the status."""
     lag = status.get("replication_lag")
     lags = lag if isinstance(lag, dict) else {}
     members = [dict(peer) for peer in peers_in(status)]
@@ -19,13 +19,13 @@ def members_in(status: dict[str, Any]) -> list[dict[str, Any]]:
 
 
 def peers_in(status: dict[str, Any]) -> list[dict[str, Any]]:
-    """Give the other members."""
+    """Return the other members listed in a status."""
     peers = status.get("peers")
     return [peer for peer in peers if isinstance(peer, dict)] if isinstance(peers, list) else []
 
 
 def _itself(status: dict[str, Any]) -> dict[str, Any]:
-    """Describe the node that gave a status as a member of its cluster."""
+    """Return the member record of the node that reported the status."""
     return {
         "id": status.get("node_id"),
         "role": status.get("role"),

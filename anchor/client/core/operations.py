@@ -1,7 +1,6 @@
-"""All that can be asked of a cluster, as coroutines: what both clients do.
+"""Every API call as a coroutine. Both clients are built from these.
 
-They wait in two ways only, which are given to them: for answers, on ``connections``, and between
-two tries, with ``sleep``.
+The coroutines wait only through the ``connections`` and ``sleep`` that the client supplies.
 """
 
 from __future__ import annotations
@@ -42,17 +41,17 @@ if TYPE_CHECKING:
 
 ASK_LEADER_SECONDS = 1.0
 TIMEOUT_SECONDS = 10.0
-"""Longer than the 5 s a node waits for a leader, so that its reasoned answer arrives."""
+"""Exceeds the 5 s that a node waits for a leader, so that its error response arrives."""
 
 W = TypeVar("W")
 Settle: TypeAlias = "Callable[[Request, Span], Awaitable[Answer]]"
-"""What tries until an answer settles a request."""
+"""Retries a request until it has a final response."""
 
 
 class Asking(Generic[W]):
-    """What a client does; ``watch_of`` makes a watch of it."""
+    """The API of a client. ``make_watch`` creates the client's type of watch iterator."""
 
-    def __init__(  # noqa: PLR0913 - what a client is told, and how it waits
+    def __init__(  # noqa: PLR0913 - the client's options and its I/O
         self,
         endpoints: tuple[str, ...],
         *,
@@ -86,7 +85,7 @@ class Asking(Generic[W]):
     async def close(self) -> None:
         """Delete the sessions, within about a second, and close idle connections.
 
-        The client can no longer keep any, but still works.
+        The client remains usable, but no longer keeps sessions or connections.
         """
         try:
             if self._sessions is not None:
@@ -104,10 +103,10 @@ class Asking(Generic[W]):
         revision: int | None = None,
         timeout: float | None = None,
     ) -> bytes | None:
-        """Read a key; None where there is no such key.
+        """Return a key's value, or None if the key does not exist.
 
-        ``consistency`` is "linearizable" (what nodes do unless asked), "lease" or "stale". With
-        ``revision`` it is read as it was then; raises Compacted if that is forgotten.
+        ``consistency`` is "linearizable" (the default), "lease" or "stale". ``revision`` reads the
+        value at that revision, and raises Compacted if it was compacted.
         """
         answer = await self._read(key, consistency, revision, timeout)
         return None if answer is None else answer.body
@@ -120,11 +119,11 @@ class Asking(Generic[W]):
         revision: int | None = None,
         timeout: float | None = None,
     ) -> Entry | None:
-        """Read a key with its indexes and its version; None where there is no such key."""
+        """Return a key's value and metadata, or None if the key does not exist."""
         answer = await self._read(key, consistency, revision, timeout, Accept="application/json")
         return None if answer is None else entry_of(answer)
 
-    async def keys(  # noqa: PLR0913 - each narrows what is listed
+    async def keys(  # noqa: PLR0913 - listing options
         self,
         prefix: str | bytes = b"",
         *,
@@ -135,11 +134,11 @@ class Asking(Generic[W]):
         revision: int | None = None,
         timeout: float | None = None,
     ) -> KeyPage:
-        """List the keys that begin with ``prefix`` and come behind ``after``, in order.
+        """List up to ``limit`` keys that start with ``prefix`` and sort after ``after``.
 
-        Those that go on after a ``delimiter`` are one entry together. At most ``limit`` come at
-        once; the next ones, if ``next`` is not None, with that for ``after``. With ``revision``
-        they are those that there were then.
+        Keys with a ``delimiter`` after the prefix are grouped into one entry. If the page's
+        ``next`` is not None, pass it as ``after`` to get the next page. ``revision`` lists the keys
+        at that revision.
         """
         asked = {"prefix": prefix, "after": after, "limit": str(limit), "delimiter": delimiter}
         if revision is not None:
@@ -156,9 +155,9 @@ class Asking(Generic[W]):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Store a value under a key; returns its new ``mod_index``.
+        """Set a key's value and return its new ``mod_index``.
 
-        It is there for ``ttl`` seconds, and for as long again with each such write; or else stays.
+        With ``ttl``, the key expires that many seconds after this write.
         """
         return await self._put(Request("PUT", _path(key, ttl), _body(value)), timeout)
 
@@ -171,9 +170,9 @@ class Asking(Generic[W]):
         ttl: float | None = None,
         timeout: float | None = None,
     ) -> int:
-        """Do as ``put`` if the key's ``mod_index`` is this one, 0: if it is not there.
+        """Compare-and-swap: ``put`` only if the key has this ``mod_index`` (0: does not exist).
 
-        Returns the new one. Raises PreconditionFailed, which has the current one.
+        Returns the new ``mod_index``. Raises PreconditionFailed with the current one.
         """
         request = Request("PUT", _path(key, ttl), _body(value))
         if mod_index == 0:
@@ -181,23 +180,23 @@ class Asking(Generic[W]):
         return await self._put(request.having(If_Match=_etag(mod_index)), timeout)
 
     async def delete(self, key: str | bytes, *, timeout: float | None = None) -> None:
-        """Delete a key; one that is not there is fine."""
+        """Delete a key. Deleting a missing key is not an error."""
         await self._write(Request("DELETE", _path(key)), timeout)
 
     async def delete_if(
         self, key: str | bytes, mod_index: int, *, timeout: float | None = None
     ) -> None:
-        """Delete a key if its ``mod_index`` is this one; raises PreconditionFailed."""
+        """Delete a key only if it has this ``mod_index``. Raises PreconditionFailed."""
         await self._write(Request("DELETE", _path(key)).having(If_Match=_etag(mod_index)), timeout)
 
     async def delete_prefix(self, prefix: str | bytes, *, timeout: float | None = None) -> int:
-        """Delete all keys that begin so; returns how many there were.
+        """Delete all keys with a prefix and return their count.
 
-        Some thousands at a time, each time with a ``timeout`` of its own. Whoever looks meanwhile
-        sees a part of them; if it raises an error the rest is still there.
+        This is not atomic: keys are deleted in batches of a few thousand, each with its own
+        ``timeout``. Readers can see a partial result, and an error leaves the remaining keys.
         """
         if not prefix:
-            raise ValueError("the prefix is empty: that would be all keys")
+            raise ValueError("an empty prefix would delete all keys")
         request = Request("DELETE", f"/kv?{urlencode({'prefix': prefix})}")
         count = 0
         while True:
@@ -218,36 +217,36 @@ class Asking(Generic[W]):
         *,
         timeout: float | None = None,
     ) -> Outcome:
-        """Do all that follows ``then`` at once if all conditions hold, and ``else_`` otherwise.
+        """Atomically run ``then`` if all conditions in ``if_`` are true, otherwise ``else_``.
 
-        :class:`~anchor.client.transactions.Key` writes conditions and operations.
+        Build conditions and operations with :class:`~anchor.client.transactions.Key`.
         """
         parts = {"if": if_, "then": then, "else": else_}
         written = {name: [dict(each) for each in part] for name, part in parts.items()}
         return outcome_of(await self._transact(json.dumps(written).encode(), timeout))
 
     async def txn_json(self, transaction: bytes, *, timeout: float | None = None) -> dict[str, Any]:
-        """Do one that is written as ``POST /txn`` takes it; returns what that answers."""
+        """Run a transaction given as the JSON body of ``POST /txn``; return the JSON response."""
         return json_object(await self._transact(transaction, timeout))
 
-    def watch(  # noqa: PLR0913 - what to follow, and two to be told of what is no change
+    def watch(  # noqa: PLR0913 - the watch options and two callbacks
         self,
         key: str | bytes | None = None,
         prefix: str | bytes | None = None,
         since: int | None = None,
-        previous: bool = False,  # noqa: FBT001, FBT002 - one of several names for what is told
+        previous: bool = False,  # noqa: FBT001, FBT002 - positional use is part of the API
         *,
         on_lost: Callable[[ClientError], None] | None = None,
         on_quiet: Callable[[int], None] | None = None,
     ) -> W:
-        """Follow a key, those that begin with ``prefix``, or all: an iterator of changes.
+        """Return an iterator over the changes to a key, to a prefix, or to all keys.
 
-        It gives every change after the revision ``since``; without that, each from now on: what is
-        written once this has returned. With ``previous`` they say what they replaced. It goes on
-        through failures, with other nodes, however long that takes; ``on_lost`` is called with the
-        reason when none has been found within the timeout. While nothing changes, ``on_quiet`` is
-        called every few seconds with the revision up to which all has been given. Raises Compacted,
-        here or later, when changes are forgotten that it has not given yet.
+        It yields every change after the revision ``since``; by default, every change made after
+        this call returns. With ``previous``, changes include the replaced entry. The watch fails
+        over to other nodes and retries indefinitely; ``on_lost`` is called with the error if it
+        cannot reconnect within the timeout. While nothing changes, ``on_quiet`` is called every few
+        seconds with the revision up to which all changes were delivered. Raises Compacted, now or
+        during iteration, if undelivered changes were compacted.
         """
         if key is not None and prefix is not None:
             raise ValueError("watch either a key or a prefix")
@@ -259,46 +258,47 @@ class Asking(Generic[W]):
         return self._watch_of(Following(self._calls, given, seconds, on_lost, on_quiet))
 
     def lines_of(self, name: str | bytes) -> Lines:
-        """Give what reads who has a lock, and who waits for it."""
+        """Return a reader for a lock's queue of holder and waiters."""
         return Lines(self._calls, name, (self.timeout, self.patience))
 
     def holding(self, name: str | bytes, value: str | bytes | None, ttl: float) -> Holding:
-        """Give what gets a lock and keeps it; its value says who that is."""
+        """Return the object that acquires and renews a lock; ``value`` identifies the holder."""
         who = f"process {os.getpid()} on {socket.gethostname()}" if value is None else value
         return Holding(self._calls, self.lines_of(name), who, ttl)
 
     def succession(self, name: str | bytes) -> Succession:
-        """Give what follows who has a lock."""
+        """Return an observer of a lock's successive holders."""
         lines = self.lines_of(name)
         following = Following(self._calls, {"prefix": lines.prefix}, lines.seconds, None, None)
         return Succession(self._calls, lines, following)
 
     async def load(self, lines: bytes, *, timeout: float | None = None) -> None:
-        """Write many keys: a line of JSON for each, as ``POST /kv`` takes them.
+        """Write many keys, given as JSON lines in the format of ``POST /kv``.
 
-        In their order, not at once. All are sent again if a node says that it stopped halfway, so
-        other clients should leave those keys alone meanwhile. Refused has the ``lines_done``. After
-        CommitUnknown nobody knows how many are done, and the rest may still follow.
+        Lines are applied in order, not atomically. If a node reports that it stopped partway, all
+        lines are sent again, so other clients should not write these keys meanwhile. Refused
+        reports ``lines_done``. After CommitUnknown, any number of lines may have been applied, and
+        more may follow.
         """
         headers = {"Content-Type": "application/x-ndjson"}
         await self._call(Request("POST", "/kv", lines, headers), timeout)
 
-    # ----------------------------------------------------------------- the cluster
+    # ----------------------------------------------------------------- cluster
 
     async def status(
         self, endpoint: str | None = None, *, timeout: float | None = None
     ) -> dict[str, Any]:
-        """Ask how a node is: the given endpoint alone, or any."""
+        """Return the status of the node at ``endpoint``, or of any node."""
         if endpoint is None:
             return json_object(await self._call(STATUS, timeout))
         return await self._ask(endpoint, STATUS, self._seconds(timeout))
 
     async def see_that_it_works(self, endpoint: str) -> None:
-        """Raise Broken if an endpoint does not even say how it is; for who waits long for it."""
+        """Raise ConnectionBroken unless the endpoint responds to a status request promptly."""
         await self._calls.see_that_it_works(self._endpoints.name(endpoint))
 
     async def why_not_ready(self, endpoint: str, *, timeout: float | None = None) -> str | None:
-        """Ask one node whether it is fit to serve; None if it is, else why it is not."""
+        """Return why a node is not ready to serve, or None if it is ready."""
         try:
             endpoint = self._endpoints.name(endpoint)
             await self._calls.ask(endpoint, Request("GET", "/readyz"), self._seconds(timeout))
@@ -311,19 +311,19 @@ class Asking(Generic[W]):
         return None
 
     async def events(self, endpoint: str, since: int = 0, *, wait: float = 0.0) -> dict[str, Any]:
-        """Ask one node what happened after the event of this number; ``next`` is for next time.
+        """Return a node's events after number ``since``. Pass the result's ``next`` to continue.
 
-        With ``wait`` the answer comes as soon as there is an event, or after so many seconds.
+        With ``wait``, this long-polls for up to that many seconds until there is an event.
         """
         request = Request("GET", f"/events?since={since}&wait={wait:g}")
         return await self._ask(endpoint, request, wait + self.timeout)
 
     async def members(self, *, timeout: float | None = None) -> list[dict[str, Any]]:
-        """List the members, as the leader sees them where it can be found.
+        """List the members, as seen by the leader if it is reachable.
 
-        Each has at least ``id``, ``role`` and ``connected``; ``match_index`` and ``lag`` (in
-        entries) are known to the leader alone. Raises Refused ``wrong_cluster`` where all that
-        answer seem to belong to another cluster than the one they are in.
+        Each has at least ``id``, ``role`` and ``connected``. Only the leader reports
+        ``match_index`` and ``lag`` (in entries). Raises Refused (``wrong_cluster``) if every
+        responding node appears to be in the wrong cluster.
         """
         span = Span.of(self._seconds(timeout), self.patience)
         try:
@@ -331,7 +331,7 @@ class Asking(Generic[W]):
         except Refused as refused:
             if refused.code != "forbidden":
                 raise
-            told = json_object(await self._settle(MEMBERS, span))  # anybody known may see them
+            told = json_object(await self._settle(MEMBERS, span))  # allowed for any user
             return list(told.get("members", ()))
         if why := status.get("wrong_cluster"):
             raise Refused("wrong_cluster", str(why), 503)
@@ -349,18 +349,18 @@ class Asking(Generic[W]):
         voter: bool = True,
         timeout: float | None = None,
     ) -> None:
-        """Make the node at an address a member; safe to repeat."""
+        """Add the node at a peer address to the cluster. Safe to retry."""
         body = {"id": member_id, "addr": address, "voter": voter}
         if http_address:
             body["http_addr"] = http_address
         await self._post("/join", body, timeout)
 
     async def remove(self, member_id: str, *, timeout: float | None = None) -> None:
-        """Let a member go; one that is out already is fine."""
+        """Remove a member. Removing a node that is not a member is not an error."""
         await self._post("/remove", {"id": member_id}, timeout)
 
     async def promote(self, member_id: str, *, timeout: float | None = None) -> None:
-        """Give a member without a vote one; safe to repeat."""
+        """Promote a learner to voter. Safe to retry."""
         await self._post(
             f"/members/{quote_from_bytes(member_id.encode(), safe='')}/promote", {}, timeout
         )
@@ -372,17 +372,17 @@ class Asking(Generic[W]):
         force: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Make these the members, each with ``id``, ``addr`` and perhaps ``voter``; atomic."""
+        """Atomically set the members; each has ``id``, ``addr`` and optionally ``voter``."""
         await self._post("/members", {"members": list(members), "force": force}, timeout)
 
     async def leader(self, *, timeout: float | None = None) -> dict[str, Any]:
-        """Ask who leads: ``leader_id``, ``http_address``, ``term``; raises NoLeader."""
+        """Return the leader's ``leader_id``, ``http_address`` and ``term``. Raises NoLeader."""
         return json_object(await self._call(Request("GET", "/leader"), timeout))
 
     async def transfer_leadership(
         self, member_id: str = "", *, timeout: float | None = None
     ) -> dict[str, Any]:
-        """Let this voter lead, or any other; returns who leads then, like ``leader``."""
+        """Transfer leadership to this voter, or to any other; return the new ``leader()``."""
         body = {"id": member_id} if member_id else {}
         return json_object(await self._post("/leader", body, timeout))
 
@@ -394,18 +394,18 @@ class Asking(Generic[W]):
         *,
         timeout: float | None = None,
     ) -> dict[str, Any]:
-        """Ask one of the routes about users and tokens; see the manual's page on security."""
+        """Send a request to a user or token route; see the manual's security page."""
         body = None if content is None else json.dumps(content).encode()
         answer = await self._call(Request(method, path, body), timeout)
         if answer.status == 404:
-            raise Refused("not_found", f"there is no {path}", 404)
+            raise Refused("not_found", f"{path} does not exist", 404)
         return {} if answer.body == b"OK" else json_object(answer)
 
     async def _call(self, request: Request, timeout: float | None) -> Answer:
         return await self._settle(request, Span.of(self._seconds(timeout), self.patience))
 
     async def _ask(self, endpoint: str, request: Request, seconds: float) -> dict[str, Any]:
-        """Ask one endpoint, once."""
+        """Send a request to one endpoint, without retries."""
         try:
             endpoint = self._endpoints.name(endpoint)
             return json_object(await self._calls.ask(endpoint, request, seconds))
@@ -431,7 +431,7 @@ class Asking(Generic[W]):
         answer = await self._write(request, timeout)
         mod_index = mod_index_of(answer)
         if mod_index is None:
-            raise CommitUnknown("the answer has no ETag, as if it were not anchor's")
+            raise CommitUnknown("the response has no ETag; is this an anchor node?")
         return mod_index
 
     async def _read(
@@ -454,7 +454,7 @@ class Asking(Generic[W]):
     async def _status_of_leader(
         self, leader: str, seen: dict[str, Any], span: Span
     ) -> dict[str, Any] | None:
-        """Ask the leader itself, by its advertised address or among the endpoints."""
+        """Fetch the leader's status from its advertised address, or from one of the endpoints."""
         told = [
             str(peer["http_address"])
             for peer in peers_in(seen)
@@ -467,7 +467,7 @@ class Asking(Generic[W]):
                 status = await self.status(endpoint, timeout=min(span.left, ASK_LEADER_SECONDS))
             except (ClientError, ValueError):
                 continue
-            # Another cluster may have a member of that name.
+            # Another cluster may have a member with the same ID.
             if (status.get("node_id"), status.get("cluster_id")) == (
                 leader,
                 seen.get("cluster_id"),
@@ -487,5 +487,5 @@ def _body(value: str | bytes) -> bytes:
 
 def _etag(mod_index: int) -> str:
     if mod_index < 1:
-        raise ValueError("a mod_index is 1 or more")
+        raise ValueError("mod_index must be at least 1")
     return f'"{mod_index}"'

@@ -1,4 +1,4 @@
-"""Where a host is: its addresses, and the first of them that accepts a connection."""
+"""Resolves a host name, and connects to the first of its addresses that accepts."""
 
 from __future__ import annotations
 
@@ -12,23 +12,23 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
 Address: TypeAlias = tuple[socket.AddressFamily, socket.SocketKind, int, str, Any]
-"""As ``socket.getaddrinfo`` has it."""
+"""An entry of ``socket.getaddrinfo``."""
 
 Found: TypeAlias = "Sequence[Address] | Exception"
 
 
 def look_up(host: str, port: int, tell: Callable[[Found], None]) -> threading.Thread | None:
-    """Find the addresses of a host and ``tell`` them, or why there are none.
+    """Resolve a host and call ``callback`` with its addresses or the exception.
 
-    The system's own call cannot be given a deadline, nor be interrupted: it is left to a thread,
-    unless the host is an address already.
+    ``getaddrinfo`` has no timeout and cannot be interrupted, so it runs in a thread, which is
+    returned. An IP address is resolved synchronously.
     """
 
     def find() -> None:
         found: Found
         try:
             found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        except Exception as error:  # noqa: BLE001 - it is raised where it is waited for
+        except Exception as error:  # noqa: BLE001 - re-raised by the caller
             found = error
         tell(found)
 
@@ -53,9 +53,9 @@ async def first_to_accept(
     deadline: float,
     connect: Callable[[socket.socket, Any, float], Awaitable[None]],
 ) -> socket.socket:
-    """Connect to the first address that accepts; each has its share of the time.
+    """Connect to the first address that accepts, splitting the remaining time among them.
 
-    Raises OSError, UnicodeError.
+    Raises OSError or UnicodeError.
     """
     if isinstance(found, Exception):
         raise found

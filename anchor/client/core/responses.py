@@ -1,7 +1,7 @@
-"""What an answer means: a result, a refusal, or that another try may do better.
+"""Classifies a response as a result, a final error, or a reason to retry.
 
-A problem's ``code`` decides (RFC 9457, and the table in ``anchor/manual/errors.md``). For
-a write the question is always the same: did this try certainly do nothing, or is its fate open?
+The ``code`` of the RFC 9457 problem details decides (see ``anchor/manual/errors.md``). For a write,
+what matters is whether the attempt certainly had no effect or its outcome is unknown.
 """
 
 from __future__ import annotations
@@ -26,19 +26,21 @@ if TYPE_CHECKING:
 NOTHING_DONE = frozenset(
     {"no_leader", "overloaded", "rights_changed", "stopping", "request_timeout"}
 )
-"""The codes by which a node says that a request had no effect and may be sent again."""
+"""Error codes which mean that the request had no effect and can be retried."""
 
 NOT_HERE = frozenset({"removed", "disk_full", "wrong_cluster"})
-"""This node will not do it, and another one may."""
+"""Error codes which mean that this node cannot serve the request, but another may."""
 
 UPGRADING = "upgrade_in_progress"
-"""Not all members know sessions, keys and conditions, or this node has not heard yet that they do.
-A write that is recognized waits for that: it was found out before that they do."""
+"""The code for a feature that not all members support yet, as far as this node knows.
+
+A deduplicated write retries on it, because the client has already seen the cluster support it.
+"""
 
 _UNKNOWN_BEFORE = frozenset(
     {("/watch", "not_found"), ("/txn", "not_found"), ("/kv", "method_not_allowed")}
 )
-"""What a node of an older version says of what it does not know, at these paths."""
+"""The paths and error codes with which an older node responds to an unsupported feature."""
 
 SESSION_LOST = frozenset(
     {
@@ -50,7 +52,7 @@ SESSION_LOST = frozenset(
         "session_unknown",
     }
 )
-"""This session is of no use to this write, and this try did nothing."""
+"""Error codes which mean that the session is unusable and the attempt had no effect."""
 
 _FAILED = (412, "precondition_failed")
 _RESULTS = {"GET": {(404, "not_found")}, "PUT": {_FAILED}, "DELETE": {_FAILED}}
@@ -61,22 +63,22 @@ _REVISION = re.compile(r"[0-9]{1,19}")
 _ETAG = re.compile(r'(?:W/)?"([1-9][0-9]{0,18})"')
 
 
-_ETCD_ALLOWS = "accept, content-type, authorization"  # in these words, whatever is asked
-_AN_ETCD = "this is an etcd, no node of anchor; give a node's address, or ask this one by etcdctl"
+_ETCD_ALLOWS = "accept, content-type, authorization"  # etcd always sends exactly this
+_AN_ETCD = "this is an etcd server, not an anchor node; use an anchor node's address, or etcdctl"
 _SPEAKS_TLS = "this port speaks TLS"
-_HOW_TO_ENCRYPT = "name the file of its authority: --ca, or ANCHOR_CA"
-_NO_NODE = "this is no node of anchor; give the address where a node serves clients"
+_HOW_TO_ENCRYPT = "specify its CA certificate with --ca or ANCHOR_CA"
+_NO_NODE = "this is not an anchor node; use a node's client (HTTP) address"
 
 
 NONSENSE = (ArithmeticError, AttributeError, KeyError, RecursionError, TypeError, ValueError)
-"""What comes of reading JSON that no node says: infinite numbers, lists in the place of texts."""
+"""The exceptions from processing JSON of an unexpected shape, such as infinite numbers."""
 
 
-class TryAgain(Exception):  # noqa: N818 - a turn of events, not an error
-    """This try settled nothing; ``error`` stands if it was the last.
+class TryAgain(Exception):  # noqa: N818 - control flow, not an error
+    """The attempt failed and can be retried. ``error`` is raised if no time remains.
 
-    ``connected`` is False where nobody was there to answer, ``fate_open`` is True where a write
-    may have been done, and ``elsewhere`` is True where this endpoint would only say it again.
+    ``connected`` is False if no node was reached. ``outcome_unknown`` is True if a write may have
+    been applied. ``skip_endpoint`` is True if this endpoint would respond the same way again.
     """
 
     def __init__(
@@ -93,39 +95,36 @@ class TryAgain(Exception):  # noqa: N818 - a turn of events, not an error
         self.elsewhere = elsewhere
 
 
-class SessionLost(Exception):  # noqa: N818 - a turn of events, not an error
-    """This try did nothing, because its session is of no use to it; ``error`` says why."""
+class SessionLost(Exception):  # noqa: N818 - control flow, not an error
+    """The attempt had no effect because its session is unusable; ``error`` has the reason."""
 
     def __init__(self, error: Refused) -> None:
         self.error = error
 
 
 def may_pass(error: ClientError) -> bool:
-    """Whether who has time should ask again later: nobody is there, or nobody can do it now."""
+    """Return whether the error is transient, so that a later retry may succeed."""
     if not isinstance(error, Refused):
         return True
     return error.code in NOTHING_DONE | NOT_HERE | {UPGRADING} or error.status >= 500
 
 
 def more_telling(last: ClientError | None, now: ClientError) -> ClientError:
-    """Choose what to report at the end: that one endpoint is down says less than an answer."""
+    """Choose the error to report. An error response says more than an unreachable endpoint."""
     return last if last is not None and isinstance(now, Unreachable) else now
 
 
 def _lost(request: Request, refused: Refused) -> Exception:
-    """Give what it means that a session, or its answer, is lost."""
+    """Return the exception for a lost session or an evicted cached response."""
     if request.path == "/txn" and refused.code == "sequence_forgotten":
-        return refused  # it was done, and must not be done again; only what it has read is lost
+        return refused  # it was applied and must not be repeated; only its results are lost
     return SessionLost(refused)
 
 
 def judge(request: Request, answer: Answer) -> Answer:
-    """Return what settles the request, be it 404 or 412; else raise what the answer means.
+    """Return the response if it is a result, which includes 404 and 412 for a key.
 
-    Raises:
-        Refused: it is settled, and nothing was done.
-        TryAgain, SessionLost: it is not settled.
-
+    Raises Refused for a final error without effect, and TryAgain or SessionLost for a retry.
     """
     if 200 <= answer.status < 300:
         return answer
@@ -146,7 +145,7 @@ def judge(request: Request, answer: Answer) -> Answer:
     if request.resending is not Resending.HARMLESS:
         if _leaves_fate_open(answer, code):
             raise TryAgain(CommitUnknown(_open_fate(answer, code, detail)), fate_open=True)
-    elif code == "commit_unknown":  # to open a session, say: nothing that matters was done
+    elif code == "commit_unknown":  # such as opening a session: no data was changed
         raise TryAgain(NoLeader(detail))
     elif problem.get("retryable", answer.status in {502, 503, 504}):
         raise TryAgain(refused)
@@ -154,10 +153,10 @@ def judge(request: Request, answer: Answer) -> Answer:
 
 
 def _told_by_any_version(request: Request, problem: dict[str, Any]) -> dict[str, Any]:
-    """Say for a node of an older version what a newer one would say."""
+    """Translate an older node's response to an unsupported feature into the current error."""
     if (request.path.partition("?")[0], str(problem.get("code"))) not in _UNKNOWN_BEFORE:
         return problem
-    why = "a node is of a version that does not know this yet; nothing was done"
+    why = "a node runs an older version without this feature; nothing was changed"
     return {"code": UPGRADING, "detail": why}
 
 
@@ -175,18 +174,18 @@ def _number(told: object) -> int:
 
 
 def _leaves_fate_open(answer: Answer, code: str) -> bool:
-    """Whether the node cannot know, or it is not a node of ours: then nobody knows."""
+    """Return whether a write may have been applied. A 5xx without a code may be a proxy's."""
     return code in {"commit_unknown", "internal"} or (answer.status >= 500 and not code)
 
 
 def _open_fate(answer: Answer, code: str, detail: str) -> str:
     if code == "commit_unknown":
         return detail or "the write may have happened"
-    return f"answered {answer.status} {code}".rstrip() + "; the write may have happened"
+    return f"the node responded {answer.status} {code}".rstrip() + "; the write may have happened"
 
 
 def _problem(answer: Answer) -> dict[str, Any]:
-    """Read the problem (RFC 9457) in an answer; empty where there is none."""
+    """Return the RFC 9457 problem details of a response, or an empty dict."""
     if len(answer.body) > _JSON_BYTES_MAX or "json" not in answer.headers.get("Content-Type", ""):
         return {}
     try:
@@ -197,8 +196,8 @@ def _problem(answer: Answer) -> dict[str, Any]:
 
 
 def _sentence(answer: Answer) -> str:
-    """Give the text of an answer that is one line for people, as of a node's other port."""
-    if answer.status == 404:  # a node says more
+    """Return the message for a response without problem details, such as from a peer port."""
+    if answer.status == 404:  # an anchor node would send problem details
         is_etcd = answer.headers.get("Access-Control-Allow-Headers") == _ETCD_ALLOWS
         return _AN_ETCD if is_etcd else _NO_NODE
     text = answer.body[: _SENTENCE_BYTES_MAX + 1].decode(errors="replace").strip()
@@ -210,7 +209,7 @@ def _sentence(answer: Answer) -> str:
 
 
 def json_object(answer: Answer) -> dict[str, Any]:
-    """Read the JSON object that an answer is; raises Refused ``not_anchor``."""
+    """Return the response body as a JSON object. Raises Refused (``not_anchor``)."""
     try:
         value = json.loads(answer.body)
     except (ValueError, RecursionError):
@@ -221,18 +220,18 @@ def json_object(answer: Answer) -> dict[str, Any]:
 
 
 def mod_index_of(answer: Answer) -> int | None:
-    """Read the ETag: the index of the last write to the key."""
+    """Return the ETag as an integer: the index of the key's last write."""
     found = _ETAG.fullmatch(answer.headers.get("ETag", ""))
     return int(found[1]) if found else None
 
 
 def revision_of(answer: Answer) -> int:
-    """Read which revision an answer is of; 0 if it does not say that."""
+    """Return the ``X-Revision`` header, or 0 if it is missing or invalid."""
     told = answer.headers.get("X-Revision", "")
     return int(told) if _REVISION.fullmatch(told) else 0
 
 
 def not_anchor(answer: Answer) -> Refused:
-    """Say that a node would not answer like this."""
-    detail = "the answer is not anchor's; is this the HTTP port?"
+    """Return the error for a response that an anchor node would not send."""
+    detail = "unexpected response; is this the HTTP port of an anchor node?"
     return Refused("not_anchor", detail, answer.status)

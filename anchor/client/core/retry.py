@@ -1,16 +1,16 @@
-"""One call, many tries: endpoints in turn, under one deadline, until an answer settles it.
+"""Retries a request across endpoints, under one deadline, until it has a final response.
 
-What may be sent again is sent again, whatever went wrong: a read, and a write that the cluster
-recognizes by its number or key (:class:`~anchor.client.connections.Resending`). Then
+Reads and deduplicated writes (:class:`~anchor.client.connections.RetrySafety`) are retried after
+any failure, by these rules:
 
-- no endpoint gets more than SHARE of the time that is left, as long as there are others, and one
-  that does not even say how it is gets a second and a half: it never costs the call;
-- a node that knows no leader, or no cluster yet, or is in the wrong one, says how things are only
-  if no other knows more;
-- once the fate of a write is open, nothing but the answer to that very write settles it. What
-  another node says instead ("no leader", "too large here") says nothing of the earlier try.
+- While there are other endpoints, one gets at most ATTEMPT_FRACTION of the remaining time. An
+  endpoint that also fails a liveness check is abandoned after 1.5 s.
+- A status from a node that has no leader, has no cluster yet or is in the wrong cluster is returned
+  only if no other node has a better one.
+- Once a write's outcome is unknown, only a response to that write resolves it. Another node's
+  error, such as "no leader" or "too large", says nothing about the earlier attempt.
 
-A write that is not recognized is sent again only where it certainly had no effect.
+Any other write is retried only if it certainly had no effect.
 """
 
 from __future__ import annotations
@@ -36,36 +36,30 @@ BACKOFF_SECONDS = 0.05
 BACKOFF_SECONDS_MAX = 1.0
 
 CONNECT_SECONDS = 1.5
-"""Where there are other endpoints, one that is not there must not take the whole deadline."""
+"""The connect timeout when there are other endpoints to try."""
 
+# With several endpoints, an attempt gets this fraction of the remaining time, or the minimum.
 SHARE = 0.6
-"""This much of the time that is left is waited for one of several endpoints, but at least"""
-
 SHARE_SECONDS_MIN = 0.2
 
+# A write that has had no effect is retried only if the remaining time is at least RETRY_MARGIN
+# times the last attempt's duration and RESERVE_FRACTION of the timeout. Otherwise the deadline
+# would probably interrupt it and turn a certain failure into an unknown outcome.
 MARGIN = 1.5
-"""A write that certainly had no effect so far is sent again only if this many times what the last
-try took is left, and"""
-
 RESERVE = 0.2
-"""this share of the whole time: cut short by the deadline, it would end as "unknown"."""
 
 KEY_SECONDS = 300.0
-"""So long after it was first sent a write is sent again with its key, which is remembered for
-twice as long."""
+"""How long a write is retried with its idempotency key. The cluster retains keys twice as long."""
 
+# Member discovery: its timeout, and its minimum interval normally and while requests are failing.
 ASK_SECONDS = 0.5
-"""How long to wait for what an endpoint says of the cluster, and not more often than"""
-
 ASK_AGAIN_SECONDS = 60.0
-"""each minute while all goes well, or"""
-
 ASK_AGAIN_IN_NEED_SECONDS = 5.0
 
 STATUS = Request("GET", "/status")
 
 MEMBERS = Request("GET", "/members")
-"""Says less, to whoever may not see the state."""
+"""The fallback for a user who lacks the permission to read ``/status``."""
 
 _OF_MEMBERS = (STATUS.path, MEMBERS.path)
 
@@ -74,12 +68,12 @@ _OF_CLIENTS = ("/kv/", "/txn", "/watch")
 
 @frozen
 class Span:
-    """The time that a call has, by the client's clock."""
+    """The time limits of one call, on the client's clock."""
 
     began: float
     deadline: float
     patience_ends: float
-    """The end, as long as no endpoint accepts a connection."""
+    """The deadline that applies while no endpoint accepts a connection."""
 
     @classmethod
     def of(cls, seconds: float, patience_seconds: float) -> Span:
@@ -88,17 +82,17 @@ class Span:
 
     @property
     def left(self) -> float:
-        """Seconds until the deadline, at least a millisecond: every call may try once."""
+        """Seconds until the deadline; at least 1 ms, so that every call makes one attempt."""
         return max(0.001, self.deadline - clock())
 
     @property
     def suffices(self) -> bool:
-        """Whether there is time enough to begin with a write."""
+        """Whether enough time remains to start a write."""
         return self.left >= RESERVE * (self.deadline - self.began)
 
 
 class Backoff:
-    """Pauses with full jitter: anything from nothing to a bound that doubles each time."""
+    """Exponential backoff with full jitter: sleeps a random time up to a doubling bound."""
 
     def __init__(
         self, rng: random.Random, sleep: Callable[[float], Awaitable[None]], until: float
@@ -109,21 +103,21 @@ class Backoff:
         self._bound = BACKOFF_SECONDS
 
     async def pause(self) -> None:
-        """Take the next one; none goes past the end."""
+        """Sleep for the next delay, but not past the deadline."""
         seconds = self._rng.uniform(0, self._bound)
         self._bound = min(BACKOFF_SECONDS_MAX, 2 * self._bound)
         await self._sleep(min(seconds, max(0.0, self._until - clock())))
 
 
 class Caller(Protocol):
-    """Makes calls: what Calls is to those who leave everything else to it."""
+    """The part of ``RetryingCaller`` that sessions and locks need."""
 
     async def call(self, request: Request, span: Span) -> Answer:
-        """Try until an answer settles it; raises SessionLost or a ClientError."""
+        """Retry until there is a final response. Raises SessionLost or ClientError."""
 
 
 class Calls:
-    """Makes calls. ``looks_around`` is for a client that stays: it keeps up with the members."""
+    """Sends requests with retries. ``discovers_members`` is for long-lived clients."""
 
     def __init__(
         self,
@@ -142,24 +136,22 @@ class Calls:
         self._tells_members = STATUS
 
     def backoff(self, span: Span) -> Backoff:
-        """Begin to count the pauses of a call."""
+        """Return a new backoff for a call."""
         return Backoff(self._rng, self._sleep, span.deadline)
 
     async def call(self, request: Request, span: Span, last: Sequence[str] = ()) -> Answer:
-        """Try until an answer settles it, or the time is up; ``last``: see Endpoints.next.
+        """Retry until there is a final response or the deadline passes.
 
-        Raises:
-            SessionLost: nothing was done, see there.
-            ClientError: nothing was done, unless it is CommitUnknown.
-
+        The endpoints in ``last`` are tried last. Raises SessionLost or ClientError; the request had
+        no effect unless the error is CommitUnknown.
         """
         if request.resending is not Resending.HARMLESS and not span.suffices:
-            raise Unreachable("no time is left to begin with the write")
+            raise Unreachable("too little time is left to start the write")
         tries = _Tries(request, span)
         backoff = self.backoff(span)
         while True:
             tried: set[str] = set()
-            poor: dict[int, tuple[str, Answer]] = {}  # the least poor will do if nobody knows more
+            poor: dict[int, tuple[str, Answer]] = {}  # fallback statuses, by deficiency
             while endpoint := self._endpoints.next(tried | tries.barred, last):
                 tried.add(endpoint)
                 began = clock()
@@ -185,7 +177,7 @@ class Calls:
             tries.answered.clear()
 
     async def ask(self, endpoint: str, request: Request, seconds: float) -> Answer:
-        """Ask this endpoint alone, once. Raises NotSent, Broken, and what ``judge`` does."""
+        """Send one attempt. Raises NotSent, ConnectionBroken and what ``check_response`` raises."""
         answer = judge(
             request, await self._connections.exchange(endpoint, request, seconds, seconds)
         )
@@ -194,23 +186,23 @@ class Calls:
         return answer
 
     async def _ask_for_members(self, endpoint: str, seconds: float) -> None:
-        """Do as ``ask``: have an endpoint tell who it is, and who else is there."""
+        """Fetch an endpoint's identity and member list, and record them."""
         try:
             await self.ask(endpoint, self._tells_members, seconds)
         except Refused as refused:
             if refused.code != "forbidden" or self._tells_members is MEMBERS:
                 raise
-            self._tells_members = MEMBERS  # each refusal is noted by the node
+            self._tells_members = MEMBERS  # avoid further denials, which the node logs
             await self.ask(endpoint, MEMBERS, seconds)
 
     async def see_that_it_works(self, endpoint: str) -> None:
-        """Raise Broken unless it says how it is, as a node does at once whatever else it does."""
+        """Raise ConnectionBroken unless the endpoint responds, as even a busy node does."""
         try:
             await self._ask_for_members(endpoint, ASK_SECONDS)
         except (NotSent, Broken):
-            raise Broken(f"{endpoint} does not answer") from None
+            raise Broken(f"{endpoint} does not respond") from None
         except (TryAgain, ClientError):
-            return  # but it speaks
+            return  # an error response still shows that it is alive
 
     async def _try(self, endpoint: str, request: Request, tries: _Tries) -> Answer:
         try:
@@ -229,7 +221,7 @@ class Calls:
         except NotSent as error:
             raise TryAgain(Unreachable(str(error)), connected=False) from None
         except Broken as error:
-            # Where something else listens: that will not change while we wait.
+            # A port that does not serve HTTP counts as unreachable: waiting would not help.
             connected = not isinstance(error, NotHTTP)
             fate_open = request.resending is not Resending.HARMLESS
             unreachable = Unreachable(str(error))
@@ -240,15 +232,15 @@ class Calls:
         return judge(request, answer)
 
     async def _confirm(self, endpoint: str, seconds: float) -> None:
-        """See that who was not given to us is the member that others said is there."""
+        """Verify that a discovered endpoint is the member that the other nodes reported."""
         if not self._endpoints.is_to_be_confirmed(endpoint):
             return
         try:
             await self._ask_for_members(endpoint, seconds)
         except (Broken, TryAgain, ClientError) as error:
-            raise NotSent(f"{endpoint} does not say who it is: {error}") from None
+            raise NotSent(f"{endpoint} could not be identified: {error}") from None
         if self._endpoints.is_to_be_confirmed(endpoint):
-            raise NotSent(f"{endpoint} is not who others said")
+            raise NotSent(f"{endpoint} is not the member that the cluster advertised")
 
     async def _settled(self, endpoint: str, answer: Answer, request: Request, span: Span) -> None:
         self._endpoints.answered(endpoint)
@@ -258,17 +250,17 @@ class Calls:
         elif request.is_endless or (self._looks_around and request.path.startswith(_OF_CLIENTS)):
             try:
                 await self.keep_up(endpoint, span)
-            except BaseException:  # whoever is interrupted here never gets the answer
+            except BaseException:  # an interrupted caller never gets the response
                 if answer.rest is not None:
                     answer.rest.close()
                 raise
 
     async def keep_up(self, endpoint: str, span: Span) -> None:
-        """Have an endpoint tell who else is there, unless one did in the last minute."""
+        """Refresh the member list from an endpoint, at most once a minute."""
         await self._look_around(endpoint, ASK_AGAIN_SECONDS, span)
 
     async def _look_around(self, endpoint: str, not_within_seconds: float, span: Span) -> None:
-        """Have an endpoint tell who else is there, unless one did lately."""
+        """Refresh the member list from an endpoint, unless that was done recently."""
         now = clock()
         if now < self._endpoints.told_at + not_within_seconds:
             return
@@ -276,46 +268,46 @@ class Calls:
         try:
             await self._ask_for_members(endpoint, min(span.left, ASK_SECONDS))
         except (NotSent, Broken, TryAgain, ClientError):
-            return  # it was only good to know
+            return  # discovery is best-effort
 
 
 def _lack(status: dict[str, Any]) -> int:
-    """How little a node knows of its cluster: nothing is lacking, the leader is, or all of it."""
+    """Rank a status: 0 is complete, 1 has no leader, 2 is from the wrong cluster."""
     return 2 if status.get("wrong_cluster") else int(not status.get("leader_id"))
 
 
 class _Tries:
-    """What the tries of one call came to so far."""
+    """The state of one call's attempts. It decides when the call fails, and with which error."""
 
     def __init__(self, request: Request, span: Span) -> None:
-        self.barred: set[str] = set()  # endpoints that would only say the same again
+        self.barred: set[str] = set()  # endpoints that would repeat their error
         self.answered: list[str] = []  # in this round
         self.span = span
         self._request = request
         self._last: ClientError | None = None
         self._ends = span.patience_ends
-        self._forgotten_at = math.inf  # when the cluster may no longer recognize it
+        self._forgotten_at = math.inf  # when the idempotency key may expire
         self._fate_is_open = False
-        self._needs = 0.0  # seconds that one more try should have
+        self._needs = 0.0  # the seconds that another attempt needs
 
     def go_on_after(
         self, turn: TryAgain | Refused | SessionLost, endpoint: str, began: float
     ) -> None:
-        """Take in how a try went; raises what the call comes to, if it is over."""
+        """Record a failed attempt. Raises the call's final error if it must not be retried."""
         if isinstance(turn, TryAgain):
             self._note(turn, endpoint, began)
         elif not self._fate_is_open:
             raise turn
         elif isinstance(turn, SessionLost):
-            # The earlier try was done and forgotten, or never will be: no answer will tell.
+            # No later response can tell whether the earlier attempt was applied.
             raise self._unknown(turn.error) from None
         else:
             self._last = turn
-        # Patience is for whole rounds: whoever is not there must not cost the others their turn.
+        # The connect deadline applies only between rounds, so that every endpoint gets an attempt.
         self._check(self.span.deadline)
 
     def check_time(self) -> None:
-        """Raise what stands if no time is left for another round."""
+        """Raise the final error if no time remains for another round."""
         self._check(self._ends)
 
     def _check(self, ends: float) -> None:
@@ -325,7 +317,7 @@ class _Tries:
             raise self._error(self._last) from None
 
     def end_round(self) -> None:
-        """Raise what stands if those that answered would only say it again."""
+        """Raise the final error if every endpoint that responded would repeat its error."""
         settled = self.barred and self.barred.issuperset(self.answered)
         if settled and self._last is not None:
             raise self._error(self._last)
@@ -357,5 +349,5 @@ class _Tries:
     def _unknown(self, last: ClientError) -> CommitUnknown:
         if isinstance(last, CommitUnknown):
             return last
-        what = "the write" if isinstance(last, Unreachable) else "an earlier try"
+        what = "the write" if isinstance(last, Unreachable) else "an earlier attempt"
         return CommitUnknown(f"{last}; {what} may have happened")

@@ -1,16 +1,17 @@
-"""Follows changes through whatever happens to nodes and connections.
+"""Keeps a watch running across node and connection failures, without gaps or duplicates.
 
-The rules of ``/watch``, of which this makes one sequence without a gap or a repeat:
+It relies on these properties of ``/watch``:
 
-1. A line is a change, or says that all up to a revision has been sent, or why no more will be.
-2. A transaction changes several keys in one revision: each line but its last says that there is
-   ``more``. They are given out once all of them are here, so none has to be taken back.
-3. Who comes back names the last revision that was here whole, to any node.
-4. A node that says nothing for longer than it would if it were well has gone. Busy ones may be
-   silent for longer, so after each such end the next one gets more time.
-5. Whoever has told us last is the last to be asked for more: a node may accept each connection, and
-   even say how it is, and tell nothing.
-6. White space before a line is a sign of life, of a node that has yet to get to where we are.
+1. Each line is a change, a progress notification (all changes up to a revision were sent), or an
+   error that ends the stream.
+2. A transaction changes several keys in one revision, and all but its last line have ``more``. Its
+   changes are delivered only once all have arrived.
+3. A reconnecting client can resume at any node from the last revision that it received in full.
+4. A node that is silent for longer than its progress interval is considered dead. A busy node can
+   be silent for longer, so the limit doubles after each such timeout.
+5. The node that was used last is tried last, because a node can accept connections and report its
+   status but send no changes.
+6. Whitespace before a line is a keepalive from a node that has not yet reached our revision.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from anchor.client.core.retry import Calls
 
 SILENCE_SECONDS_MAX = 12.0
-"""A node says something every 5 seconds."""
+"""The initial silence limit. A healthy node sends something every 5 seconds."""
 
 _FOR_EVER = Span.of(math.inf, math.inf)
 
@@ -44,28 +45,28 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Followed(Protocol[T_co]):
-    """What goes on without end, one thing after the other; :class:`Following` is one."""
+    """An unbounded source of events: :class:`ResumingWatch` or an election's observer."""
 
     async def begin(self) -> None:
-        """Begin. Once, and first."""
+        """Start the source. Call it once, before ``next``."""
 
     async def next(self) -> T_co | None:
-        """Wait for what comes next; None if it was closed."""
+        """Wait for the next event; return None after ``close``."""
 
     def close(self) -> None:
-        """End it, also for whoever waits."""
+        """Stop the source, and wake a pending ``next``."""
 
     def let_go(self) -> None:
-        """Close the connection; not while somebody reads."""
+        """Close the connection. No reader may be active."""
 
     def leave(self) -> Stream | None:
-        """Give the connection away."""
+        """Detach the connection and return it."""
 
 
 class Following:
-    """What a watch does, one thing at a time: whoever calls sees to that.
+    """A watch that reconnects as needed. The caller must serialize calls.
 
-    ``revision``: all changes up to there have been given out.
+    All changes up to ``revision`` have been delivered.
     """
 
     def __init__(
@@ -79,7 +80,7 @@ class Following:
         self.revision = 0
         self._calls = calls
         self._asked = asked
-        self._seconds = seconds  # the timeout and the patience of a call
+        self._seconds = seconds  # the client's ``timeout`` and ``patience``
         self._on_lost = on_lost
         self._on_quiet = on_quiet
         self._closed = False
@@ -88,21 +89,21 @@ class Following:
         self._silence_seconds = SILENCE_SECONDS_MAX
         self._stream: Stream | None = None
         self._heard_at = 0.0
-        self._told_by: list[str] = []  # or was to be, since a line came: the latest node last
-        self._was_heard = False  # since it was opened
+        self._told_by: list[str] = []  # endpoints used since the last line; the latest is last
+        self._was_heard = False  # on the current connection
         self._is_loss_told = False
-        self._unread: list[bytes] = []  # the beginning of a line
-        self._incomplete: list[Change] = []  # of a revision of which there is more
-        self._ready: deque[Change | int] = deque()  # a number: there was nothing up to there
-        self._seen: int | None = None  # up to there everything is here
+        self._unread: list[bytes] = []  # the start of an incomplete line
+        self._incomplete: list[Change] = []  # the changes of an incomplete revision
+        self._ready: deque[Change | int] = deque()  # an int is a progress notification
+        self._seen: int | None = None  # the last revision that was received in full
 
     async def begin(self) -> None:
-        """Have a node tell what changes from now on, or what was asked for. Once, and first."""
+        """Open the stream at ``since``, or at the current revision. Call it once, first."""
         self._answer = await self._open()
         self._seen = self.revision = revision_of(self._answer)
 
     async def next(self) -> Change | None:
-        """Wait for the next change; None if it was closed. Raises Compacted or Refused."""
+        """Wait for the next change; return None after ``close``. Raises Compacted or Refused."""
         try:
             while not (self._closed or self._failed):
                 if not self._ready:
@@ -118,33 +119,33 @@ class Following:
         return None
 
     async def begin_anew(self) -> None:
-        """Go on with what changes from now on, however long the cluster is away."""
-        self._failed = True  # until it is known from where on
+        """Restart at the current revision, waiting indefinitely for the cluster."""
+        self._failed = True  # until the new start revision is known
         self.let_go()
         self._asked = {name: each for name, each in self._asked.items() if name != "since"}
         self._seen = None
         self._ready.clear()
         await self._come_back()
-        if self._stream is not None:  # else it was closed meanwhile
+        if self._stream is not None:  # otherwise it was closed meanwhile
             self._seen = self.revision = revision_of(self._answer)
             self._failed = False
         if self._closed:
             self.let_go()
 
     def close(self) -> None:
-        """End it, also for whoever waits for the next change: who does then has it let go."""
+        """Stop the watch. A pending ``next`` wakes up and closes the connection."""
         self._closed = True
         if (stream := self._stream) is not None:
             stream.cut()
 
     def let_go(self) -> None:
-        """Close the connection; not while somebody reads."""
+        """Close the connection. No reader may be active."""
         if (stream := self.leave()) is not None:
-            stream.cut()  # a child process may have it too
+            stream.cut()  # a forked child may share the socket
             stream.close()
 
     def leave(self) -> Stream | None:
-        """Give the connection away: what comes next, another one will tell."""
+        """Detach the connection and return it. The next read reconnects."""
         stream, self._stream = self._stream, None
         self._unread, self._incomplete = [], []
         return stream
@@ -160,10 +161,10 @@ class Following:
             self.revision = found.revision
         return found
 
-    # ----------------------------------------------------------------- lines
+    # ----------------------------------------------------------------- reading
 
     async def _read_on(self) -> None:
-        """Wait for more; if this node has gone, from another one."""
+        """Read the next chunk, or reconnect if there is no connection."""
         if self._stream is None:
             await self._come_back()
             return
@@ -196,11 +197,11 @@ class Following:
             self._unread.append(rest)
 
     def _take(self, line: bytes) -> None:
-        """Take in a line; raises Refused if it makes no sense."""
+        """Process one line. Raises Refused if it is malformed."""
         try:
             told = json.loads(line)
             if "error" in told:
-                return  # it ends here: another node may go on, or will say why not
+                return  # the stream ends; reconnecting succeeds or raises the error
             self._was_heard = True
             if "key" in told:
                 self._incomplete.append(change_of(told))
@@ -214,10 +215,10 @@ class Following:
         except NONSENSE:
             raise not_anchor(self._answer) from None
 
-    # ----------------------------------------------------------------- connections
+    # ----------------------------------------------------------------- connecting
 
     async def _open(self) -> Answer:
-        """Have any node tell what comes behind what is here. Raises a ClientError."""
+        """Open a stream at any node, after the last complete revision. Raises ClientError."""
         asked = dict(self._asked)
         if self._seen is not None:
             asked["since"] = str(self._seen)
@@ -236,12 +237,12 @@ class Following:
         return answer
 
     async def _keep_up(self) -> None:
-        """Know who else is there, now and then while it is quiet: this may go on for months."""
+        """Refresh the member list while the watch is idle, since it may run for months."""
         if self._stream is not None:
             await self._calls.keep_up(self._stream.endpoint, Span.of(*self._seconds))
 
     async def _come_back(self) -> None:
-        """Go on, however long the cluster is away; raises what waiting would not change."""
+        """Reconnect, retrying transient errors indefinitely."""
         if self._was_heard:
             self._was_heard = self._is_loss_told = False
             self._silence_seconds = SILENCE_SECONDS_MAX
