@@ -23,7 +23,7 @@ from anchor.fsm import (
 from anchor.node.events import Events
 from anchor.node.monitoring.health import Check
 from anchor.node.monitoring.histograms import Histogram
-from anchor.node.monitoring.metrics import Family, counter, gauge, histogram
+from anchor.node.monitoring.metrics import Family, family
 from anchor.node.reads.listing import ReadPosition, page_of, page_of_locks
 from anchor.node.reads.snapshot import read_at_once
 from anchor.node.watch.fan_out import WatchHub
@@ -319,9 +319,9 @@ class FakeStore:
         durations = Histogram()
         durations.add(0.0005)
         return [
-            gauge("server_term", "The current term.", self.term),
-            counter("server_events_total", "What happened.", self.events.counts, "kind"),
-            histogram("server_apply_duration_seconds", "How long it took.", durations),
+            family("server_term", self.term),
+            family("server_events_total", self.events.counts),
+            family("server_apply_duration_seconds", durations),
         ]
 
     def status(self) -> Mapping[str, object]:

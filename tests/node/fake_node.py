@@ -105,7 +105,7 @@ class FakeNode:
 
     def figure(self, name: str) -> Mapping[str, object]:
         """One family's samples."""
-        return {family.name: family.samples for family in self.figures()}[f"anchor_{name}"]
+        return {family.metric.name: family.samples for family in self.figures()}[f"anchor_{name}"]
 
     def become(self, configuration: Configuration, **facts: object) -> None:
         """Let its core be in this configuration."""

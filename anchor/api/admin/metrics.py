@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 import gevent
 
 from anchor.node.monitoring.histograms import Histogram
+from anchor.node.monitoring.metrics import family
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -76,67 +77,43 @@ class NodeCollector:
         self._subscribers = subscribers
 
     def collect(self) -> Iterator[Metric]:
-        """Yield the current value of every metric."""
-        for family in self._store.figures():
-            yield _to_prometheus(family)
-        yield from self._http_metrics()
+        """Return the current value of every metric."""
+        return map(_to_prometheus, [*self._store.figures(), *self._http_metrics()])
 
-    def _http_metrics(self) -> Iterator[Metric]:
-        from prometheus_client import metrics_core as core  # noqa: PLC0415 - see above
-
-        responses = core.CounterMetricFamily(
-            "anchor_http_requests_total",
-            "Completed requests, by route and status.",
-            labels=["route", "status"],
-        )
-        for labels, count in sorted(self._counters.totals().items()):
-            responses.add_metric(labels, count)
-        yield responses
-        denials = core.CounterMetricFamily(
-            "anchor_http_refusals_total",
-            "Requests denied by authentication or authorization, by error code.",
-            labels=["reason"],
-        )
-        for reason, count in sorted(self._denials.items()):
-            denials.add_metric([reason], count)
-        yield denials
-        shared = self._counters.shared
-        if shared is not None:
-            cpu_time = core.CounterMetricFamily(
-                "anchor_front_cpu_seconds_total",
-                "CPU time of each frontend process (--workers).",
-                labels=["front"],
+    def _http_metrics(self) -> Iterator[Family]:
+        counters = self._counters
+        yield family("http_requests_total", counters.totals())
+        yield family("http_refusals_total", self._denials)
+        if counters.shared is not None:
+            frontends = enumerate(counters.shared.frontends, 1)
+            yield family(
+                "front_cpu_seconds_total", {str(i): row.cpu_seconds for i, row in frontends}
             )
-            for slot, row in enumerate(shared.frontends, 1):
-                cpu_time.add_metric([str(slot)], row.cpu_seconds)
-            yield cpu_time
-        connections = self._counters.connections
-        yield core.GaugeMetricFamily(
-            "anchor_http_connections", "Open client connections.", len(connections or ())
-        )
-        yield core.GaugeMetricFamily(
-            "anchor_http_event_listeners",
-            "Clients waiting for an event.",
-            self._subscribers.count,
-        )
+        yield family("http_connections", len(counters.connections or ()))
+        yield family("http_event_listeners", self._subscribers.count)
 
 
-def _to_prometheus(family: Family) -> Metric:
+def _to_prometheus(values: Family) -> Metric:
     from prometheus_client import metrics_core as core  # noqa: PLC0415 - see above
 
-    name, help_text = family.name, family.meaning
-    labels = [family.label] if family.label else []
-    if family.kind == "histogram":
+    name, kind, help_text, labels = values.metric
+    samples = [
+        (key if isinstance(key, tuple) else [key][: len(labels)], value)
+        for key, value in sorted(values.samples.items())
+    ]
+    if kind == "histogram":
         histogram = core.HistogramMetricFamily(name, help_text, labels=labels)
-        for label, durations in sorted(family.samples.items()):
+        for label_values, durations in samples:
             assert isinstance(durations, Histogram)  # noqa: S101 - narrows the type
-            histogram.add_metric([label][: len(labels)], _buckets(durations), durations.sum_seconds)
+            histogram.add_metric(label_values, _buckets(durations), durations.sum_seconds)
         return histogram
-    kind = core.CounterMetricFamily if family.kind == "counter" else core.GaugeMetricFamily
-    metric: core.CounterMetricFamily | core.GaugeMetricFamily = kind(name, help_text, labels=labels)
-    for label, value in sorted(family.samples.items()):
+    create = core.CounterMetricFamily if kind == "counter" else core.GaugeMetricFamily
+    metric: core.CounterMetricFamily | core.GaugeMetricFamily = create(
+        name, help_text, labels=labels
+    )
+    for label_values, value in samples:
         assert not isinstance(value, Histogram)  # noqa: S101 - narrows the type
-        metric.add_metric([label][: len(labels)], value)
+        metric.add_metric(label_values, value)
     return metric
 
 

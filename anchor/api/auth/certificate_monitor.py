@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import gevent
 
-from anchor.node.monitoring.metrics import counter, gauge
+from anchor.node.monitoring.metrics import family
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -37,17 +37,8 @@ class CertificateMonitor:
 
     def metrics(self) -> Iterator[Family]:
         """Yield the additional metrics of ``/metrics``."""
-        yield gauge(
-            "tls_certificate_days_left",
-            "Days until this node's certificate or a CA of its chain expires, whichever is first.",
-            self._credentials.days_left,
-        )
-        yield counter(
-            "tls_handshake_failures_total",
-            "Failed TLS handshakes, by the kind of peer expected (client or node).",
-            self._credentials.failed_handshakes,
-            "with",
-        )
+        yield family("tls_certificate_days_left", self._credentials.days_left)
+        yield family("tls_handshake_failures_total", self._credentials.failed_handshakes)
 
     def run(self) -> None:
         """Poll forever."""

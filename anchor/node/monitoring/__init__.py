@@ -2,7 +2,8 @@
 
 =====================  =============================================================================
 ``status.py``          ``GET /status``
-``metrics.py``         ``GET /metrics``
+``metrics.py``         ``GET /metrics``: collects the values
+``catalog.py``         the name, type, labels and help text of every metric
 ``health.py``          ``GET /readyz``
 ``sd_notify.py``       systemd readiness, status and watchdog
 ``stats.py``           owns the runtime statistics below
