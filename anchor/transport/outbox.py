@@ -63,7 +63,7 @@ class Outbox(Generic[T]):
         return True
 
     def send_or_put(self, item: T, size_bytes: int = 0) -> bool:
-        """Send the item now if the queue is empty and the stream is writable, or else ``put`` it."""
+        """Send the item now if the queue is empty and the stream is writable, else queue it."""
         if not self._items and not self.closed and self.try_send(item):
             return True
         return self.put(item, size_bytes)

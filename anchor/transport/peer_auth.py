@@ -111,7 +111,7 @@ class PeerAuthenticator:
             )
 
     def check_protocol(self, envelope: Envelope) -> None:
-        """Raise Rejection for an unsupported protocol or another cluster's ID. Allow non-members."""
+        """Raise Rejection for an unsupported protocol or another cluster. Allow non-members."""
         if not OLDEST_PROTOCOL <= envelope.protocol_version <= NEWEST_PROTOCOL:
             raise Rejection(
                 Status.FAILED_PRECONDITION,

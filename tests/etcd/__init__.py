@@ -1,1 +1,1 @@
-"""etcd's API: against the store, and against etcd itself."""
+"""Tests of etcd's API: against a store, against real clients, and compared with etcd."""

@@ -1,4 +1,4 @@
-"""One node for all tests of a module."""
+"""Fixtures that share one node among the tests of a module."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
-    """Return a node that leads itself."""
+    """Yield the leader of a single-node cluster."""
     with running_node(tmp_path_factory.mktemp("node")) as running:
         yield running
 
 
 @pytest.fixture(scope="module")
 def service(node: Node) -> EtcdService:
-    """Return all calls on that node."""
+    """Return the etcd service of that node."""
     return EtcdService(node, PATIENCE_SECONDS)

@@ -1,7 +1,7 @@
-"""A server like any node's, whose etcd service is made up.
+"""A real server process with a fake etcd service, for tests of the gRPC server.
 
-``python -m tests.etcd.door_serving '{}'`` prints its port and serves. What a key is called says
-what happens to whoever asks for it.
+``python -m tests.etcd.grpc.fake_server '{}'`` prints its port and serves. The requested key selects
+the behaviour.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ _log = logging.getLogger("fake")
 
 
 class DoorServer(Server):
-    """It, in a process of its own."""
+    """Runs this module in a subprocess."""
 
     program = "tests.etcd.door_serving"
 
 
 class FakeService:
-    """Some calls; the others are not there."""
+    """Implements four methods; the others are UNIMPLEMENTED."""
 
     def __init__(self, *_: object) -> None:
         self._begun = 0
 
     def range(self, request: pb.RangeRequest) -> pb.RangeResponse:
-        """``sleep-N``: for so many seconds; ``large-N``: so many bytes; ``bug`` and ``error``."""
+        """``sleep-N`` takes N seconds, ``large-N`` returns N bytes; ``bug`` and ``error`` raise."""
         import gevent  # noqa: PLC0415 - after the fork
 
         word, _, number = request.key.decode().partition("-")
@@ -58,13 +58,13 @@ class FakeService:
         )
 
     def put(self, request: pb.PutRequest) -> pb.PutResponse:
-        """Say how long the value was."""
+        """Return the length of the value as the revision."""
         return pb.PutResponse(header=pb.ResponseHeader(revision=len(request.value)))
 
     def watch(
         self, requests: Iterator[pb.WatchRequest], send: Callable[[pb.WatchResponse], None]
     ) -> None:
-        """Go on until killed; ``flood`` tells without end, ``error`` ends badly."""
+        """Run until killed. The key ``flood`` sends events forever, and ``error`` fails."""
         import gevent  # noqa: PLC0415 - after the fork
 
         try:
@@ -75,7 +75,7 @@ class FakeService:
                 send(pb.WatchResponse(watch_id=number, created=True))
                 while key == b"flood":
                     send(pb.WatchResponse(events=[pb.Event(kv=pb.KeyValue(value=b"x" * 10_000))]))
-            send(pb.WatchResponse(watch_id=-1))  # it has heard the last request
+            send(pb.WatchResponse(watch_id=-1))  # signals that the client has half-closed
             gevent.sleep(1000)
         except gevent.GreenletExit:
             _log.info(KILLED)
@@ -86,7 +86,7 @@ class FakeService:
         requests: Iterator[pb.LeaseKeepAliveRequest],
         send: Callable[[pb.LeaseKeepAliveResponse], None],
     ) -> None:
-        """Answer each, and end with them."""
+        """Respond to each request, and end with the last."""
         for request in requests:
             send(pb.LeaseKeepAliveResponse(ID=request.ID, TTL=9))
 

@@ -1,4 +1,4 @@
-"""A real server with an :class:`~tests.etcd.obedient.Obedient` service behind its gateway."""
+"""A real server process with a scripted etcd service behind its JSON gateway."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ from tests.api.serving import Server
 
 
 class EtcdServer(Server):
-    """That server, in a process of its own."""
+    """Runs this module in a subprocess."""
 
     program = "tests.etcd.gateway_serving"
 
 
 def _make_service(*_: object) -> object:
-    from tests.etcd.obedient import Obedient  # noqa: PLC0415 - the worker's, after the fork
+    from tests.etcd.obedient import Obedient  # noqa: PLC0415 - in the worker, after the fork
 
     return Obedient()
 

@@ -1,4 +1,4 @@
-"""A node in memory that is easy to write to, and knows what happened."""
+"""An in-memory store with convenient writes and a record of its changes."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.api.fakes import FakeStore
 
 
 class MemoryNode(FakeStore):
-    """Its first revision was made. Writes give the revision that there is then."""
+    """Starts with one key. Each write returns the resulting revision."""
 
     def __init__(self) -> None:
         super().__init__()

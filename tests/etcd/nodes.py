@@ -1,4 +1,4 @@
-"""A real node in this process, which serves etcd's calls without a door."""
+"""A real node in the test process, for calling the etcd service without a server."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ PATIENCE_SECONDS = 60.0  # generous: the machine may be busy with other tests
 
 @contextmanager
 def running_node(directory: Path, history_ms: int = 600_000) -> Iterator[Node]:
-    """Run a cluster of one; it serves once this returns."""
+    """Run a single-node cluster, and yield the node once it is the leader."""
     port, http_port = free_ports(2)
     settings = Settings("n1", port, directory, http_port=http_port, history_ms=history_ms)
     died: list[str] = []

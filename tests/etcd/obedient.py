@@ -1,7 +1,7 @@
-"""A Service that does what its requests say.
+"""A fake etcd service whose behaviour the request selects.
 
-Of a watch the key says what happens after ``created``; a lease is kept alive unless it is 0; any
-other call is answered with its request.
+A watch's key selects what follows ``created``. A keepalive fails for lease 0. Every other method
+echoes its request.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ LEFT = "the watch is over"
 
 
 class Obedient:
-    """That service."""
+    """The fake service."""
 
     def __getattr__(self, name: str) -> object:
         return lambda request: request
@@ -32,7 +32,7 @@ class Obedient:
         send: Callable[[pb.WatchResponse], None],
         **_: object,
     ) -> None:
-        """Say ``created``, then obey. The log names the last key when the watch ends."""
+        """Send ``created``, then act on the key. Log the last key when the watch ends."""
         key = b""
         try:
             for number, request in enumerate(requests):
@@ -56,7 +56,7 @@ class Obedient:
         requests: Iterator[pb.LeaseKeepAliveRequest],
         send: Callable[[pb.LeaseKeepAliveResponse], None],
     ) -> None:
-        """Answer each."""
+        """Respond to each request."""
         for request in requests:
             if not request.ID:
                 raise server_error(Code.UNAVAILABLE, "no leader")

@@ -1,4 +1,4 @@
-"""What users of python-etcd3 and etcd3gw do, on three nodes; ``test_python_clients.py`` runs it."""
+"""python-etcd3 and etcd3gw against a three-node cluster. ``test_python_clients.py`` runs this."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from tests.cluster.processes import Cluster
 
-os.environ.pop("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", None)  # it is not meant for the nodes
+os.environ.pop("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", None)  # the nodes must not inherit it
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +31,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def port(cluster: Cluster) -> int:
-    """Return where somebody listens who does not lead."""
+    """Return the client port of a follower."""
     leader = cluster.leader()
     return next(node.http_port for node in cluster.nodes if node is not leader)
 
@@ -45,7 +45,7 @@ def etcd(port: int) -> Iterator[etcd3.Etcd3Client]:
 
 @pytest.fixture
 def gateway(port: int) -> etcd3gw.Etcd3Client:
-    """Return etcd3gw's."""
+    """Return etcd3gw's client."""
     return etcd3gw.client("127.0.0.1", port, timeout=20)
 
 
@@ -53,7 +53,6 @@ def gateway(port: int) -> etcd3gw.Etcd3Client:
 
 
 def test_keys(etcd: etcd3.Etcd3Client) -> None:
-    """Written, read, listed, deleted."""
     assert etcd.get("k/a") == (None, None)
     etcd.put("k/a", "1")
     assert etcd.put("k/a", "2", prev_kv=True).prev_kv.value == b"1"
@@ -74,7 +73,6 @@ def test_keys(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_transactions(etcd: etcd3.Etcd3Client) -> None:
-    """One branch is taken, and its operations see each other."""
     do = etcd.transaction_ratio
     etcd.put("t/a", "1")
     _, about = etcd.get("t/a")
@@ -95,7 +93,6 @@ def test_transactions(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_leases(etcd: etcd3.Etcd3Client) -> None:
-    """Keys end with theirs."""
     lease = etcd.lease(60)
     etcd.put("l/a", "1", lease=lease)
     assert etcd.get("l/a")[1].lease_id == lease.id
@@ -115,7 +112,6 @@ def test_leases(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_watches(etcd: etcd3.Etcd3Client) -> None:
-    """Callbacks, iterators, single events; each until it is cancelled."""
     told: Queue[Any] = Queue()
     number = etcd.add_watch_prefix_callback("w/", told.put, prev_kv=True)
     events, cancel = etcd.watch_prefix("w/")
@@ -137,7 +133,6 @@ def test_watches(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_compaction_ends_watches_of_the_past(etcd: etcd3.Etcd3Client) -> None:
-    """They are told where they may begin."""
     revision = etcd.put("c/a", "1").header.revision
     etcd.put("c/a", "2")
     etcd.compact(revision + 1, physical=True)
@@ -148,7 +143,6 @@ def test_compaction_ends_watches_of_the_past(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_locks(etcd: etcd3.Etcd3Client, port: int) -> None:
-    """One at a time; who waits gets it when it is given back."""
     with etcd3.client("127.0.0.1", port) as other_client:
         lock, other = etcd.lock("a", ttl=30), other_client.lock("a", ttl=30)
         with lock:
@@ -161,7 +155,6 @@ def test_locks(etcd: etcd3.Etcd3Client, port: int) -> None:
 
 
 def test_members_and_state(etcd: etcd3.Etcd3Client, cluster: Cluster) -> None:
-    """Who there is, who leads, and that all is well."""
     members = {member.name: member.client_urls for member in etcd.members}
     assert members == {
         node.node_id: [f"http://127.0.0.1:{node.http_port}"] for node in cluster.nodes
@@ -173,7 +166,6 @@ def test_members_and_state(etcd: etcd3.Etcd3Client, cluster: Cluster) -> None:
 
 
 def test_what_is_not_there_says_so(etcd: etcd3.Etcd3Client) -> None:
-    """Snapshots, and the like."""
     for ask in (lambda: etcd.snapshot(BytesIO()), etcd.defragment, etcd.hash):
         with pytest.raises(grpc.RpcError) as caught:
             ask()
@@ -184,7 +176,6 @@ def test_what_is_not_there_says_so(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_keys_in_json(gateway: etcd3gw.Etcd3Client) -> None:
-    """Written, read, listed, deleted."""
     assert gateway.get("gk/a") == []
     assert gateway.create("gk/a", "1")
     assert not gateway.create("gk/a", "1")
@@ -202,7 +193,6 @@ def test_keys_in_json(gateway: etcd3gw.Etcd3Client) -> None:
 
 
 def test_leases_and_locks_in_json(gateway: etcd3gw.Etcd3Client) -> None:
-    """Keys end with their lease, and so do locks."""
     lease = gateway.lease(60)
     gateway.put("gl/a", "1", lease=lease)
     assert (lease.refresh(), lease.keys()) == (60, [b"gl/a"])
@@ -217,7 +207,6 @@ def test_leases_and_locks_in_json(gateway: etcd3gw.Etcd3Client) -> None:
 
 
 def test_watches_in_json(gateway: etcd3gw.Etcd3Client) -> None:
-    """Until they are cancelled."""
     events, cancel = gateway.watch_prefix("gw/", prev_kv=True)
     for value in "123":
         gateway.put("gw/a", value)
@@ -231,26 +220,24 @@ def test_watches_in_json(gateway: etcd3gw.Etcd3Client) -> None:
 
 
 def test_members_and_state_in_json(gateway: etcd3gw.Etcd3Client, cluster: Cluster) -> None:
-    """Who there is, who leads."""
     members = {member["ID"]: member["name"] for member in gateway.members()}
     assert sorted(members.values()) == ["node1", "node2", "node3"]
     assert members[gateway.status()["leader"]] == cluster.leader().node_id
 
 
-# --------------------------------------------------------------------------- both, at the end
+# --- Both clients; last, because it kills the leader ---
 
 
 def test_a_new_leader_is_nothing_to_them(
     etcd: etcd3.Etcd3Client, gateway: etcd3gw.Etcd3Client, cluster: Cluster
 ) -> None:
-    """Watches miss nothing, leases and locks stay, and what is written is written once."""
     locks = etcd.lock("b", ttl=60), gateway.lock("d", ttl=60)
     assert all(lock.acquire() for lock in locks)
     events, cancel = etcd.watch_prefix("n/")
     events_in_json, cancel_in_json = gateway.watch_prefix("n/")
     etcd.put("n/a", "1")
     cluster.leader().kill()
-    cluster.leader()  # on a busy machine it may take longer than a request does
+    cluster.leader()  # on a busy machine the election may outlast a request's timeout
     etcd.put("n/a", "2")
     gateway.put("n/a", "3")
     assert [value for value, _ in etcd.get_prefix("n/")] == gateway.get("n/a") == [b"3"]

@@ -1,4 +1,4 @@
-"""A client of HTTP/2 that says whatever it is told to, on a raw socket."""
+"""An HTTP/2 client on a raw socket that sends arbitrary frames."""
 
 from __future__ import annotations
 
@@ -22,26 +22,26 @@ RANGE, WATCH = "/etcdserverpb.KV/Range", "/etcdserverpb.Watch/Watch"
 
 
 def frame(kind: int, flags: int, number: int, content: bytes = b"") -> bytes:
-    """Write a frame."""
+    """Encode a frame."""
     return struct.pack(">L", len(content))[1:] + struct.pack(">BBL", kind, flags, number) + content
 
 
 def message(key: bytes) -> bytes:
-    """Write a question as gRPC does."""
+    """Encode a Range request with its gRPC prefix."""
     wire = pb.RangeRequest(key=key).SerializeToString()
     return b"\0" + len(wire).to_bytes(4, "big") + wire
 
 
 class Server(Protocol):
-    """Who listens for clients."""
+    """Anything with a client port."""
 
     @property
     def port(self) -> int:
-        """Where."""
+        """The port."""
 
 
 class Raw:
-    """A client that says what it is told to."""
+    """Sends the bytes that a test gives it, and parses the server's frames."""
 
     def __init__(self, server: Server, settings: bytes = b"", begins: bytes = b"") -> None:
         self.sock = socket.create_connection(("127.0.0.1", server.port), timeout=60)
@@ -56,12 +56,12 @@ class Raw:
         self.sock.close()
 
     def say(self, said: bytes) -> None:
-        """Say it, as far as it is taken."""
+        """Send bytes, ignoring a closed connection."""
         with contextlib.suppress(BrokenPipeError, ConnectionResetError):
             self.sock.sendall(said)
 
     def block(self, path: str = RANGE, **more: str) -> bytes:
-        """Write the headers of a call."""
+        """Encode the request headers of a call."""
         headers = {
             ":method": "POST",
             ":scheme": "http",
@@ -74,12 +74,12 @@ class Raw:
         return self.encoder.encode(headers.items())
 
     def ask(self, number: int, key: bytes = b"k") -> bytes:
-        """Write a whole call."""
+        """Encode a complete Range call."""
         head = frame(HEADERS, END_HEADERS, number, self.block())
         return head + frame(DATA, END_STREAM, number, message(key))
 
     def frames(self) -> Iterator[tuple[int, int, int, bytes]]:
-        """Read until the server closes."""
+        """Yield frames until the server closes the connection."""
         while True:
             while len(self._heard) < 9 or len(self._heard) < 9 + self._size():
                 try:
@@ -98,7 +98,7 @@ class Raw:
         return int.from_bytes(self._heard[:3], "big")
 
     def outcome(self, wanted: int) -> tuple[dict[str, str], bytes]:
-        """Read how a call is answered: all of its headers, and its data."""
+        """Read the response on a stream, and return its headers and trailers and its data."""
         found: dict[str, str] = {}
         data = b""
         for kind, flags, number, content in self.frames():
@@ -112,7 +112,7 @@ class Raw:
         raise EOFError
 
     def why_it_ended(self) -> int | None:
-        """Read to the end; the code it gives."""
+        """Read until the connection closes, and return the GOAWAY error code."""
         code = None
         for kind, _, _, content in self.frames():
             if kind == GOAWAY:

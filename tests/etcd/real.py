@@ -1,4 +1,4 @@
-"""A real etcd and a node of ours, asked by a client that is somebody else's code."""
+"""Runs a real etcd or an anchor cluster, and calls them with grpcio."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ _PATHS = {call.request_type: path for path, call in METHODS.items() if not call.
 
 
 def program(name: str, suite: str = "trixie") -> str:
-    """Return ``etcd`` or ``etcdctl``: version 3.5, and 3.4 of ``bookworm``."""
+    """Return the path of ``etcd`` or ``etcdctl``: version 3.5, or 3.4 from ``bookworm``."""
     return str(require_packages(suite, "etcd-server", "etcd-client") / "usr/bin" / name)
 
 
 class Stubs:
-    """All calls that stream nothing, at an address."""
+    """A grpcio client for the unary methods."""
 
     def __init__(self, address: str) -> None:
         self.address = address
@@ -44,7 +44,7 @@ class Stubs:
         self._channel.close()
 
     def ask(self, request: Message) -> Message:
-        """Make the call that has such requests; raises EtcdError."""
+        """Call the method that takes this type of request. Raises EtcdError."""
         kind = type(request)
         if kind not in self._calls:
             answer = getattr(pb, kind.__name__.replace("Request", "Response"))
@@ -60,7 +60,7 @@ class Stubs:
 
 @contextmanager
 def running_etcd(directory: Path, etcd: str | Path = "") -> Iterator[Stubs]:
-    """Run an etcd of one member, of version 3.5 if nothing is said."""
+    """Run a single-member etcd, by default version 3.5."""
     port, peer_port = free_ports(2)
     url, peer_url = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{peer_port}"
     where = [
@@ -85,7 +85,7 @@ def running_etcd(directory: Path, etcd: str | Path = "") -> Iterator[Stubs]:
 
 @contextmanager
 def running_anchor(directory: Path, members: int = 1) -> Iterator[list[Stubs]]:
-    """Run a cluster that forgets nothing by itself; give each of its members."""
+    """Run a cluster without automatic compaction, and yield a client for each member."""
     directory.mkdir()
     with running_cluster(directory, members, "--history", "1000h") as cluster, ExitStack() as stack:
         addresses = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]

@@ -1,7 +1,7 @@
-"""Requests about keys and leases, drawn from a seed: sensible ones, odd ones, wrong ones.
+"""Generates random KV and lease requests, both valid and invalid.
 
-There are few keys, so that requests meet. Where etcd's answer depends on how Go sorts equals, or on
-what it has read before it sorts, nothing is asked: see ``_sort``.
+There are few keys, so that requests interact. Requests are avoided if etcd's response depends on
+Go's order of equal elements, or on applying the limit before sorting (see ``_sort``).
 """
 
 from __future__ import annotations
@@ -28,12 +28,12 @@ Request: TypeAlias = (
     | pb.LeaseLeasesRequest
 )
 
-# Twelve at most: Go sorts as many stably.
+# At most twelve, because Go's sort is stable up to that length.
 KEYS = [b"\0", b"a", b"a\0", b"a/1", b"a/2", b"a0", b"b", b"b\xff", b"c", b"\xff", b"\xff\xff"]
 ENDS = [*KEYS, b"a0", b"b", b"d", b"\0", b"\0"]
 VALUES = [b"", b"1", b"2", b"10", b"\xff\0"]
 LEASES = [1, 2, 3, 2**63 - 1, -5]
-TTL_SECONDS = 100_000  # none ends by itself
+TTL_SECONDS = 100_000  # no lease expires during a test
 
 _ORDERS = [pb.RangeRequest.NONE, pb.RangeRequest.ASCEND, pb.RangeRequest.DESCEND]
 _TARGETS = [
@@ -54,7 +54,7 @@ _RESULTS = [pb.Compare.EQUAL, pb.Compare.GREATER, pb.Compare.LESS, pb.Compare.NO
 
 
 class Drawing:
-    """Draws one request after another; have it ``follow`` what was answered."""
+    """Generates requests. Pass each response to ``observe``."""
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
@@ -62,7 +62,7 @@ class Drawing:
         self._compacted = 1
 
     def draw(self) -> Request:
-        """Give the next one."""
+        """Return the next request."""
         kinds: list[Callable[[], Request]] = [
             self._range,
             self._put,
@@ -77,9 +77,9 @@ class Drawing:
         return self._chance.choices(kinds, [30, 30, 8, 30, 1, 6, 2, 3, 1])[0]()
 
     def follow(self, request: Request, answer: object) -> None:
-        """Know about where the store is by now."""
+        """Track the current and the compacted revision."""
         if isinstance(answer, Message):
-            self._revision = answer.header.revision  # type: ignore[attr-defined]  # all have it
+            self._revision = answer.header.revision  # type: ignore[attr-defined]  # every response has a header
             if isinstance(request, pb.CompactionRequest):
                 self._compacted = request.revision
 
@@ -93,7 +93,7 @@ class Drawing:
         return self._chance.choice(ENDS) if self._is(0.6) else b""
 
     def _some_revision(self) -> int:
-        """Give one that there was lately, or one beside."""
+        """Return a recent revision, or one just outside the available range."""
         lately = self._chance.randint(self._revision - 30, self._revision + 1)
         return max(lately, self._compacted - 1, 0)
 
@@ -113,7 +113,7 @@ class Drawing:
         return request
 
     def _sort(self, request: pb.RangeRequest) -> None:
-        """Have it sorted, perhaps. With a limit and no order etcd cuts before it sorts."""
+        """Sometimes add a sort order. With a limit and no order, etcd limits before it sorts."""
         if self._is(0.4):
             request.sort_order = self._chance.choice(_ORDERS)
             if request.sort_order or not request.limit:
@@ -124,7 +124,7 @@ class Drawing:
         request.ignore_value, request.ignore_lease = self._is(0.1), self._is(0.1)
         if not request.ignore_value or self._is(0.05):
             request.value = self._chance.choice(VALUES)
-        if not request.ignore_value and self._is(0.15):  # one mistake at a time
+        if not request.ignore_value and self._is(0.15):  # at most one error per request
             request.lease = self._lease()
         return request
 
@@ -182,5 +182,5 @@ class Drawing:
         return pb.LeaseTimeToLiveRequest(ID=self._lease(), keys=self._is(0.8))
 
     def _compact(self) -> pb.CompactionRequest:
-        """Forget some; what has never been compacted is, here, as of 1, and there not at all."""
+        """Compact at 2 or later: an uncompacted anchor counts as compacted at 1, unlike etcd."""
         return pb.CompactionRequest(revision=max(2, self._some_revision()), physical=self._is(0.5))

@@ -27,7 +27,7 @@ FRAME = 16 << 10
 
 
 class Server:
-    """A door with 2 MiB for requests. Each put waits for an item of ``outcomes``."""
+    """A gRPC server with 2 MiB for requests. Each put waits for an item of ``outcomes``."""
 
     def __init__(self, stack: ExitStack) -> None:
         self.started: list[bytes] = []
@@ -146,7 +146,7 @@ def test_a_short_pause_is_harmless_if_nobody_waits(server: Server) -> None:
 
 
 def queue_writes(server: Server, monkeypatch: pytest.MonkeyPatch) -> Client:
-    """Send five puts, of which the gate starts two."""
+    """Send five puts, of which the throttle starts two."""
     monkeypatch.setattr(write_throttle, "MAX_RUNNING_BYTES", 20_000)
     client = server.connect()
     for number in range(1, 10, 2):

@@ -1,4 +1,4 @@
-"""Who the members are, and how this one does."""
+"""MemberList, Status, Alarm and the Auth methods without auth."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
 
 
 def test_clients_are_told_where_to_reach_a_member(service: EtcdService, node: Node) -> None:
-    """As full URLs, since they connect to them as they are."""
     answer = service.member_list(pb.MemberListRequest(linearizable=True))
     (member,) = answer.members
     assert (member.name, member.isLearner) == ("n1", False)
@@ -25,7 +24,6 @@ def test_clients_are_told_where_to_reach_a_member(service: EtcdService, node: No
 
 
 def test_a_status_names_the_leader_by_its_number(service: EtcdService) -> None:
-    """And a version that clients can take apart."""
     status = service.status(pb.StatusRequest())
     assert status.leader == status.header.member_id != 0
     assert [part.isdigit() for part in status.version.split(".")] == [True] * 3
@@ -34,7 +32,7 @@ def test_a_status_names_the_leader_by_its_number(service: EtcdService) -> None:
 
 
 def test_there_are_no_alarms_and_no_users(service: EtcdService) -> None:
-    """Clients with a user's name set go on without a token when they hear that."""
+    """After this error, clients with a user name continue without a token."""
     assert not service.alarm(pb.AlarmRequest()).alarms
     assert not service.auth_status(pb.AuthStatusRequest()).enabled
     with pytest.raises(EtcdError) as refused:

@@ -1,4 +1,4 @@
-"""When the door ends a call that takes long; its clock stands here until it is moved."""
+"""The gRPC server's deadlines. The test moves the server's clock."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from anchor.transport.rpc.http2 import PREFACE
 from tests.etcd.raw import DATA, END_HEADERS, END_STREAM, HEADERS, RANGE, SETTINGS, frame, message
 
 
-@pytest.mark.parametrize("ends_apart", [False, True])
-def test_who_has_asked_waits_for_the_answer_however_it_ended(*, ends_apart: bool) -> None:
-    """That this was all may stand in a frame of its own."""
+@pytest.mark.parametrize("separate_end_stream", [False, True])
+def test_complete_request_is_exempt_from_the_arrival_timeout(*, separate_end_stream: bool) -> None:
+    """END_STREAM may arrive in its own frame."""
     asked, found = Event(), Event()
 
     def look_for_long(_: pb.RangeRequest) -> pb.RangeResponse:
@@ -30,12 +30,12 @@ def test_who_has_asked_waits_for_the_answer_however_it_ended(*, ends_apart: bool
     fields = {":method": "POST", ":scheme": "http", ":path": RANGE, "te": "trailers"}
     block = Encoder().encode((fields | {"content-type": "application/grpc"}).items())
     question = frame(HEADERS, END_HEADERS, 1, block)
-    question += frame(DATA, 0 if ends_apart else END_STREAM, 1, message(b"k"))
-    question += frame(DATA, END_STREAM, 1) if ends_apart else b""
+    question += frame(DATA, 0 if separate_end_stream else END_STREAM, 1, message(b"k"))
+    question += frame(DATA, END_STREAM, 1) if separate_end_stream else b""
 
     door = GrpcServer(Mock(spec=["range"], range=look_for_long), Mock())
     ours, theirs = socket.socketpair()
-    below: Any = ours  # which does not wait
+    below: Any = ours  # its inner socket does not block
     line = Mock(socket=below._sock, flush_soon=lambda speaker: speaker.flush())
     with ours, theirs, gevent.Timeout(10):
         life = gevent.spawn(door.serve_connection, line, PREFACE + frame(SETTINGS, 0, 0) + question)

@@ -1,4 +1,4 @@
-"""Etcd's calls over gRPC, with grpcio as the client."""
+"""The gRPC server, with grpcio as the client."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _ANSWERS: dict[str, type[Message]] = {
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[DoorServer]:
-    """Return a server for all tests that do not end it."""
+    """Yield a server for the tests that do not stop it."""
     with serving(kind=DoorServer) as running:
         assert isinstance(running, DoorServer)
         yield running
@@ -41,26 +41,26 @@ def server() -> Iterator[DoorServer]:
 
 @pytest.fixture
 def channel(server: DoorServer) -> Iterator[grpc.Channel]:
-    """Return a connection of its own."""
+    """Yield a channel with its own connection."""
     with connected(server) as connection:
         yield connection
 
 
 def connected(server: DoorServer) -> grpc.Channel:
-    """Connect; options keep grpcio from sharing connections."""
+    """Open a channel that does not share its connection with others."""
     options = [("grpc.use_local_subchannel_pool", 1), ("grpc.max_receive_message_length", -1)]
     return grpc.insecure_channel(f"127.0.0.1:{server.port}", options)
 
 
-def call(channel: grpc.Channel, path: str) -> Any:  # noqa: ANN401 - one kind of call or another
-    """Return something to call."""
+def call(channel: grpc.Channel, path: str) -> Any:  # noqa: ANN401 - unary or streaming
+    """Return the stub of a method."""
     make = channel.stream_stream if METHODS[path].is_streaming else channel.unary_unary
     to_bytes = METHODS[path].request_type.SerializeToString
     return make(path, to_bytes, _ANSWERS[path].FromString)
 
 
 def get(channel: grpc.Channel, key: str, **options: Any) -> pb.RangeResponse:  # noqa: ANN401
-    """Ask for a key."""
+    """Call Range for a key."""
     answer: pb.RangeResponse = call(channel, "/etcdserverpb.KV/Range")(
         pb.RangeRequest(key=key.encode()), **({"timeout": 20} | options)
     )
@@ -68,14 +68,13 @@ def get(channel: grpc.Channel, key: str, **options: Any) -> pb.RangeResponse:  #
 
 
 def refusal(channel: grpc.Channel, key: str) -> tuple[grpc.StatusCode, str | None]:
-    """Ask for a key that is refused; how that is said."""
+    """Call Range for a key that fails, and return the status and its message."""
     with pytest.raises(grpc.RpcError) as caught:
         get(channel, key)
     return caught.value.code(), caught.value.details()
 
 
 def test_a_question_is_answered_again_and_again(channel: grpc.Channel) -> None:
-    """Also when only indexes are left of its headers, and with other headers between."""
     for number in range(300):
         metadata = (("client-api-version", f"3.{number}"),) if number % 7 == 0 else ()
         answer = get(channel, f"key{number}", metadata=metadata)
@@ -84,19 +83,16 @@ def test_a_question_is_answered_again_and_again(channel: grpc.Channel) -> None:
 
 
 def test_errors_keep_their_texts(channel: grpc.Channel) -> None:
-    """Letter by letter, as clients compare them."""
     text = "etcdserver: 100 % größer\n"
     assert refusal(channel, "error") == (grpc.StatusCode.OUT_OF_RANGE, text)
 
 
 def test_a_bug_is_an_unknown_outcome(channel: grpc.Channel) -> None:
-    """And says nothing of what is inside."""
     text = "etcdserver: request timed out"
     assert refusal(channel, "bug") == (grpc.StatusCode.UNAVAILABLE, text)
 
 
 def test_a_call_that_is_not_there_is_unimplemented(channel: grpc.Channel) -> None:
-    """The one code on which clients try something else."""
     with pytest.raises(grpc.RpcError) as caught:
         call(channel, "/etcdserverpb.KV/Txn")(pb.TxnRequest(), timeout=60)
     assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
@@ -106,13 +102,11 @@ def test_a_call_that_is_not_there_is_unimplemented(channel: grpc.Channel) -> Non
 
 @pytest.mark.parametrize("size", [16_000, 16_384, 70_000, 1_000_000, 30_000_000])
 def test_an_answer_may_be_large(channel: grpc.Channel, size: int) -> None:
-    """As large as it has to be, through windows that are smaller."""
     assert len(get(channel, f"large-{size}").kvs[0].value) == size
 
 
 @pytest.mark.parametrize("size", [0, 16_379, 16_384, 65_535, 70_000, 1_500_000])
 def test_a_request_may_be_large(channel: grpc.Channel, size: int) -> None:
-    """Up to 1.5 MiB."""
     put = call(channel, "/etcdserverpb.KV/Put")
     for _ in range(3):
         request = pb.PutRequest(key=b"k", value=b"v" * size)
@@ -129,7 +123,6 @@ def test_a_request_may_be_large(channel: grpc.Channel, size: int) -> None:
 def test_a_request_may_be_too_large(
     channel: grpc.Channel, size: int, code: grpc.StatusCode, text: str
 ) -> None:
-    """It is refused, and the connection goes on."""
     request = pb.PutRequest(key=b"k", value=b"v" * size)
     with pytest.raises(grpc.RpcError) as caught:
         call(channel, "/etcdserverpb.KV/Put")(request, timeout=60)
@@ -139,7 +132,7 @@ def test_a_request_may_be_too_large(
 
 
 def test_calls_are_counted(server: DoorServer, channel: grpc.Channel) -> None:
-    """Beside requests over HTTP, by their names, with the status that they have in JSON."""
+    """By method, with the status that the JSON gateway would use."""
     with server.client() as client:
         before = scrape(client)
         get(channel, "k")
@@ -153,24 +146,21 @@ def test_calls_are_counted(server: DoorServer, channel: grpc.Channel) -> None:
 
 
 def test_a_compressed_request_is_refused(channel: grpc.Channel) -> None:
-    """With the code that has a client try without."""
     with pytest.raises(grpc.RpcError) as caught:
         get(channel, "k" * 10_000, compression=grpc.Compression.Gzip)
     assert caught.value.code() is grpc.StatusCode.UNIMPLEMENTED
 
 
 def test_many_calls_at_once_do_not_wait_for_each_other(channel: grpc.Channel) -> None:
-    """One connection, and each answer to who asked."""
     with Stopwatch() as watch:
         with ThreadPoolExecutor(100) as pool:
             keys = ["sleep-1" if number % 2 else f"k{number}" for number in range(100)]
             answers = list(pool.map(lambda key: get(channel, key).kvs[0].key.decode(), keys))
         assert answers == keys
-    assert watch.seconds < 10  # and not 50
+    assert watch.seconds < 10  # sequentially it would take 50 s
 
 
 def test_a_deadline_ends_the_call_for_its_client(server: DoorServer, channel: grpc.Channel) -> None:
-    """What was begun is done all the same."""
     with pytest.raises(grpc.RpcError) as caught:
         get(channel, "sleep-0.6", timeout=0.2)
     assert caught.value.code() is grpc.StatusCode.DEADLINE_EXCEEDED
@@ -179,7 +169,6 @@ def test_a_deadline_ends_the_call_for_its_client(server: DoorServer, channel: gr
 
 
 def test_a_stream_goes_both_ways(channel: grpc.Channel) -> None:
-    """Each request is answered before the next is made; then it ends well."""
     answered = threading.Semaphore(1)
 
     def requests() -> Iterator[pb.LeaseKeepAliveRequest]:
@@ -189,13 +178,13 @@ def test_a_stream_goes_both_ways(channel: grpc.Channel) -> None:
 
     stream = call(channel, "/etcdserverpb.Lease/LeaseKeepAlive")(requests(), timeout=60)
     for number, answer in enumerate(stream):
-        assert answer.ID == number  # noqa: SIM300 - no constant
+        assert answer.ID == number  # noqa: SIM300 - not a constant
         answered.release()
     assert stream.code() is grpc.StatusCode.OK
 
 
 def watching(channel: grpc.Channel, *keys: bytes) -> Any:  # noqa: ANN401 - grpcio's
-    """Begin a watch, and say no more."""
+    """Open a watch stream for these keys and half-close it."""
     requests = [
         pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)) for key in keys or (b"k",)
     ]
@@ -203,7 +192,6 @@ def watching(channel: grpc.Channel, *keys: bytes) -> Any:  # noqa: ANN401 - grpc
 
 
 def test_a_stream_outlives_the_half_close(server: DoorServer, channel: grpc.Channel) -> None:
-    """It hears that there are no more requests, and tells on until the client is gone."""
     stream = watching(channel, b"a", b"b")
     assert [next(stream).watch_id for _ in range(3)] == [0, 1, -1]
     server.log.clear()
@@ -212,7 +200,6 @@ def test_a_stream_outlives_the_half_close(server: DoorServer, channel: grpc.Chan
 
 
 def test_a_stream_ends_as_its_call_does(channel: grpc.Channel) -> None:
-    """With an error after answers."""
     stream = watching(channel, b"a", b"error")
     assert next(stream).created
     with pytest.raises(grpc.RpcError):
@@ -224,7 +211,6 @@ def test_a_stream_ends_as_its_call_does(channel: grpc.Channel) -> None:
 
 
 def test_a_watch_that_nobody_reads_harms_nobody(server: DoorServer, channel: grpc.Channel) -> None:
-    """On the same connection, others are told on."""
     slow = [watching(channel, b"flood") for _ in range(20)]
     assert all(next(stream).created for stream in slow)
     for _ in range(100):
@@ -236,7 +222,6 @@ def test_a_watch_that_nobody_reads_harms_nobody(server: DoorServer, channel: grp
 
 
 def test_a_lost_connection_ends_its_streams(server: DoorServer) -> None:
-    """Without a word from the client."""
     with connected(server) as channel:
         assert next(watching(channel)).created
         server.log.clear()
@@ -244,14 +229,12 @@ def test_a_lost_connection_ends_its_streams(server: DoorServer) -> None:
 
 
 def test_hundreds_of_streams_share_a_connection(channel: grpc.Channel) -> None:
-    """As those of an API server do."""
     streams = [watching(channel) for _ in range(500)]
     assert all(next(stream).created for stream in streams)
     assert get(channel, "k").count == 1
 
 
 def test_a_stop_lets_calls_end_and_tells_streams() -> None:
-    """What is under way is answered; watches learn that they have to go on elsewhere."""
     with serving(kind=DoorServer) as server, connected(server) as channel:  # type: ignore[arg-type]
         stream = watching(channel)
         assert next(stream).created

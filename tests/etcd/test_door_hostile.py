@@ -1,4 +1,4 @@
-"""What no good client says, on raw sockets; and what few say, but may."""
+"""Unusual and abusive clients of the gRPC server, on raw sockets."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ MIB = 1 << 20
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[DoorServer]:
-    """Return a server that is impatient with those who do not read."""
+    """Yield a server with short timeouts for clients that do not read."""
     with serving(kind=DoorServer, send_timeout=1.0, min_bytes_per_second=MIB) as running:
         assert isinstance(running, DoorServer)
         yield running
@@ -51,29 +51,28 @@ def server() -> Iterator[DoorServer]:
 
 @pytest.fixture
 def raw(server: DoorServer) -> Iterator[Raw]:
-    """Return a connection."""
+    """Yield a raw client."""
     with Raw(server) as client:
         yield client
 
 
 def is_well(server: DoorServer) -> bool:
-    """Whether others are served."""
+    """Return whether a new client is served."""
     with Raw(server) as client:
         client.say(client.ask(1))
         return client.outcome(1)[0]["grpc-status"] == "0"
 
 
 def memory_of(server: DoorServer) -> int:
-    """How many bytes the node has in memory."""
+    """Return the worker's resident memory in bytes."""
     lines = Path(f"/proc/{server.worker_pid}/status").read_text().splitlines()
     return next(int(line.split()[1]) << 10 for line in lines if line.startswith("VmRSS"))
 
 
-# --------------------------------------------------------------------------- rare, but allowed
+# --- Unusual but valid ---
 
 
 def test_everything_may_come_byte_by_byte(server: DoorServer) -> None:
-    """The preface too."""
     with Raw(server) as client, socket.create_connection(("127.0.0.1", server.port)) as sock:
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         for byte in PREFACE + frame(SETTINGS, 0, 0) + client.ask(1):
@@ -85,7 +84,6 @@ def test_everything_may_come_byte_by_byte(server: DoorServer) -> None:
 
 
 def test_a_call_may_be_written_in_every_way_there_is(raw: Raw) -> None:
-    """Padding, a priority, headers in several frames, data in several, trailers."""
     block, body = raw.block(x_long="y" * 500), message(b"odd")
     first = b"\4" + struct.pack(">LB", 0, 15) + block[:20] + b"\0" * 4
     raw.say(frame(PRIORITY, 0, 1, struct.pack(">LB", 0, 1)))
@@ -98,19 +96,17 @@ def test_a_call_may_be_written_in_every_way_there_is(raw: Raw) -> None:
     headers, data = raw.outcome(1)
     assert headers["grpc-status"] == "0"
     assert b"odd" in data
-    raw.say(raw.ask(3, b"next"))  # and the table of headers is still the same
+    raw.say(raw.ask(3, b"next"))  # the HPACK table is still in sync
     assert b"next" in raw.outcome(3)[1]
 
 
 def test_pings_are_answered_at_any_rate(raw: Raw) -> None:
-    """Before any call, and a thousand of them."""
     raw.say(b"".join(frame(PING, 0, 0, struct.pack(">Q", number)) for number in range(1000)))
     answers = (each[3] for each in raw.frames() if each[0] == PING)
     assert all(int.from_bytes(next(answers), "big") == number for number in range(1000))
 
 
 def test_an_answer_waits_for_room(server: DoorServer) -> None:
-    """A stream without a window holds up nobody else on its connection."""
     with Raw(server, struct.pack(">HL", 4, 0)) as client:
         client.say(client.ask(1, b"first") + client.ask(3, b"second"))
         client.say(frame(WINDOW, 0, 3, struct.pack(">L", 100)))
@@ -121,7 +117,7 @@ def test_an_answer_waits_for_room(server: DoorServer) -> None:
 
 
 def test_a_deadline_is_kept_for_a_client_that_is_silent(raw: Raw) -> None:
-    """With a code on which it does not write again."""
+    """After DEADLINE_EXCEEDED, etcd's clients would repeat a write."""
     raw.say(frame(HEADERS, END_HEADERS, 1, raw.block(grpc_timeout="300m")))
     raw.say(frame(DATA, END_STREAM, 1, message(b"sleep-30")))
     headers, _ = raw.outcome(1)
@@ -132,14 +128,12 @@ def test_a_deadline_is_kept_for_a_client_that_is_silent(raw: Raw) -> None:
 
 
 def test_what_is_no_call_gets_a_status_of_http(raw: Raw) -> None:
-    """So that whoever tries sees what is wrong."""
     block = raw.block(content_type="application/json")
     raw.say(frame(HEADERS, END_HEADERS | END_STREAM, 1, block))
     assert raw.outcome(1)[0][":status"] == "415"
 
 
 def test_many_clients_that_waited_are_answered_together(server: DoorServer) -> None:
-    """As those are whose writes are committed at once: none is forgotten."""
     with contextlib.ExitStack() as stack:
         clients = [stack.enter_context(Raw(server)) for _ in range(50)]
         for client in clients:
@@ -147,7 +141,7 @@ def test_many_clients_that_waited_are_answered_together(server: DoorServer) -> N
         assert all(client.outcome(1)[0]["grpc-status"] == "0" for client in clients)
 
 
-# --------------------------------------------------------------------------- not allowed
+# --- Abusive ---
 
 
 def _numbers(*numbers: int) -> bytes:
@@ -155,7 +149,6 @@ def _numbers(*numbers: int) -> bytes:
 
 
 def test_ten_thousand_streams_end_their_connection(server: DoorServer, raw: Raw) -> None:
-    """Those there is no room for are refused first; memory stays bounded."""
     before = memory_of(server)
     block = raw.block()
     again = raw.block()
@@ -167,7 +160,6 @@ def test_ten_thousand_streams_end_their_connection(server: DoorServer, raw: Raw)
 
 
 def test_calls_that_are_given_up_at_once_are_counted(server: DoorServer, raw: Raw) -> None:
-    """Whoever begins and resets without end has no more of them done than others."""
     calls = (
         raw.ask(2 * i + 1, b"sleep-1") + frame(RESET, 0, 2 * i + 1, _numbers(8))
         for i in range(10_000)
@@ -179,7 +171,6 @@ def test_calls_that_are_given_up_at_once_are_counted(server: DoorServer, raw: Ra
 
 @pytest.mark.parametrize("key", [b"large-16000", b"large-1000000"])
 def test_a_client_that_never_reads_is_cut_off(server: DoorServer, key: bytes) -> None:
-    """It costs little memory, and not for long."""
     before = memory_of(server)
     window = struct.pack(">HL", 4, 2**31 - 1)
     with Raw(server, window) as client:
@@ -190,12 +181,11 @@ def test_a_client_that_never_reads_is_cut_off(server: DoorServer, key: bytes) ->
                 client.say(client.ask(number, key))
         assert memory_of(server) - before < 200 * MIB
         assert is_well(server)
-        with contextlib.suppress(OSError):  # it has ended without having been read
+        with contextlib.suppress(OSError):  # the server may already have closed it
             assert eventually(lambda: _is_cut_off(client.sock), 15)
 
 
 def test_a_stream_without_end_leaves_others_their_turn(server: DoorServer) -> None:
-    """Also if its client has room for all of it, whether it reads or not."""
     before = memory_of(server)
     wire = pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"flood")).SerializeToString()
     with Raw(server, struct.pack(">HL", 4, 2**31 - 1)) as client:

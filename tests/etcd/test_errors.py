@@ -1,4 +1,4 @@
-"""What etcd refuses, a node of ours refuses with the same code and text: clients compare both."""
+"""anchor returns the same error codes and messages as etcd, because clients compare both."""
 
 from __future__ import annotations
 
@@ -87,7 +87,6 @@ def _fill(stubs: Stubs) -> None:
 
 
 def test_every_refusal_is_that_of_etcd(tmp_path: Path) -> None:
-    """Word for word."""
     with running_etcd(tmp_path / "etcd") as etcd, running_anchor(tmp_path / "anchor") as (anchor,):
         for stubs in (etcd, anchor):
             for request in PREPARED:
@@ -99,7 +98,6 @@ def test_every_refusal_is_that_of_etcd(tmp_path: Path) -> None:
 
 
 def test_a_full_store_refuses_writes_as_etcd_does(tmp_path: Path) -> None:
-    """Reads and deletions go on."""
     with running_cluster(tmp_path, 1, "--quota-bytes", "1MiB") as cluster:
         (node,) = cluster.nodes
         with Stubs(f"127.0.0.1:{node.http_port}") as stubs:
@@ -111,8 +109,8 @@ def test_a_full_store_refuses_writes_as_etcd_does(tmp_path: Path) -> None:
 
 
 def test_an_export_of_what_etcds_clients_wrote_can_be_imported(tmp_path: Path) -> None:
-    """A value as large as they can write it is taken by all doors."""
-    largest = pb.PutRequest(key=b"k", value=bytes(3 * MIB // 2 - 10))  # and its frame
+    # leaves room for the rest of the request
+    largest = pb.PutRequest(key=b"k", value=bytes(3 * MIB // 2 - 10))
     lines = "application/x-ndjson"
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
@@ -125,7 +123,6 @@ def test_an_export_of_what_etcds_clients_wrote_can_be_imported(tmp_path: Path) -
 
 
 def test_the_largest_value_of_a_node_is_that_of_all_doors(tmp_path: Path) -> None:
-    """In transactions too, however deep."""
     with running_cluster(tmp_path, 1, "--max-value-bytes", "1KiB") as cluster:
         (node,) = cluster.nodes
         taken, refused = (pb.PutRequest(key=b"k", value=bytes(size)) for size in (1024, 1025))

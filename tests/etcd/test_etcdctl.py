@@ -1,4 +1,4 @@
-"""etcd's own command line does the same here as it does with etcd, and prints the same."""
+"""etcdctl behaves and prints the same with anchor as with etcd."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-# What is typed, and what txn reads; LEASE is the one that was granted last.
+# Command lines; txn reads the text after "<". LEASE is the last granted lease.
 TYPED = r"""
 put greeting hello
 put greeting hello2 --prev-kv
@@ -80,19 +80,19 @@ _VARIES = [
     (r"127\.0\.0\.1:\d+", "ADDRESS"),
     (r"took = .*", "took a while"),
     (r"remaining\(\d+s\)", "remaining"),
-    (r'^\{"level":"warn".*\n', ""),  # what its client tells of tries
+    (r'^\{"level":"warn".*\n', ""),  # the client's retry warnings
 ]
 
 
 class Terminal:
-    """Somebody who types at one of the two."""
+    """Runs etcdctl commands against one endpoint."""
 
     def __init__(self, etcdctl: str, address: str) -> None:
         self._command = [etcdctl, "--endpoints", address]
         self._lease = ""
 
     def type(self, line: str) -> tuple[int, str]:
-        """Give the exit code, and what is printed, but for what always differs."""
+        """Return the exit code and the output, with variable parts masked."""
         command, _, text = line.replace("LEASE", self._lease).partition(" < ")
         done = subprocess.run(
             [*self._command, *shlex.split(command)],
@@ -112,7 +112,7 @@ class Terminal:
 
 @pytest.mark.parametrize("suite", ["bookworm", "trixie"])
 def test_etcdctl_prints_the_same(tmp_path: Path, suite: str) -> None:
-    """Versions 3.4 and 3.5; whatever is typed, wrong things too, and with the same exit code."""
+    """Versions 3.4 and 3.5, including errors and exit codes."""
     etcdctl = program("etcdctl", suite)
     with running_etcd(tmp_path / "etcd") as etcd, running_anchor(tmp_path / "anchor") as (anchor,):
         theirs, ours = Terminal(etcdctl, etcd.address), Terminal(etcdctl, anchor.address)
@@ -122,7 +122,7 @@ def test_etcdctl_prints_the_same(tmp_path: Path, suite: str) -> None:
 
 @pytest.fixture(scope="module")
 def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
-    """Where an etcd is asked, and where a node of ours is."""
+    """Yield the addresses of an etcd and of an anchor node."""
     directory = tmp_path_factory.mktemp("both")
     with (
         running_etcd(directory / "etcd") as etcd,
@@ -133,7 +133,7 @@ def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, str]]:
 
 @contextmanager
 def typed(address: str, *command: str) -> Iterator[subprocess.Popen[str]]:
-    """Have a command run that goes on until it is ended."""
+    """Run a long-lived etcdctl command, and kill it on exit."""
     line = [program("etcdctl"), "--endpoints", address, *command]
     with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as process:
         try:
@@ -143,14 +143,13 @@ def typed(address: str, *command: str) -> Iterator[subprocess.Popen[str]]:
 
 
 def line_of(process: subprocess.Popen[str]) -> str:
-    """Give the next line that it prints."""
+    """Return the next line of its output."""
     assert process.stdout is not None
     return process.stdout.readline().strip()
 
 
 @pytest.mark.parametrize("source", ["etcd", "anchor"])
 def test_make_mirror_copies_in_both_directions(both: tuple[str, str], source: str) -> None:
-    """What is there, and what changes from then on."""
     addresses = both if source == "etcd" else both[::-1]
     here, there = (Terminal(program("etcdctl"), address) for address in addresses)
 
@@ -169,7 +168,6 @@ def test_make_mirror_copies_in_both_directions(both: tuple[str, str], source: st
 
 
 def test_a_lock_goes_from_a_killed_etcdctl_to_us_and_back(both: tuple[str, str]) -> None:
-    """It has a command, which it leaves behind; the next one has the lock once its time is up."""
     lock = ("lock", "--ttl", "3", "nightly")
     with Client(both[1]) as client:
         with typed(both[1], *lock, "--", "sh", "-c", "echo $$; exec sleep 60") as first:
@@ -189,7 +187,6 @@ def test_a_lock_goes_from_a_killed_etcdctl_to_us_and_back(both: tuple[str, str])
 
 
 def test_one_leads_whatever_it_campaigned_with(both: tuple[str, str]) -> None:
-    """Each sees who leads, and the next one does when that resigns."""
     with Client(both[1]) as client, typed(both[1], "elect", "-l", "office") as observing:
         election = client.election("office")
         with election.campaign("ann"):
@@ -207,7 +204,6 @@ def test_one_leads_whatever_it_campaigned_with(both: tuple[str, str]) -> None:
 
 
 def test_who_asks_an_etcd_for_a_node_is_told_what_it_is(both: tuple[str, str]) -> None:
-    """It knows none of our routes."""
     with Client(both[0]) as client:
         for ask in (lambda: client.get("a"), lambda: client.put("a", b"1"), client.status):
             with pytest.raises(Refused, match=r"^http_404: this is an etcd, no node of anchor; "):
@@ -215,7 +211,6 @@ def test_who_asks_an_etcd_for_a_node_is_told_what_it_is(both: tuple[str, str]) -
 
 
 def test_etcdctl_is_told_where_clients_ask(tmp_path: Path) -> None:
-    """Not at the port of the other nodes."""
     with running_cluster(tmp_path, 1) as cluster:
         (node,) = cluster.nodes
         code, said = Terminal(program("etcdctl"), f"127.0.0.1:{node.port}").type("get a")

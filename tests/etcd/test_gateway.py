@@ -1,4 +1,4 @@
-"""etcd's calls in JSON: each rule of its gateway, and what clients send that are in use."""
+"""The JSON gateway: paths, decoding, encoding, errors and streams."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ HEADER_TEXT = (
 
 
 class Answering:
-    """A Service that remembers what it was asked, and answers or fails as it is told."""
+    """A fake service that records requests and returns preset responses or an error."""
 
     def __init__(self) -> None:
         self.asked: list[Message] = []
@@ -65,18 +65,18 @@ class Answering:
 
 @pytest.fixture
 def service() -> Answering:
-    """Return what does the calls."""
+    """Return the fake service."""
     return Answering()
 
 
 @pytest.fixture
 def client(service: Answering) -> TestClient:
-    """Return a client of the gateway to it."""
+    """Return a client of a gateway to the fake service."""
     return TestClient(create_app(FakeStore(), etcd=service))
 
 
 def post(client: TestClient, path: str, body: object = None) -> Result:
-    """Ask as a client does."""
+    """Send a POST with a text or JSON body."""
     text = body if isinstance(body, str | bytes) or body is None else json.dumps(body)
     return client.simulate_post(path, body=text)
 
@@ -85,7 +85,7 @@ def post(client: TestClient, path: str, body: object = None) -> Result:
 
 
 def test_each_call_is_at_its_path(client: TestClient, service: Answering) -> None:
-    """Below both prefixes, with the older paths of leases, and with a body or none."""
+    """Under both prefixes, and at the legacy lease paths."""
     service.answers = [pb.PutResponse(header=HEADER)]
     assert {call.name for call in PATHS.values()} == {call.name for call in METHODS.values()}
     assert {"kv/lease/revoke", "kv/lease/timetolive", "kv/lease/leases"} <= PATHS.keys()
@@ -100,7 +100,7 @@ def test_each_call_is_at_its_path(client: TestClient, service: Answering) -> Non
 @pytest.mark.parametrize(
     ("path", "status"),
     [
-        ("/v3alpha/kv/range", 404),  # went with etcd 3.4
+        ("/v3alpha/kv/range", 404),  # removed in etcd 3.4
         ("/v3/kv/range/", 404),
         ("/v3/kv", 404),
         ("/v3/", 404),
@@ -111,17 +111,15 @@ def test_each_call_is_at_its_path(client: TestClient, service: Answering) -> Non
 def test_what_is_not_there_is_told_from_what_never_was(
     client: TestClient, path: str, status: int
 ) -> None:
-    """Calls that etcd has, and others."""
     assert post(client, path).status_code == status
 
 
 def test_calls_are_posted(client: TestClient) -> None:
-    """Whatever they do."""
     answer = client.simulate_get("/v3/kv/range")
     assert (answer.status_code, answer.headers["allow"]) == (405, "POST")
 
 
-# --------------------------------------------------------------------------- what is asked
+# --- Requests ---
 
 
 @pytest.mark.parametrize(
@@ -148,7 +146,6 @@ def test_calls_are_posted(client: TestClient) -> None:
     ],
 )  # fmt: skip
 def test_requests_are_read_as_etcd_reads_them(body: str, request_: pb.RangeRequest) -> None:
-    """Both spellings, numbers of 64 bits however written, enums by name; the unknown is ignored."""
     assert parse_request(pb.RangeRequest, body.encode()) == request_
 
 
@@ -163,14 +160,13 @@ def test_requests_are_read_as_etcd_reads_them(body: str, request_: pb.RangeReque
     ],
 )  # fmt: skip
 def test_what_makes_no_sense_is_refused(client: TestClient, service: Answering, body: str) -> None:
-    """As an invalid argument, and nothing is done."""
     answer = post(client, "/v3/kv/range", body)
     assert (answer.status_code, answer.json["code"]) == (400, Code.INVALID_ARGUMENT)
     assert not service.asked
 
 
 @pytest.mark.parametrize(
-    ("body", "why"),
+    ("body", "reason"),
     [
         ('{"key": "greeting!"}', "key: it is not base64, as `printf hello | base64` prints it"),
         ('{"key": 5}', "key: it is not base64, as `printf hello | base64` prints it"),
@@ -181,22 +177,19 @@ def test_what_makes_no_sense_is_refused(client: TestClient, service: Answering, 
         ('{"key": "YQ', "it is not JSON: Unterminated string starting at character 9"),
     ],
 )  # fmt: skip
-def test_a_refusal_says_which_field_makes_no_sense(body: str, why: str) -> None:
-    """As it was spelled, and what belongs there."""
+def test_error_names_the_invalid_field(body: str, reason: str) -> None:
     with pytest.raises(EtcdError) as refused:
         parse_request(pb.RangeRequest, body.encode())
-    assert refused.value.text == f"the request makes no sense: {why}"
+    assert refused.value.text == f"invalid request: {reason}"
 
 
 def test_a_refusal_names_fields_within_fields() -> None:
-    """A transaction has many keys."""
     body = b'{"success": [{"requestPut": {"key": "*"}}]}'
-    with pytest.raises(EtcdError, match="sense: success: requestPut: key: it is not base64"):
+    with pytest.raises(EtcdError, match="request: success: requestPut: key: it is not base64"):
         parse_request(pb.TxnRequest, body)
 
 
 def test_numbers_without_a_sign_have_64_bits_too() -> None:
-    """Those of members."""
     largest = str(2**64 - 1).encode()
     assert parse_request(pb.AlarmRequest, b'{"memberID": %b}' % largest).memberID == 2**64 - 1
     with pytest.raises(EtcdError):
@@ -204,7 +197,6 @@ def test_numbers_without_a_sign_have_64_bits_too() -> None:
 
 
 def test_what_a_transaction_does_is_there_even_if_it_is_empty() -> None:
-    """So is a comparison with zero. Two operations in one are refused: one would be lost."""
     read = parse_request(
         pb.TxnRequest,
         b'{"compare": [{"createRevision": 0, "target": "CREATE"}],'
@@ -219,7 +211,7 @@ def test_what_a_transaction_does_is_there_even_if_it_is_empty() -> None:
 
 @pytest.mark.parametrize("depth", [60, 400, 100_000])
 def test_what_is_nested_too_deep_is_refused(depth: int) -> None:
-    """No member could read it, and so none may write it."""
+    """Other members could not parse such a request."""
     body = b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth
     with pytest.raises(EtcdError) as refused:
         parse_request(pb.TxnRequest, body)
@@ -227,7 +219,6 @@ def test_what_is_nested_too_deep_is_refused(depth: int) -> None:
 
 
 def test_as_deep_as_others_read_is_not_too_deep() -> None:
-    """However many objects there are beside each other."""
     depth = 40
     body = b'{"success":[{"request_txn":' * depth + b"{}" + b"}]}" * depth
     read = parse_request(pb.TxnRequest, body)
@@ -239,7 +230,7 @@ def test_as_deep_as_others_read_is_not_too_deep() -> None:
 
 
 def test_a_request_that_is_too_large_is_refused(client: TestClient, service: Answering) -> None:
-    """By its size as gRPC carries it, and its body unread if that cannot be."""
+    """The limit applies to the protobuf size; a far larger body is not even read."""
     service.answers = [pb.PutResponse()]
     for size, status in ((MAX_MESSAGE_BYTES // 4 * 3, 200), (MAX_MESSAGE_BYTES, 429)):
         assert post(client, "/v3/kv/put", {"value": "AAAA" * (size // 3)}).status_code == status
@@ -247,11 +238,10 @@ def test_a_request_that_is_too_large_is_refused(client: TestClient, service: Ans
     assert (answer.status_code, answer.json["code"]) == (429, Code.RESOURCE_EXHAUSTED)
 
 
-# --------------------------------------------------------------------------- what is answered
+# --- Responses ---
 
 
 def test_answers_are_written_as_etcd_writes_them() -> None:
-    """By their names, in order; what is zero, false or empty is not there."""
     value = pb.KeyValue(key=b"\xff\xef", create_revision=2, mod_revision=3, version=1, lease=-5)
     answer = pb.RangeResponse(header=HEADER, kvs=[value, pb.KeyValue(key=b"a")], more=True)
     assert encode_response(answer).decode() == (
@@ -264,7 +254,6 @@ def test_answers_are_written_as_etcd_writes_them() -> None:
 
 @pytest.mark.parametrize("missing", [None, *pb.KeyValue.DESCRIPTOR.fields_by_name])
 def test_keys_are_written_in_one_way(missing: str | None) -> None:
-    """Whatever is left out of them: as answers of their own they are written like all else."""
     value = pb.KeyValue(key=b"a", create_revision=2, mod_revision=3, version=4, value=b"b", lease=5)
     header = pb.ResponseHeader(cluster_id=1, member_id=2, revision=3, raft_term=4)
     if missing:
@@ -279,7 +268,6 @@ def test_keys_are_written_in_one_way(missing: str | None) -> None:
 
 
 def test_names_stay_what_they_are() -> None:
-    """Of fields, whichever way they are spelled; text is not escaped more than JSON needs."""
     member = pb.Member(ID=7, name='a"\n\u00e9', peerURLs=["http://a:1"], isLearner=True)
     alarm = pb.AlarmMember(memberID=1, alarm="NOSPACE")
     assert encode_response(member).decode() == (
@@ -289,13 +277,13 @@ def test_names_stay_what_they_are() -> None:
 
 
 def test_what_a_transaction_did_is_told_even_if_that_is_nothing() -> None:
-    """Clients look at which member is there."""
+    """Clients check which member of the oneof is present."""
     done = pb.ResponseOp(response_range=pb.RangeResponse())
     answer = pb.TxnResponse(succeeded=True, responses=[done])
     assert encode_response(answer) == b'{"succeeded":true,"responses":[{"response_range":{}}]}'
 
 
-# --------------------------------------------------------------------------- how it fails
+# --- Errors ---
 
 
 @pytest.mark.parametrize(
@@ -308,7 +296,7 @@ def test_what_a_transaction_did_is_told_even_if_that_is_nothing() -> None:
 def test_errors_have_a_status_and_say_it_twice(
     client: TestClient, service: Answering, code: int, status: int
 ) -> None:
-    """APISIX reads ``error``, others ``message``."""
+    """APISIX reads ``error``; other clients read ``message``."""
     service.error = server_error(Code(code), "why")
     answer = post(client, "/v3/kv/put")
     assert answer.status_code == status
@@ -330,19 +318,19 @@ def test_errors_have_a_status_and_say_it_twice(
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    """Return a server with a service that does what it is told."""
+    """Yield a server with the scripted service."""
     with serving(kind=EtcdServer, stall_timeout=2) as running:
         yield running
 
 
 def question(path: str, body: str) -> bytes:
-    """Write a request as it goes over the wire."""
+    """Encode an HTTP POST request."""
     head = f"POST {path} HTTP/1.1\r\nHost: h\r\nContent-Length: {len(body)}\r\n\r\n"
     return (head + body).encode()
 
 
 def read_until(client: Client, end: bytes) -> bytes:
-    """Read what is answered up to here."""
+    """Read until the received bytes end with ``end``."""
     received = b""
     while not received.endswith(end):
         piece = client.sock.recv(1 << 16)
@@ -352,12 +340,11 @@ def read_until(client: Client, end: bytes) -> bytes:
 
 
 def create(key: bytes) -> str:
-    """Ask to follow a key."""
+    """Return the JSON that creates a watch on a key."""
     return json.dumps({"create_request": {"key": b64encode(key).decode()}})
 
 
 def test_each_answer_is_a_chunk_of_its_own(server: Server) -> None:
-    """A line with ``result``; keepalive ends after the last, and the connection may be used on."""
     with server.client() as client:
         for _ in range(2):
             client.send(question("/v3/lease/keepalive", '{"ID":5} {"ID":"7"}'))
@@ -372,14 +359,12 @@ def test_each_answer_is_a_chunk_of_its_own(server: Server) -> None:
 
 
 def test_who_asks_for_nothing_is_answered_nothing(server: Server) -> None:
-    """An empty body keeps no lease alive."""
     with server.client() as client:
         client.send(question("/v3/lease/keepalive", ""))
         assert read_until(client, b"\r\n0\r\n\r\n").startswith(b"HTTP/1.1 200 OK\r\n")
 
 
 def test_what_fails_later_is_the_last_chunk(server: Server) -> None:
-    """The status has been sent by then."""
     with server.client() as client:
         client.send(question("/v3/lease/keepalive", '{"ID":5}{"ID":0}{"ID":5}'))
         head, _, body = read_until(client, b"\r\n0\r\n\r\n").partition(b"\r\n\r\n")
@@ -392,7 +377,6 @@ def test_what_fails_later_is_the_last_chunk(server: Server) -> None:
 
 
 def test_a_watch_ends_when_its_client_leaves(server: Server) -> None:
-    """And not with the body that asked for it; then nothing is left of it."""
     client = server.client()
     client.send(question("/v3/watch", create(b"a") + create(b"b")))
     answer = read_until(client, b'"watch_id":"1","created":true}}\n\r\n')
@@ -414,7 +398,6 @@ def test_a_watch_ends_when_its_client_leaves(server: Server) -> None:
     [(b"end", b""), (b"bug", b'{"error":{"grpc_code":13,"http_code":500,"message":"something')],
 )
 def test_a_watch_that_the_node_ends_says_why(server: Server, key: bytes, last: bytes) -> None:
-    """And gives nothing else away."""
     with server.client() as client:
         client.send(question("/v3/watch", create(key)))
         answer = read_until(client, b"\r\n0\r\n\r\n")
@@ -430,14 +413,12 @@ def test_a_watch_that_the_node_ends_says_why(server: Server, key: bytes, last: b
 def test_a_watch_that_fails_at_once_says_so_in_its_status(
     server: Server, body: str, status: int
 ) -> None:
-    """There are clients that look at nothing else."""
     answer = server.ask(question("/v3/watch", body))
     assert answer.status == status
     assert json.loads(answer.body)["error"]["http_code"] == status
 
 
 def test_who_does_not_read_is_given_up(server: Server) -> None:
-    """After the time that all have who follow changes; others are served meanwhile."""
     with server.client() as client:
         client.send(question("/v3/watch", create(b"flood")))
         assert server.ask(question("/v3/kv/put", "")).status == 200
@@ -445,7 +426,7 @@ def test_who_does_not_read_is_given_up(server: Server) -> None:
 
 
 def test_nobody_hears_that_nothing_was_done_where_an_answer_has_no_room() -> None:
-    """It may be that of a write."""
+    """The request may have been a write that was applied."""
 
     def ask(size_bytes: int) -> bytes:
         key = b64encode(b"large-%d" % size_bytes).decode()
@@ -453,7 +434,7 @@ def test_nobody_hears_that_nothing_was_done_where_an_answer_has_no_room() -> Non
 
     with serving(kind=DoorServer, max_responses_bytes=1) as crowded, crowded.client() as greedy:
         greedy.send(ask(32 << 20))
-        greedy.sock.recv(1)  # so the rest is on its way
+        greedy.sock.recv(1)  # the rest of the response now holds the memory
         refused = crowded.ask(ask(100_000))
     assert refused.status == 503
     text = "etcdserver: request timed out"
@@ -461,12 +442,11 @@ def test_nobody_hears_that_nothing_was_done_where_an_answer_has_no_room() -> Non
 
 
 def test_a_large_request_arrives_whole(server: Server) -> None:
-    """In whatever pieces."""
     value = "QUFB" * 690_000
     assert server.ask(question("/v3/kv/put", json.dumps({"value": value}))).status == 200
 
 
-# --------------------------------------------------------------------------- the short path
+# --- The fast path ---
 
 
 @pytest.mark.parametrize("detour", DETOURS)
@@ -476,7 +456,6 @@ def test_a_large_request_arrives_whole(server: Server) -> None:
 def test_calls_made_often_take_the_short_path_to_the_same_answer(
     server: Server, detour: Detour, body: str
 ) -> None:
-    """Those of keys; others are left to Gunicorn."""
     for path in ("kv/range", "kv/put", "kv/txn", "kv/deleterange"):
         asked = question(f"/v3/{path}", body)
         with server.client() as client:
@@ -487,7 +466,7 @@ def test_calls_made_often_take_the_short_path_to_the_same_answer(
 
 
 @pytest.mark.parametrize(
-    "asked",
+    "request_bytes",
     [
         question("/v3beta/kv/range", "{}"),
         question("/v3/kv/compaction", "{}"),
@@ -496,6 +475,5 @@ def test_calls_made_often_take_the_short_path_to_the_same_answer(
         question("/v3/kv/range", "{}").replace(b"POST", b"PUT"),
     ],
 )
-def test_what_is_rare_does_not(server: Server, asked: bytes) -> None:
-    """But is answered."""
-    assert not is_short(server.ask(asked))
+def test_rare_requests_do_not_take_the_fast_path(server: Server, request_bytes: bytes) -> None:
+    assert not is_short(server.ask(request_bytes))

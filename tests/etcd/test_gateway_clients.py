@@ -1,7 +1,7 @@
-"""What clients of etcd's JSON that are in use say, in their order, to a real node.
+"""Replays the requests of real JSON gateway clients against a node.
 
-They were read in Patroni's ``dcs/etcd3.py`` and lua-resty-etcd's ``v3.lua`` (APISIX). What etcd3gw
-says is in ``python_clients.py``.
+The sequences come from Patroni's ``dcs/etcd3.py`` and lua-resty-etcd's ``v3.lua`` (APISIX).
+``python_clients.py`` covers etcd3gw.
 """
 
 from __future__ import annotations
@@ -30,12 +30,12 @@ Post: TypeAlias = "Callable[..., Fields]"
 
 
 def b(text: str) -> str:
-    """Write text as these clients do."""
+    """Encode text as base64."""
     return b64encode(text.encode()).decode()
 
 
 def after(prefix: str) -> str:
-    """Give the end of all keys that begin so."""
+    """Return the ``range_end`` for a prefix."""
     return b(prefix[:-1] + chr(ord(prefix[-1]) + 1))
 
 
@@ -48,14 +48,14 @@ def port(tmp_path_factory: pytest.TempPathFactory) -> Iterator[int]:
 
 @pytest.fixture
 def connection(port: int) -> Iterator[HTTPConnection]:
-    """Return a connection that is used again and again, as these clients do."""
+    """Yield a keep-alive connection, as these clients use."""
     with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connected:
         yield connected
 
 
 @pytest.fixture
 def post(connection: HTTPConnection) -> Post:
-    """Return how they ask; the whole body of an answer is one object."""
+    """Return a function that posts JSON and parses the body as one object."""
 
     def ask(path: str, fields: object = None, status: int = 200) -> Fields:
         body = None if fields is None else json.dumps(fields)
@@ -71,7 +71,7 @@ def post(connection: HTTPConnection) -> Post:
 
 @contextmanager
 def watching(port: int, **create: object) -> Iterator[Callable[[], Fields]]:
-    """Follow keys; what it gives returns the next answer, which has to be a chunk."""
+    """Open a watch, and yield a function that reads one response from one HTTP chunk."""
     with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request("POST", "/v3/watch", json.dumps({"create_request": create}))
         with connection.getresponse() as answer:
@@ -85,7 +85,7 @@ def watching(port: int, **create: object) -> Iterator[Callable[[], Fields]]:
 
 
 def test_patroni(port: int, connection: HTTPConnection, post: Post) -> None:
-    """A leader is elected, keeps its lease, is seen by another, and goes."""
+    """Elect a leader, renew its lease, watch it, and resign."""
     connection.request("GET", "/version")
     version = json.loads(connection.getresponse().read())
     assert tuple(map(int, version["etcdserver"].split("."))) >= (3, 4)
@@ -122,13 +122,13 @@ def test_patroni(port: int, connection: HTTPConnection, post: Post) -> None:
 
 
 def test_patroni_with_a_password(post: Post) -> None:
-    """It goes on without one when it hears this text."""
+    """Patroni continues without authentication after exactly this error."""
     refused = post("/v3/auth/authenticate", {"name": "pg", "password": "x"}, status=400)
     assert (refused["error"], refused["code"]) == ("etcdserver: authentication is not enabled", 9)
 
 
 def test_patroni_where_nodes_encrypt(tmp_path: Path) -> None:
-    """It logs in with a token, goes where the members are said to be, and logs in again."""
+    """It logs in with an API token, uses the advertised URLs, and logs in again."""
     folder = made_in(tmp_path / "s", "node1")
     cluster = Cluster(tmp_path, 1, f"--secure={folder / 'node1'}")
     (node,) = cluster.nodes
@@ -152,7 +152,7 @@ def test_patroni_where_nodes_encrypt(tmp_path: Path) -> None:
         lease = ask("/v3/lease/grant", {"TTL": 30}, token)[1]["ID"]
         leader = {"key": b("/service/db/leader"), "value": b("pg1"), "lease": lease}
         assert ask("/v3/kv/put", leader, token)[0] == 200
-        # It logs in again by the text, wherever that is.
+        # Patroni logs in again when it finds this text in either place.
         status, told = ask("/v3/kv/put", leader, "old.7")
         assert (status, told["error"]) == (401, "etcdserver: invalid auth token")
         status, told = ask("/v3/lease/keepalive", {"ID": lease}, "old.7")
@@ -164,7 +164,7 @@ def test_patroni_where_nodes_encrypt(tmp_path: Path) -> None:
 
 
 def test_tokens_mean_nothing_without_users(port: int, connection: HTTPConnection) -> None:
-    """Clients may still have one of a cluster that had users."""
+    """A client may still have a token from a cluster with auth."""
     connection.request("POST", "/v3/kv/range", '{"key": "YQ=="}', {"Authorization": "old.7"})
     answer = connection.getresponse()
     assert (answer.status, "error" in json.loads(answer.read())) == (200, False)
@@ -177,7 +177,7 @@ def test_tokens_mean_nothing_without_users(port: int, connection: HTTPConnection
 
 
 def test_apisix(port: int, post: Post) -> None:
-    """It reads all routes, follows them from the next revision on, and writes in camelCase."""
+    """Read all routes, watch them from the next revision, and write with camelCase fields."""
     directory = {"key": b("/apisix/routes/"), "range_end": after("/apisix/routes/")}
     empty = post("/v3/kv/range", directory)
     assert "kvs" not in empty

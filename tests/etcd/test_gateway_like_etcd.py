@@ -1,6 +1,6 @@
-"""The same JSON to etcd and to a node of ours: the same answers, field by field and in that order.
+"""The same JSON requests get the same responses from etcd and anchor, including field order.
 
-But for what is another cluster's, and for what etcd says of requests that make no sense.
+Cluster-specific IDs and the messages for unparsable requests are ignored.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ Fields: TypeAlias = "dict[str, Any]"
 
 
 def b(text: str | bytes) -> str:
-    """Write bytes as JSON has them."""
+    """Encode as base64."""
     return b64encode(text if isinstance(text, bytes) else text.encode()).decode()
 
 
 def put(key: str, value: str, **more: object) -> Fields:
-    """Write what a put asks for."""
+    """Return the fields of a put."""
     return {"key": b(key), "value": b(value), **more}
 
 
@@ -111,7 +111,7 @@ BEFORE_COMPACTION = [path for path, _ in REQUESTS].index("kv/compaction")
 
 
 def ask(port: int, path: str, body: object) -> tuple[int, list[Fields]]:
-    """Give the status, and all objects of the answer."""
+    """Post a request, and return the status and the JSON objects of the response."""
     connection = HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request(
@@ -124,12 +124,12 @@ def ask(port: int, path: str, body: object) -> tuple[int, list[Fields]]:
 
 
 def comparable(status: int, objects: list[Fields]) -> tuple[int, str]:
-    """Leave out what is of one cluster alone, and which words etcd has for nonsense."""
+    """Remove cluster-specific fields and the messages for unparsable requests."""
     for fields in objects:
         header = fields.get("result", fields).get("header", {})
         for name in ("cluster_id", "member_id", "raft_term"):
             assert int(header.pop(name, 1)) > 0
-        fields.pop("error", None)  # a name that was dropped, and that some clients read
+        fields.pop("error", None)  # newer gateways omit it, but some clients read it
         fields.pop("authRevision", None)
         if status == 400 and not fields["message"].startswith("etcdserver: "):
             del fields["message"]
@@ -137,7 +137,7 @@ def comparable(status: int, objects: list[Fields]) -> tuple[int, str]:
 
 
 def told(port: int, events: int) -> list[str]:
-    """Follow all keys from the beginning; give what is said, up to so many events."""
+    """Watch all keys from revision 1, and return the responses up to this many events."""
     create = {"create_request": {**ALL, "start_revision": 1, "prev_kv": True, "watch_id": "5"}}
     found: list[str] = []
     with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
@@ -155,14 +155,13 @@ def told(port: int, events: int) -> list[str]:
 
 @pytest.fixture(scope="module")
 def ports(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[int, int]]:
-    """Where etcd is asked, and where anchor is."""
+    """Yield the client ports of etcd and anchor."""
     directory = tmp_path_factory.mktemp("both")
     with running_etcd(directory / "etcd") as etcd, running_cluster(directory, 1) as cluster:
         yield int(etcd.address.rpartition(":")[2]), cluster.nodes[0].http_port
 
 
 def test_json_is_answered_as_etcd_answers_it(ports: tuple[int, int]) -> None:
-    """Request by request; then all that has changed."""
     different = []
     for number, (path, body) in enumerate(REQUESTS):
         if number == BEFORE_COMPACTION:

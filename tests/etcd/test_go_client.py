@@ -1,4 +1,4 @@
-"""etcd's own client for Go, as programs use it: each story ends as well here as with an etcd."""
+"""Scenarios with etcd's Go client, which must succeed with both anchor and etcd."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ STORIES = ("keys", "watch", "lease", "session", "elect", "transfer")
 
 @contextmanager
 def killed(cluster: Cluster, *nodes: NodeProcess) -> Iterator[None]:
-    """Have them dead for a while."""
+    """Keep these nodes killed for the duration of the context."""
     for node in nodes:
         node.kill()
     yield
@@ -36,7 +36,7 @@ def killed(cluster: Cluster, *nodes: NodeProcess) -> Iterator[None]:
 
 @contextmanager
 def told(*story: str) -> Iterator[subprocess.Popen[str]]:
-    """Run one, with its arguments; it has to end well, once its input has ended."""
+    """Run a scenario of the Go program. It must exit with 0 once its stdin is closed."""
     command = [str(build_program(Path(__file__).parent / "go")), *story]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, text=True) as process:
@@ -45,12 +45,12 @@ def told(*story: str) -> Iterator[subprocess.Popen[str]]:
             process.communicate(timeout=60)
         finally:
             process.kill()
-    assert process.returncode == 0, "it says why on standard error"
+    assert process.returncode == 0, "see the program's standard error"
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes."""
+    """Yield a three-node cluster."""
     with running_cluster(tmp_path_factory.mktemp("nodes"), 3) as running:
         yield running
 
@@ -62,15 +62,13 @@ def etcd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield stubs.address
 
 
-@pytest.mark.parametrize("story", STORIES)
-def test_it_is_as_with_etcd(story: str, cluster: Cluster, etcd: str) -> None:
-    """Both keep what is expected in ``go``."""
-    with told(story, etcd), told(story, endpoints(cluster)):
+@pytest.mark.parametrize("scenario", STORIES)
+def test_scenario_succeeds_with_etcd_and_anchor(scenario: str, cluster: Cluster, etcd: str) -> None:
+    with told(scenario, etcd), told(scenario, endpoints(cluster)):
         pass
 
 
 def test_mutex_and_our_locks_exclude_each_other(cluster: Cluster) -> None:
-    """All add to one number, each while it has the lock of that name."""
     with Client(endpoints(cluster)) as client:
         client.put("shared", "0")
         counting = ("count", endpoints(cluster), "shared", "20")
@@ -83,7 +81,6 @@ def test_mutex_and_our_locks_exclude_each_other(cluster: Cluster) -> None:
 
 
 def test_a_program_goes_on_when_the_leader_dies(cluster: Cluster) -> None:
-    """It keeps its lock, and its watch misses nothing."""
     with told("write", endpoints(cluster)) as writing:
         assert writing.stdout is not None
         written = iter(writing.stdout)
@@ -94,7 +91,6 @@ def test_a_program_goes_on_when_the_leader_dies(cluster: Cluster) -> None:
 
 
 def test_who_requires_a_leader_is_told_that_there_is_none(cluster: Cluster) -> None:
-    """A watch ends, and a write fails."""
     asked, *others = cluster.nodes
     with told("no-leader", f"127.0.0.1:{asked.http_port}") as asking:
         assert asking.stdout is not None

@@ -1,4 +1,4 @@
-"""Clients that ask a real node for more than they read."""
+"""Clients that request more from a real node than they read."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class _Door(NamedTuple):
 
 
 def test_a_hundred_long_lists_at_once_take_the_memory_of_a_few(tmp_path: Path) -> None:
-    """They are read one after the other, and whoever asks for little is served between."""
+    """Small requests are served in between."""
     everything = pb.RangeRequest(key=b"\0", range_end=b"\0").SerializeToString()
     message = b"\0" + len(everything).to_bytes(4, "big") + everything
     with running_cluster(tmp_path, 1) as cluster:

@@ -1,6 +1,6 @@
-"""The rules of HTTP/2 (RFC 9113) and of its headers (RFC 7541) that a server has to keep.
+"""The gRPC server's conformance to HTTP/2 (RFC 9113) and HPACK (RFC 7541).
 
-Where the door is laxer, ``anchor/etcd/grpc/__init__.py`` says why.
+``anchor/http2/__init__.py`` lists the deliberate deviations.
 """
 
 from __future__ import annotations
@@ -46,49 +46,49 @@ if TYPE_CHECKING:
 
 Answer = list[tuple[int, int]]
 
-# What is answered: the client is still heard, its call alone has ended, or all has.
+# The possible reactions: no error, a stream error, or a connection error.
 GOES_ON: Answer = [(PING, 0)]
 
 
 def resets(code: int) -> Answer:
-    """End the stream."""
+    """Return the reaction for a stream error."""
     return [(RESET, code), *GOES_ON]
 
 
 def ends(code: int) -> Answer:
-    """End the connection."""
+    """Return the reaction for a connection error."""
     return [(GOAWAY, code)]
 
 
 def fields(*added: tuple[str, str], **changed: str) -> bytes:
-    """Write the headers of a call, some of them otherwise, or (if empty) not; and more."""
+    """Encode request headers. Keywords replace pseudo-headers, or omit them if empty."""
     usual = {"method": "POST", "scheme": "http", "path": "/etcdserverpb.KV/Range"} | changed
     pseudo = [(f":{name}", value) for name, value in usual.items() if value]
     return Encoder().encode([*pseudo, ("content-type", "application/grpc"), *added])
 
 
 def begin(*added: tuple[str, str], number: int = 1, flags: int = 0, **changed: str) -> bytes:
-    """Begin a call."""
+    """Encode the HEADERS frame that opens a call."""
     return frame(HEADERS, END_HEADERS | flags, number, fields(*added, **changed))
 
 
 def numbers(*values: int) -> bytes:
-    """Write numbers of 32 bits."""
+    """Encode 32-bit integers."""
     return struct.pack(f">{len(values)}L", *values)
 
 
 def setting(name: int, value: int) -> bytes:
-    """Change a setting."""
+    """Encode a SETTINGS frame with one setting."""
     return frame(SETTINGS, 0, 0, struct.pack(">HL", name, value))
 
 
 def block(*said: int) -> bytes:
-    """Begin a call with these bytes for headers."""
+    """Encode a HEADERS frame with these bytes as its header block."""
     return frame(HEADERS, END_HEADERS, 1, bytes(said))
 
 
 OPEN = begin()
-ASKED = OPEN + frame(DATA, END_STREAM, 1, message(b"sleep-1"))  # and not answered yet
+ASKED = OPEN + frame(DATA, END_STREAM, 1, message(b"sleep-1"))  # the response is still pending
 ANSWERED = begin(path="/nowhere", flags=END_STREAM)
 CUT = frame(HEADERS, 0, 1, fields())
 PADDING = frame(DATA, PADDED, 1, b"\xff" + bytes(255))  # uses 256 bytes of the window
@@ -156,12 +156,13 @@ RULES = [
     ("10.5.1", CUT + frame(CONTINUATION, 0, 1, b"\x83") * 100, ends(CALM)),
     # RFC 7541
     ("HPACK 2.3.3", block(0x80), ends(COMPRESSION)),  # there is no entry 0
-    ("HPACK 2.3.3", block(0xC8), ends(COMPRESSION)),  # nor one that was not said before
-    ("HPACK 4.2", block(0x83, 0x20), ends(COMPRESSION)),  # a size comes first
+    ("HPACK 2.3.3", block(0xC8), ends(COMPRESSION)),  # beyond the dynamic table
+    ("HPACK 4.2", block(0x83, 0x20), ends(COMPRESSION)),  # a size update must come first
     ("HPACK 5.1", block(0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF), ends(COMPRESSION)),
-    ("HPACK 5.2", block(0x40, 0x7F), ends(COMPRESSION)),  # a string that ends too soon
+    ("HPACK 5.2", block(0x40, 0x7F), ends(COMPRESSION)),  # a truncated string
     ("HPACK 5.2", block(0x40, 0x81, 0xFF, 0), ends(COMPRESSION)),  # padding of eight bits
-    ("HPACK 5.2", block(0x40, 0x84, 0xFF, 0xFF, 0xFF, 0xFF, 0), ends(COMPRESSION)),  # and an end
+    # the EOS symbol
+    ("HPACK 5.2", block(0x40, 0x84, 0xFF, 0xFF, 0xFF, 0xFF, 0), ends(COMPRESSION)),
     ("HPACK 6.3", block(0x3F, 0xE2, 0x1F), ends(COMPRESSION)),  # 4097 bytes
 ]
 
@@ -175,14 +176,14 @@ PASSED_OVER = [
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[DoorServer]:
-    """Return one server for all."""
+    """Yield a server for all tests."""
     with serving(kind=DoorServer) as running:
         assert isinstance(running, DoorServer)
         yield running
 
 
 def answer_to(server: DoorServer, said: bytes) -> Answer:
-    """Say something, then ping; what is heard of errors, up to the ping's answer or the end."""
+    """Send bytes and a PING. Return the errors received before its ACK or the close."""
     heard: Answer = []
     with Raw(server) as client:
         client.say(said + frame(PING, 0, 0, b"go on ?!"))
@@ -194,22 +195,20 @@ def answer_to(server: DoorServer, said: bytes) -> Answer:
     return heard
 
 
-@pytest.mark.parametrize(("section", "said", "answer"), RULES, ids=[rule[0] for rule in RULES])
-def test_a_rule_is_kept(server: DoorServer, section: str, said: bytes, answer: Answer) -> None:
-    """What breaks it is answered as that section has it; one connection harms no other."""
-    assert answer_to(server, said) == answer, section
+@pytest.mark.parametrize(("section", "sent", "expected"), RULES, ids=[rule[0] for rule in RULES])
+def test_rule_is_enforced(server: DoorServer, section: str, sent: bytes, expected: Answer) -> None:
+    assert answer_to(server, sent) == expected, section
 
 
-@pytest.mark.parametrize(("section", "said"), PASSED_OVER, ids=[rule[0] for rule in PASSED_OVER])
-def test_what_harms_nobody_is_passed_over(server: DoorServer, section: str, said: bytes) -> None:
-    """Also where a section has it be an error."""
-    assert answer_to(server, said) == GOES_ON, section
+@pytest.mark.parametrize(("section", "sent"), PASSED_OVER, ids=[rule[0] for rule in PASSED_OVER])
+def test_harmless_violation_is_ignored(server: DoorServer, section: str, sent: bytes) -> None:
+    assert answer_to(server, sent) == GOES_ON, section
 
 
 @pytest.mark.parametrize(
-    "said", [PREFACE[:-8] + b"XX\r\n\r\n\r\n", PREFACE + frame(PING, 0, 0, b"x" * 8)]
+    "sent", [PREFACE[:-8] + b"XX\r\n\r\n\r\n", PREFACE + frame(PING, 0, 0, b"x" * 8)]
 )
-def test_a_connection_begins_with_the_preface_and_settings(server: DoorServer, said: bytes) -> None:
+def test_connection_requires_the_preface_and_settings(server: DoorServer, sent: bytes) -> None:
     """RFC 9113 §3.4."""
-    with Raw(server, begins=said) as client:
+    with Raw(server, begins=sent) as client:
         assert client.why_it_ended() == PROTOCOL

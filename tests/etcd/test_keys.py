@@ -1,4 +1,4 @@
-"""Keys through etcd's calls, on a real node; what etcd itself says is in test_like_etcd.py."""
+"""The KV service on a real node. ``compatibility/test_kv.py`` compares it with etcd."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ if TYPE_CHECKING:
     from anchor.node.node import Node
 
 ALL = b"\0"
-"""A range from there to there has all keys."""
+"""As both key and ``range_end``, it selects all keys."""
 
 
 @pytest.fixture
 def service(node: Node) -> EtcdService:
-    """Return all calls on a node without keys."""
+    """Return the service of a node without keys."""
     service = EtcdService(node, PATIENCE_SECONDS)
     service.delete_range(pb.DeleteRangeRequest(key=ALL, range_end=ALL))
     return service
@@ -41,7 +41,7 @@ def _put_many(node: Node, count: int) -> None:
 def test_nobody_sends_a_put_again_whose_fate_is_unknown(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Go's client repeats any write that is answered DEADLINE_EXCEEDED or CANCELLED."""
+    """The Go client repeats any write that fails with DEADLINE_EXCEEDED or CANCELLED."""
 
     def lose(*_: object) -> NoReturn:
         raise CommitUnknown("it may happen yet")
@@ -54,7 +54,7 @@ def test_nobody_sends_a_put_again_whose_fate_is_unknown(
 
 
 def test_keys_are_as_long_as_all_doors_take_them(service: EtcdService, node: Node) -> None:
-    """Else HTTP could neither read nor delete them, and no node would take its own export."""
+    """Otherwise HTTP could not read, delete or import such keys."""
     longest = b"k" * MAX_KEY_BYTES
     assert service.put(pb.PutRequest(key=longest)).header.revision == node.revision
     revision, longer = node.revision, pb.PutRequest(key=longest + b"k")
@@ -70,7 +70,6 @@ def test_keys_are_as_long_as_all_doors_take_them(service: EtcdService, node: Nod
 def test_a_range_of_many_keys_is_of_one_moment(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch, later_puts: int
 ) -> None:
-    """Others have their turns meanwhile, and what they write is not seen."""
     _put_many(node, 2000)
     revision, is_past = node.revision, later_puts > 0
     if is_past:
@@ -90,7 +89,6 @@ def test_a_range_of_many_keys_is_of_one_moment(
 
 
 def test_more_keys_than_one_command_deletes_are_deleted(service: EtcdService, node: Node) -> None:
-    """In parts, of which the last revision is told."""
     _put_many(node, MAX_SCANNED_KEYS + 5)
     asked = pb.DeleteRangeRequest(key=b"000001", range_end=b"\0", prev_kv=True)
     answer = service.delete_range(asked)
@@ -102,7 +100,6 @@ def test_more_keys_than_one_command_deletes_are_deleted(service: EtcdService, no
 
 
 def test_what_a_transaction_reads_is_as_of_its_own_revision(service: EtcdService) -> None:
-    """However many others there are at once: each sees those before it, and itself."""
 
     def add(number: int) -> tuple[int, int, int]:
         request = pb.TxnRequest()
@@ -127,10 +124,9 @@ def test_what_a_transaction_reads_is_as_of_its_own_revision(service: EtcdService
 def test_a_transaction_reads_one_moment_though_that_is_forgotten_meanwhile(
     service: EtcdService, node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Many keys are read in several turns, and others have the past compacted in theirs."""
     _put_many(node, 2000)
 
-    def read_and_let_others(*asked: Any) -> object:  # noqa: ANN401 - whatever it takes
+    def read_and_let_others(*asked: Any) -> object:  # noqa: ANN401 - passed through
         monkeypatch.setattr(txn_response, "build_range_response", build_range_response)
         answer = build_range_response(*asked)
         for value in (b"later", b"latest"):
@@ -148,7 +144,6 @@ def test_a_transaction_reads_one_moment_though_that_is_forgotten_meanwhile(
 
 
 def test_a_transaction_that_deletes_nothing_needs_no_past(service: EtcdService) -> None:
-    """What was there before is asked for, and there is no before."""
     revision = service.put(pb.PutRequest(key=b"a")).header.revision
     service.compact(pb.CompactionRequest(revision=revision))
     request = pb.TxnRequest()
@@ -161,7 +156,7 @@ def test_a_transaction_that_deletes_nothing_needs_no_past(service: EtcdService) 
 
 
 def test_keys_stay_in_order_where_nobody_knows_another(service: EtcdService) -> None:
-    """As with etcd 3.5: a number that a later version may give a meaning is no error."""
+    """As in etcd 3.5."""
     for key in (b"b", b"a"):
         service.put(pb.PutRequest(key=key))
     asked = pb.RangeRequest.FromString(

@@ -149,7 +149,7 @@ def test_a_compaction_in_the_middle_of_a_response_ends_the_stream() -> None:
 
 
 class Recorder:
-    """A follower that records the revisions up to which it is told."""
+    """A subscriber that records the revisions delivered to it."""
 
     def __init__(self) -> None:
         self.revisions: list[int] = []
@@ -188,7 +188,7 @@ def test_timers_run_while_a_large_transaction_is_encoded(form: WatchFormat) -> N
 
 @pytest.mark.usefixtures("one_step_at_a_time")
 def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
-    """A follower that joins meanwhile gets only the changes after its own revision."""
+    """A subscriber that joins meanwhile gets only the changes after its own revision."""
     node, followers, late = MemoryNode(), [Recorder() for _ in range(50)], Recorder()
     start = node.revision
     for follower in followers:
@@ -206,7 +206,7 @@ def test_changes_are_merged_while_a_delivery_is_under_way() -> None:
 
 @pytest.mark.usefixtures("one_step_at_a_time")
 def test_a_backlog_of_deliveries_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each follower then continues from the history, exactly where it is."""
+    """Each subscriber then continues from the history, exactly where it is."""
     monkeypatch.setattr(recent_changes, "MAX_BYTES", 50_000)
     monkeypatch.setattr(recent_changes, "MAX_UNDELIVERED_BYTES", 50_000)
     node, followers = MemoryNode(), [Recorder() for _ in range(50)]

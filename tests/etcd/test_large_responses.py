@@ -1,4 +1,4 @@
-"""Large responses are produced in chunks, and say the same as whole ones."""
+"""Large responses are produced in chunks and have the same content as unchunked ones."""
 
 from __future__ import annotations
 

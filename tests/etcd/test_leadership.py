@@ -13,7 +13,6 @@ from tests.api.fakes import FakeStore
 
 
 def test_a_call_fails_at_once_where_no_leader_is_known() -> None:
-    """With the very words that clients compare."""
     store = FakeStore()
     check_leader(store)
     store.leader_id = None
@@ -25,7 +24,6 @@ def test_a_call_fails_at_once_where_no_leader_is_known() -> None:
 
 
 def test_a_stream_ends_once_there_has_been_no_leader_for_too_long() -> None:
-    """Wherever it waits; the node says when that is."""
     store = FakeStore()
     began = Event()
 
@@ -42,7 +40,6 @@ def test_a_stream_ends_once_there_has_been_no_leader_for_too_long() -> None:
 
 
 def test_a_stream_that_is_over_is_left_alone() -> None:
-    """So is one whose node ends for another reason, which the call says itself."""
     store = FakeStore()
     with require_leader(store):
         store.watches.cancel_all(NoLeader("none is known"))

@@ -1,4 +1,4 @@
-"""Leases, as etcd's clients know them."""
+"""The Lease service."""
 
 from __future__ import annotations
 
@@ -26,39 +26,37 @@ if TYPE_CHECKING:
 
 @pytest.mark.parametrize("lease", [1, 0x694D8257F6E1B80A, 2**63 - 1, -1, -(2**63)])
 def test_a_key_tells_the_lease_that_it_was_written_with(lease: int) -> None:
-    """Whatever int64 a client has chosen."""
     ends = lease_expiry(lease)
     assert ends is not None
     assert lease_id(Expiry(session=ends.session)) == lease
 
 
 def test_a_key_without_a_lease_has_0() -> None:
-    """Also one that ends by itself, which etcd does not know."""
     assert lease_expiry(0) is None
     assert [lease_id(each) for each in (None, Expiry(1000, 1, 1001))] == [0, 0]
 
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Return a node in memory."""
+    """Return an in-memory store."""
     return FakeStore()
 
 
 @pytest.fixture
 def calls(store: FakeStore) -> EtcdService:
-    """Return all calls on it, for at most two leases that hold keys."""
+    """Return a service on that store with a limit of two leases."""
     return EtcdService(store, max_sessions=2)
 
 
 def grant(calls: EtcdService, lease: int = 0, ttl_seconds: int = 10) -> int:
-    """Ask for a lease; give what it is called."""
+    """Grant a lease and return its ID."""
     granted = calls.lease_grant(pb.LeaseGrantRequest(ID=lease, TTL=ttl_seconds))
     assert (granted.TTL, granted.HasField("header")) == (ttl_seconds, True)
     return granted.ID
 
 
 def keep_alive(calls: EtcdService, *leases: int) -> list[tuple[int, int]]:
-    """Keep these, one after the other; give what they are called, and how long they have."""
+    """Renew these leases on one stream, and return their IDs and TTLs."""
     answers: list[pb.LeaseKeepAliveResponse] = []
     requests = [pb.LeaseKeepAliveRequest(ID=lease) for lease in leases]
     calls.lease_keep_alive(iter(requests), answers.append)
@@ -66,14 +64,13 @@ def keep_alive(calls: EtcdService, *leases: int) -> list[tuple[int, int]]:
 
 
 def refusal(ask: Callable[[], object]) -> tuple[Code, str]:
-    """Say how a call fails."""
+    """Run a call that fails, and return its code and message."""
     with pytest.raises(EtcdError) as refused:
         ask()
     return refused.value.code, refused.value.text
 
 
 def test_a_lease_is_granted_kept_and_revoked(calls: EtcdService, store: FakeStore) -> None:
-    """With its keys, in one revision."""
     lease = grant(calls)
     assert lease > 0
     for key in (b"b", b"a"):
@@ -97,11 +94,10 @@ def test_a_lease_is_granted_kept_and_revoked(calls: EtcdService, store: FakeStor
 def test_no_lease_has_to_wait_until_another_is_kept(
     calls: EtcdService, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A client keeps all that it has on one stream: the last of thousands would end meanwhile."""
     leases = [grant(calls), grant(calls)]
     write, both_came, came = store.write, Event(), []
 
-    def write_together(*asked: Any) -> Any:  # noqa: ANN401 - whatever it takes and gives
+    def write_together(*asked: Any) -> Any:  # noqa: ANN401 - passed through
         came.append(asked)
         if len(came) == len(leases):
             both_came.set()
@@ -114,7 +110,6 @@ def test_no_lease_has_to_wait_until_another_is_kept(
 
 
 def test_a_key_moves_to_another_lease_or_away(calls: EtcdService, store: FakeStore) -> None:
-    """The last put counts, and who reads the key learns which it has."""
     first, second = grant(calls), grant(calls, -5)
     for lease in (first, second, 0, second):
         calls.put(pb.PutRequest(key=b"k", lease=lease))
@@ -126,7 +121,6 @@ def test_a_key_moves_to_another_lease_or_away(calls: EtcdService, store: FakeSto
 
 
 def test_a_lease_ends_with_its_keys(calls: EtcdService, store: FakeStore) -> None:
-    """Unless somebody keeps it."""
     ends, stays = grant(calls, 7), grant(calls, 8)
     for lease in (ends, stays):
         calls.put(pb.PutRequest(key=b"%d" % lease, lease=lease))
@@ -138,7 +132,6 @@ def test_a_lease_ends_with_its_keys(calls: EtcdService, store: FakeStore) -> Non
 
 
 def test_a_lease_lasts_longer_than_an_election(calls: EtcdService, store: FakeStore) -> None:
-    """Whatever is asked for."""
     for ttl_seconds in (-1, 0, 1):
         assert calls.lease_grant(pb.LeaseGrantRequest(TTL=ttl_seconds)).TTL == 2
     store.election_timeout_seconds = 3.0
@@ -147,7 +140,6 @@ def test_a_lease_lasts_longer_than_an_election(calls: EtcdService, store: FakeSt
 
 
 def test_leases_are_refused_as_etcd_refuses_them(calls: EtcdService) -> None:
-    """Its clients compare the texts."""
     for lease in (1, 2):
         calls.put(pb.PutRequest(key=b"%d" % lease, lease=grant(calls, lease)))
     assert refusal(lambda: grant(calls, 1)) == (
@@ -169,7 +161,7 @@ def test_leases_are_refused_as_etcd_refuses_them(calls: EtcdService) -> None:
 
 
 def test_a_call_of_unknown_outcome_is_unavailable(calls: EtcdService, store: FakeStore) -> None:
-    """All others would make a client write twice, or give up."""
+    """Other codes would make a client repeat the write or give up."""
     lease = grant(calls)
     store.error = CommitUnknown("it may have happened")
     unknown = Code.UNAVAILABLE, "etcdserver: request timed out"
@@ -184,7 +176,7 @@ def test_a_call_of_unknown_outcome_is_unavailable(calls: EtcdService, store: Fak
 
 
 def test_a_session_of_http_is_a_lease(calls: EtcdService, store: FakeStore) -> None:
-    """Whose number is told to everybody; its id is not."""
+    """The lease ID is the session's public number, without its secret token."""
     limits = Limits(max_sessions=2)
     content = json.loads(Sessions(store, limits).open(b"").body)
     number = int(content["session"][:16], 16)
@@ -193,7 +185,6 @@ def test_a_session_of_http_is_a_lease(calls: EtcdService, store: FakeStore) -> N
 
 
 def test_a_real_node_has_leases(service: EtcdService) -> None:
-    """As that in memory."""
     lease = grant(service, 0x694D8257F6E1B80A)
     service.put(pb.PutRequest(key=b"k", lease=lease))
     told = service.lease_time_to_live(pb.LeaseTimeToLiveRequest(ID=lease, keys=True))

@@ -1,4 +1,4 @@
-"""Leases of a real cluster, asked for by somebody else's gRPC."""
+"""Leases on a real cluster, with grpcio as the client."""
 
 from __future__ import annotations
 
@@ -19,12 +19,11 @@ if TYPE_CHECKING:
     from tests.cluster.processes import NodeProcess
 
 LEASE = 0x1EA5E
-TTL_SECONDS = 5  # a busy machine may keep a client from renewing it for a while
+TTL_SECONDS = 5  # a busy machine may delay renewals
 _PATH = "/etcdserverpb.Lease/LeaseKeepAlive"
 
 
 def test_a_lease_that_a_client_numbers_lives_as_long_as_it_is_kept(tmp_path: Path) -> None:
-    """Through any member, and though the leader dies; then it ends, and its key with it."""
     with running_cluster(tmp_path, 3) as cluster:
         with stubs_of(cluster.nodes[0]) as stubs:
             stubs.ask(pb.LeaseGrantRequest(ID=LEASE, TTL=TTL_SECONDS))
@@ -39,7 +38,7 @@ def test_a_lease_that_a_client_numbers_lives_as_long_as_it_is_kept(tmp_path: Pat
             for node in others:
                 kept = eventually("a member keeps it", lambda node=node: keep_alive(node))  # type: ignore[misc]
                 assert kept == TTL_SECONDS
-            time.sleep(0.2)  # what a client does between two
+            time.sleep(0.2)  # the renewal interval
         with stubs_of(others[0]) as stubs:
             assert has_key(stubs)
             eventually("its key ends", lambda: not has_key(stubs))
@@ -50,19 +49,19 @@ def test_a_lease_that_a_client_numbers_lives_as_long_as_it_is_kept(tmp_path: Pat
 
 
 def stubs_of(node: NodeProcess) -> Stubs:
-    """Give all calls of a node but those that stream."""
+    """Return a unary client for a node."""
     return Stubs(f"{node.host}:{node.http_port}")
 
 
 def has_key(stubs: Stubs) -> bool:
-    """Whether the lease's key is there."""
+    """Return whether the lease's key exists."""
     answer = stubs.ask(pb.RangeRequest(key=b"k"))
     assert isinstance(answer, pb.RangeResponse)
     return answer.count == 1
 
 
 def keep_alive(node: NodeProcess) -> int | None:
-    """Keep the lease; give how long it has now, None if this node cannot say."""
+    """Renew the lease and return its TTL, or None if the node is unavailable."""
     with grpc.insecure_channel(f"{node.host}:{node.http_port}") as channel:
         call = channel.stream_stream(
             _PATH,

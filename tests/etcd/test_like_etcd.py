@@ -1,7 +1,7 @@
-"""The same requests to etcd and to a node of ours: the same answers.
+"""Differential test: random requests get the same responses from etcd and anchor.
 
-Equal field by field, but for ids and terms. To ask for longer than a test may:
-``python -m tests.etcd.test_like_etcd --requests 100000``.
+Responses are compared field by field, except for IDs and terms. For a longer run: ``python -m
+tests.etcd.compatibility.test_kv --requests 100000``.
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ PUT_REFUSALS = [
 
 @pytest.mark.parametrize("members", [1, 3])
 def test_answers_are_those_of_etcd(tmp_path: Path, members: int) -> None:
-    """Whatever is asked, and whichever member; what differs is printed with its seed."""
+    """A failure prints its seed."""
     compare(tmp_path, random.SystemRandom().randrange(10**6), REQUESTS, members)
 
 
 def compare(directory: Path, seed: int, requests: int, members: int) -> None:
-    """Ask both, each time another member of ours; the first difference ends it."""
+    """Send requests to etcd and to anchor's members in turn, until the first difference."""
     ours_at = directory / "anchor"
     with running_etcd(directory / "etcd") as etcd, running_anchor(ours_at, members) as anchors:
         drawing = Drawing(random.Random(seed))
         for number in range(requests):
             request = drawing.draw()
             if members > 1 and isinstance(request, pb.RangeRequest):
-                request.serializable = False  # it might be of a little earlier
+                request.serializable = False  # a follower could be slightly behind
             ours = _answer(anchors[number % members], request)
             if ours == DUPLICATE and isinstance(request, pb.TxnRequest):
                 request = _never_done(request)
@@ -54,7 +54,7 @@ def compare(directory: Path, seed: int, requests: int, members: int) -> None:
             if ours == DUPLICATE and theirs != DUPLICATE and _has_odd_overlaps(request):
                 continue
             if ours in PUT_REFUSALS and theirs in PUT_REFUSALS:
-                continue  # two are impossible, and either may be told
+                continue  # the request has two errors, and either may be reported
             assert ours == theirs, (
                 f"seed {seed}, request {number}, {type(request).__name__}:\n{request}\n"
                 f"etcd:\n{theirs}\nanchor:\n{ours}"
@@ -63,17 +63,17 @@ def compare(directory: Path, seed: int, requests: int, members: int) -> None:
 
 
 def _never_done(request: pb.TxnRequest) -> pb.TxnRequest:
-    """Have it looked at, and not done."""
+    """Wrap a transaction so that it is validated but not executed."""
     around = pb.TxnRequest()
     around.failure.add().request_txn.CopyFrom(request)
     return around
 
 
 def _has_odd_overlaps(request: Request) -> bool:
-    """Whether etcd may overlook that a key is put and deleted.
+    """Return whether etcd may miss that a key is both put and deleted.
 
-    It does if the key is in a range without an end, or put in a nested transaction and deleted in a
-    later one. Nothing sensible asks for that; here it is refused.
+    It does so for an open-ended delete, and for a put and a delete in different nested
+    transactions. anchor rejects both.
     """
     assert isinstance(request, pb.TxnRequest)
     operations = [*request.success, *request.failure]
@@ -89,15 +89,16 @@ def _answer(stubs: Stubs, request: Request) -> Answer:
         return error.code, error.text
     _forget_who(answer)
     if isinstance(answer, pb.LeaseTimeToLiveResponse):
-        answer.TTL = min(answer.TTL, 0)  # what is left depends on when it is asked
-        answer.keys.sort()  # they are in no order there
+        answer.TTL = min(answer.TTL, 0)  # the remaining time depends on timing
+        answer.keys.sort()  # etcd returns them unordered
     if isinstance(answer, pb.LeaseLeasesResponse):
-        answer.leases.sort(key=lambda lease: lease.ID)  # else by their ends, which are near
+        # expiry times are too close to compare the order
+        answer.leases.sort(key=lambda lease: lease.ID)
     return answer
 
 
 def _forget_who(answer: Any) -> None:  # noqa: ANN401 - any message
-    """Take out what names a cluster, a member or a term, wherever it stands."""
+    """Clear the cluster ID, member ID and term in all headers."""
     for field, value in answer.ListFields():
         if isinstance(value, pb.ResponseHeader):
             value.cluster_id = value.member_id = value.raft_term = 0
@@ -107,7 +108,7 @@ def _forget_who(answer: Any) -> None:  # noqa: ANN401 - any message
 
 
 def main() -> None:
-    """Ask until there is a difference, or enough was asked."""
+    """Run the comparison with the command line's settings."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--requests", type=int, default=REQUESTS)
     parser.add_argument("--members", type=int, default=3)

@@ -1,7 +1,7 @@
-"""Python's clients of etcd, as they come from PyPI.
+"""Runs the tests of the Python etcd clients from PyPI in a separate process.
 
-The stubs of python-etcd3 were made long ago: only the part of protobuf that is written in Python
-still reads them, and that is chosen for a whole process. So there is one for these tests.
+python-etcd3's generated stubs are so old that they need protobuf's pure-Python implementation,
+which can only be selected for a whole process.
 """
 
 from __future__ import annotations
@@ -15,8 +15,8 @@ TESTS = Path(__file__).with_name("python_clients.py")
 
 
 def test_clients_from_pypi() -> None:
-    """They do what they do with etcd: ``python_clients.py`` tells it."""
-    # What they are warned of is theirs to mend. A test that hangs has to end its nodes by itself.
+    # The clients' warnings are not ours to fix. The inner timeout lets a hanging test stop its
+    # nodes.
     options = ["-q", "--noconftest", "-W", "ignore", "--timeout", "100"]
     tested = subprocess.run(
         [sys.executable, "-m", "pytest", *options, str(TESTS)],

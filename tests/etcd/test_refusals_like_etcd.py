@@ -1,4 +1,4 @@
-"""The same JSON to an etcd that has users, and to a node: who may not is told the same by both."""
+"""With auth enabled, etcd and anchor return the same errors for unauthorized JSON requests."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ Fields: TypeAlias = "dict[str, Any]"
 
 
 def b(text: str) -> str:
-    """Write bytes as JSON has them."""
+    """Encode as base64."""
     return b64encode(text.encode()).decode()
 
 
-PASSWORD = "pw"  # noqa: S105 - of nobody
-# The user "sender" may write what begins with app/, and read nothing.
+PASSWORD = "pw"  # noqa: S105 - a test password
+# The user "sender" may write the prefix app/ and read nothing.
 USERS: list[tuple[str, Fields]] = [
     ("user/add", {"name": "root", "password": PASSWORD}),
     ("user/grant", {"user": "root", "role": "root"}),
@@ -58,13 +58,13 @@ REFUSED: list[tuple[str, Fields]] = [
 def ask(
     connection: HTTPConnection, path: str, body: Fields, token: str | None
 ) -> tuple[int, Fields]:
-    """Give the status, and what the first line of the answer says but for who says it."""
+    """Post a request. Return the status and the first response line without its header."""
     with closing(connection):
         fields = {} if token is None else {"Authorization": token}
         connection.request("POST", f"/v3/{path}", json.dumps(body), fields)
         answer = connection.getresponse()
         told: Fields = json.loads(answer.readline())
-        told.pop("error", None)  # a name that was dropped, and that some clients read
+        told.pop("error", None)  # newer gateways omit it, but some clients read it
         told.get("result", told).pop("header", None)
         return answer.status, told
 
@@ -73,7 +73,7 @@ def ask(
 def both(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[list[tuple[Callable[[], HTTPConnection], str]]]:
-    """Give how to reach etcd and a node, each with the sender's token."""
+    """Yield a connection factory and the sender's token, for etcd and for anchor."""
     directory = tmp_path_factory.mktemp("both")
     folder = made_in(directory / "s", "node1")
     cluster = Cluster(directory, 1, f"--secure={folder / 'node1'}")
@@ -99,14 +99,13 @@ def both(
             cluster.kill_all()
 
 
-@pytest.mark.parametrize("who", ["nobody", "unknown", "sender"])
+@pytest.mark.parametrize("caller", ["nobody", "unknown", "sender"])
 def test_who_may_not_is_told_so_as_by_etcd(
-    both: list[tuple[Callable[[], HTTPConnection], str]], who: str
+    both: list[tuple[Callable[[], HTTPConnection], str]], caller: str
 ) -> None:
-    """Without a token, with a wrong one, and without the right."""
     for path, body in REFUSED:
         theirs, ours = (
-            ask(reach(), path, body, {"nobody": None, "unknown": "wrong.7"}.get(who, token))
+            ask(reach(), path, body, {"nobody": None, "unknown": "wrong.7"}.get(caller, token))
             for reach, token in both
         )
         assert (path, body, ours) == (path, body, theirs)
@@ -116,7 +115,6 @@ def test_who_may_not_is_told_so_as_by_etcd(
 def test_what_one_may_is_done_as_by_etcd(
     both: list[tuple[Callable[[], HTTPConnection], str]],
 ) -> None:
-    """Writes that look at nothing; and everybody is told which calls there are not."""
     for path, body in (("kv/put", PUT), ("kv/txn", {"success": [{"request_put": PUT}]})):
         assert [ask(reach(), path, body, token)[0] for reach, token in both] == [200, 200]
     theirs, ours = (ask(reach(), "nothing", {}, None) for reach, _ in both)

@@ -1,4 +1,4 @@
-"""The object that has all calls."""
+"""The service object and the method table."""
 
 from __future__ import annotations
 
@@ -14,13 +14,11 @@ if TYPE_CHECKING:
 
 
 def test_there_is_a_method_for_every_call(node: Node) -> None:
-    """Some may refuse, but none is missing."""
     service: Service = EtcdService(node)
     assert all(callable(getattr(service, call.name)) for call in METHODS.values())
 
 
 def test_the_definition_has_the_same_calls() -> None:
-    """Whoever makes stubs from it finds them all, and no others."""
     defined = {
         f"/{service.full_name}/{call.name}": (call.input_type.name, call.client_streaming)
         for service in pb.DESCRIPTOR.services_by_name.values()

@@ -92,7 +92,7 @@ class Client(Raw):
 
 
 class Server:
-    """A door whose clock stands still."""
+    """A gRPC server whose clock only the test advances."""
 
     def __init__(self) -> None:
         self.service = Service()
@@ -185,7 +185,7 @@ def test_a_call_that_is_not_read_ends_with_unavailable(server: Server, key: byte
 
 
 def test_a_slow_reader_is_not_disconnected(server: Server) -> None:
-    """It takes several times the timeout, but reads at more than the slowest rate."""
+    """It takes several times the timeout, but reads faster than the minimum rate."""
     with server.client(window=0) as client:
         client.say(client.ask(1, b"chunks-64"))
         for _ in range(8):

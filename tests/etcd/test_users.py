@@ -1,4 +1,4 @@
-"""Users, roles and passwords of etcd's clients: the same rights as anchor's own."""
+"""etcd's users, roles and passwords, which share anchor's permissions."""
 
 from __future__ import annotations
 
@@ -39,27 +39,27 @@ if TYPE_CHECKING:
     from anchor.security.access_policy import Requirement
 
 READ, WRITE, BOTH = pb.Permission.READ, pb.Permission.WRITE, pb.Permission.READWRITE
-SECRET = "secret"  # noqa: S105 - of nobody
+SECRET = "secret"  # noqa: S105 - a test password
 
 
 class Etcd:
-    """A service, and who asks it."""
+    """An etcd service with authorization enabled."""
 
     def __init__(self) -> None:
         self.door = Door()
         self.service = etcd_service(self.door.judged, Limits(request_timeout=1.0))
 
     def ask(self, user: str, name: str, request: object) -> object:
-        """Ask as whoever has this token."""
+        """Call a method with this token."""
         self.door.judge.authorize(user.encode(), "")
         return getattr(self.service, name)(request)
 
     def administer(self, name: str, request: object) -> object:
-        """Ask as the administrator."""
+        """Call a method as the administrator."""
         return self.ask("admin", name, request)
 
     def log_in(self, name: str, password: str) -> str:
-        """Give the token of who knows this password."""
+        """Authenticate and return the token."""
         request = pb.AuthenticateRequest(name=name, password=password)
         answer = self.service.authenticate(request)
         return answer.token
@@ -67,13 +67,12 @@ class Etcd:
 
 @pytest.fixture
 def etcd() -> Iterator[Etcd]:
-    """Give one that knows some users."""
+    """Yield a service with the standard test users."""
     yield Etcd()
     current_caller.set(NO_CALLER)
 
 
 def test_who_knows_a_password_may_do_what_its_roles_may(etcd: Etcd) -> None:
-    """Until it is another one."""
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", password=SECRET))
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="app"))
     permission = pb.Permission(permType=READ, key=b"app/", range_end=b"app0")
@@ -99,7 +98,7 @@ def test_who_knows_a_password_may_do_what_its_roles_may(etcd: Etcd) -> None:
 
 
 def test_who_is_removed_keeps_no_lease_any_more(etcd: Etcd) -> None:
-    """Nor on a stream that was there before: what it holds would be locked for ever."""
+    """Otherwise that user's locks would be held forever."""
     lease = etcd.ask("writer", "lease_grant", pb.LeaseGrantRequest(TTL=60))
     assert isinstance(lease, pb.LeaseGrantResponse)
     answers: Queue[pb.LeaseKeepAliveResponse] = Queue()
@@ -116,7 +115,7 @@ def test_who_is_removed_keeps_no_lease_any_more(etcd: Etcd) -> None:
 
 
 def within(operation: pb.RequestOp) -> pb.TxnRequest:
-    """Do it in a transaction within another one, the other way."""
+    """Wrap an operation in the failure branch of a nested transaction."""
     inner = pb.RequestOp(request_txn=pb.TxnRequest(failure=[operation]))
     return pb.TxnRequest(success=[inner])
 
@@ -141,7 +140,6 @@ TELLING = {
 
 @pytest.mark.parametrize("what", TELLING)
 def test_who_may_write_and_not_read_is_not_told_what_was_there(etcd: Etcd, what: str) -> None:
-    """It is refused before anything is written."""
     request = TELLING[what]
     kind = {call.request_type: call.name for call in METHODS.values()}[type(request)]
     before = etcd.door.store.content()
@@ -156,14 +154,12 @@ def test_who_may_write_and_not_read_is_not_told_what_was_there(etcd: Etcd, what:
 def test_a_wrong_password_and_a_wrong_name_are_told_alike(
     etcd: Etcd, name: str, password: str
 ) -> None:
-    """Nobody finds out who there is."""
     etcd.administer("user_add", pb.AuthUserAddRequest(name="ann", password=SECRET))
     with pytest.raises(EtcdError, match="authentication failed, invalid user ID or password"):
         etcd.log_in(name, password)
 
 
 def test_a_token_will_do_for_a_password(etcd: Etcd) -> None:
-    """For clients that know nothing else; but only that user's own."""
     assert etcd.log_in("reader", "reader") == "reader"
     with pytest.raises(EtcdError):
         etcd.log_in("writer", "reader")
@@ -175,7 +171,6 @@ def test_a_token_will_do_for_a_password(etcd: Etcd) -> None:
 def test_a_range_that_is_no_key_and_no_prefix_is_refused(
     etcd: Etcd, key: bytes, range_end: bytes
 ) -> None:
-    """It is never widened."""
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="r"))
     asked = pb.Permission(permType=BOTH, key=key, range_end=range_end)
     with pytest.raises(EtcdError) as refused:
@@ -186,7 +181,7 @@ def test_a_range_that_is_no_key_and_no_prefix_is_refused(
 
 
 def test_permissions_are_told_as_they_were_granted(etcd: Etcd) -> None:
-    """A key, a prefix, all; and one that comes again replaces the one before."""
+    """A second grant for the same range replaces the first."""
     etcd.administer("role_add", pb.AuthRoleAddRequest(name="r"))
     granted = [
         pb.Permission(permType=WRITE, key=b"k"),
@@ -206,7 +201,6 @@ def test_permissions_are_told_as_they_were_granted(etcd: Etcd) -> None:
 
 
 def test_a_password_is_kept_so_that_it_cannot_be_read() -> None:
-    """Each time otherwise."""
     kept = hash_password("secret")
     assert verify_password("secret", kept)
     assert kept != hash_password("secret")
@@ -218,14 +212,14 @@ READERS = {"reader", "writer", "admin"}
 SENDERS = {"sender", "writer", "admin"}
 KNOWN = {"reader", "stranger", "one", "monitor", *SENDERS}
 EVERYBODY = {"unknown", *KNOWN}
-# What each call does for whom: these may; all others are refused.
+# For each method: a request, and the users who may make it.
 CALLERS: dict[str, tuple[object, set[str]]] = {
     "range": (pb.RangeRequest(key=b"app/", range_end=b"app0"), READERS),
     "put": (pb.PutRequest(key=b"app/k"), SENDERS),
     "delete_range": (pb.DeleteRangeRequest(key=b"app/x"), SENDERS),
     "txn": (pb.TxnRequest(compare=[pb.Compare(key=b"app/k")]), READERS | {"one"}),
     "compact": (pb.CompactionRequest(revision=1), {"admin"}),
-    "watch": (pb.WatchRequest(), KNOWN),  # each watch of a stream is judged by itself
+    "watch": (pb.WatchRequest(), KNOWN),  # each watch of a stream is authorized separately
     "lease_keep_alive": (pb.LeaseKeepAliveRequest(ID=1), KNOWN),
     "lease_grant": (pb.LeaseGrantRequest(TTL=60), KNOWN),
     "lease_revoke": (pb.LeaseRevokeRequest(ID=1), KNOWN),
@@ -244,7 +238,6 @@ LINE = cast("GrpcSocket", SimpleNamespace(user="", host="127.0.0.1"))
 
 
 def test_each_call_says_what_it_needs(etcd: Etcd, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that does not is refused, to the administrator too, by both doors."""
     calls = {call.name: call for call in (*METHODS.values(), *AUTH_METHODS.values())}
     assert calls.keys() == CALL_REQUIREMENTS.keys() == CALLERS.keys()
     monkeypatch.delitem(cast("dict[str, Requirement]", CALL_REQUIREMENTS), "status")
@@ -255,7 +248,6 @@ def test_each_call_says_what_it_needs(etcd: Etcd, monkeypatch: pytest.MonkeyPatc
 
 
 def test_each_caller_may_do_the_calls_that_it_may_and_no_others(etcd: Etcd) -> None:
-    """Each call with each kind of caller, as the door asks."""
     streams = {call.name for call in METHODS.values() if call.is_streaming}
     for name, (request, allowed) in CALLERS.items():
         for user in sorted(EVERYBODY):
@@ -266,7 +258,7 @@ def test_each_caller_may_do_the_calls_that_it_may_and_no_others(etcd: Etcd) -> N
                 code = None
             except EtcdError as error:
                 code = error.code
-            except KeyError:  # the store of tests has no whole status
+            except KeyError:  # the fake store's status is incomplete
                 code = None
             refusal = Code.PERMISSION_DENIED if user in KNOWN else Code.UNAUTHENTICATED
             is_refused = code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}
@@ -275,7 +267,7 @@ def test_each_caller_may_do_the_calls_that_it_may_and_no_others(etcd: Etcd) -> N
 
 
 def test_who_brings_no_token_is_told_so_as_by_etcd(etcd: Etcd) -> None:
-    """Its clients ask a hundred times with a token that is wrong, and once without."""
+    """Clients of etcd retry an invalid token a hundred times, but not a missing one."""
     with pytest.raises(EtcdError, match="user name is empty") as refused:
         authorize_grpc_call(etcd.door.judge, None, LINE, "range")
     assert refused.value.code is Code.INVALID_ARGUMENT
@@ -290,7 +282,6 @@ REFUSALS = {
 
 @pytest.mark.parametrize("path", PATHS)
 def test_each_call_in_json_refuses_the_same_callers_in_etcds_words(etcd: Etcd, path: str) -> None:
-    """At each path that it has."""
     name, streams = PATHS[path].name, PATHS[path].is_streaming
     request, allowed = CALLERS[name]
     if "unknown" in allowed:
@@ -298,7 +289,7 @@ def test_each_call_in_json_refuses_the_same_callers_in_etcds_words(etcd: Etcd, p
     for user in [None, *sorted(EVERYBODY - allowed)]:
         answer = etcd.door.ask(user, "POST", f"/v3/{path}", MessageToJson(cast("Message", request)))
         status, code, text = REFUSALS.get(user, REFUSALS["known"])
-        if name == "watch":  # it was made, and is over
+        if name == "watch":  # the watch is created and cancelled in one response
             told = answer.json["result"]
             assert (answer.status_code, told["created"], told["canceled"]) == (200, True, True)
             assert told["cancel_reason"].endswith(f" desc = {text}")
@@ -309,7 +300,7 @@ def test_each_call_in_json_refuses_the_same_callers_in_etcds_words(etcd: Etcd, p
 
 
 def test_who_asks_while_nobody_can_tell_who_it_is_tries_elsewhere(etcd: Etcd) -> None:
-    """Clients do so by the status, those of watches too."""
+    """That status makes clients try another node."""
     etcd.door.store.error = NoLeader("node7 is gone")
     for path in ("kv/range", "lease/keepalive", "watch"):
         answer = etcd.door.ask("unknown", "POST", f"/v3/{path}")
@@ -317,7 +308,6 @@ def test_who_asks_while_nobody_can_tell_who_it_is_tries_elsewhere(etcd: Etcd) ->
 
 
 def test_who_is_not_known_hears_nothing_of_the_cluster_from_etcds_calls(etcd: Etcd) -> None:
-    """Those that everybody may do have a header that says nothing then."""
     etcd.door.judge.clear_caller()
     told = etcd.service.auth_status(pb.AuthStatusRequest())
     assert told == pb.AuthStatusResponse(header=pb.ResponseHeader(), enabled=True)
@@ -327,7 +317,6 @@ def test_who_is_not_known_hears_nothing_of_the_cluster_from_etcds_calls(etcd: Et
 
 
 def test_etcdctl_administers_users() -> None:
-    """By its own commands, over gRPC."""
     path = program("etcdctl")
     with serving({"TEST_USERS": "ann", "TEST_ADMIN": "root"}) as server:
 
@@ -352,7 +341,7 @@ def test_etcdctl_administers_users() -> None:
 
 
 def test_a_watch_is_told_only_what_its_user_may_read(etcd: Etcd) -> None:
-    """One that may not be is cancelled, others on its stream go on; so it is when a right ends."""
+    """At creation or on revocation; other watches of the stream continue."""
     etcd.door.judge.authorize(b"reader", "")
     watch = WatchService(ServiceContext(etcd.door.judged, 1.0))
     requests: Queue[pb.WatchRequest] = Queue()

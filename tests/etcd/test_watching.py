@@ -1,4 +1,4 @@
-"""``Watch``, rule by rule; what etcd itself says is in test_watching_like_etcd.py."""
+"""The Watch service. ``compatibility/test_watch.py`` compares it with etcd."""
 
 from __future__ import annotations
 
@@ -38,14 +38,13 @@ def node() -> MemoryNode:
 
 @pytest.fixture
 def call(node: MemoryNode) -> WatchService:
-    """Return the call on it."""
+    """Return the watch service of that store."""
     return WatchService(ServiceContext(node, 1.0))
 
 
 def test_a_watch_is_told_what_happens_after_it_was_created(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """After the revision in the header of the answer that says so, and in order."""
     with watching(call) as client:
         client.create(b"a")
         created = client.read()
@@ -64,7 +63,6 @@ def test_a_watch_is_told_what_happens_after_it_was_created(
 
 
 def test_a_watch_begins_with_the_revision_it_asks_for(node: MemoryNode, call: WatchService) -> None:
-    """That one is among them, whether it is long past or yet to come."""
     revisions = [node.put(b"a", b"%d" % each) for each in range(5)]
     with watching(call) as client:
         client.create(b"a", start_revision=revisions[2])
@@ -105,7 +103,6 @@ def test_a_watch_begins_with_the_revision_it_asks_for(node: MemoryNode, call: Wa
 def test_a_watch_has_the_keys_of_its_range(
     node: MemoryNode, call: WatchService, key: bytes, range_end: bytes, expected: list[bytes]
 ) -> None:
-    """Those that change now, and those of the past alike."""
     start = node.revision + 1
     with watching(call) as client:
         client.create(key, range_end)
@@ -121,7 +118,7 @@ def test_a_watch_has_the_keys_of_its_range(
 def test_a_new_watch_begins_behind_what_was_answered_before(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """Though by another node: this one asks the leader how far it is, if there is one."""
+    """Otherwise it could receive writes that another node acknowledged before it was created."""
     with watching(call) as client:
         for start, asks in ((0, True), (1, False), (node.revision + 1, False), (99, True)):
             node.asked.clear()
@@ -136,7 +133,6 @@ def test_a_new_watch_begins_behind_what_was_answered_before(
 
 
 def test_filters_leave_out_puts_or_deletes(node: MemoryNode, call: WatchService) -> None:
-    """Where nothing is left there is no answer."""
     with watching(call) as client:
         for filters in ([0], [1], [0, 1]):
             client.create(b"a", filters=filters)
@@ -153,7 +149,6 @@ def test_filters_leave_out_puts_or_deletes(node: MemoryNode, call: WatchService)
 def test_a_change_comes_with_what_it_replaced_if_that_is_asked_for(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """Only a creation replaced nothing. The rest of a key's numbers is there too."""
     first = node.put(b"a", b"1")
     node.put(b"a", b"2")
     node.delete(b"a")
@@ -162,7 +157,7 @@ def test_a_change_comes_with_what_it_replaced_if_that_is_asked_for(
         client.create(b"a", start_revision=first, prev_kv=True)
         client.created()
         events = [*client.read().events]
-        while len(events) < 4:  # a busy machine reads less of the past at a time
+        while len(events) < 4:  # a busy machine reads less history per response
             events += client.read().events
         created, changed, deleted, again = events
         assert not created.HasField("prev_kv")
@@ -176,7 +171,6 @@ def test_a_change_comes_with_what_it_replaced_if_that_is_asked_for(
 
 
 def test_a_key_that_ends_by_itself_is_deleted(node: MemoryNode, call: WatchService) -> None:
-    """Which is the same to these clients, whoever did it."""
     with watching(call) as client:
         client.create(b"a", prev_kv=True)
         client.created()
@@ -191,7 +185,6 @@ def test_a_key_that_ends_by_itself_is_deleted(node: MemoryNode, call: WatchServi
 def test_a_revision_is_never_split(
     node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not even where each answer has little of the history."""
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
     start = node.revision + 1
     keys = [b"a%d" % each for each in range(50)]
@@ -209,7 +202,6 @@ def test_a_revision_is_never_split(
 def test_large_answers_come_in_parts_if_the_client_puts_them_together(
     node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """All but the last of them say that there is more."""
     monkeypatch.setattr(fragments, "FRAGMENT_BYTES", 250)
     monkeypatch.setattr(fragments, "RESPONSE_BYTES", 100)
     with watching(call) as client:
@@ -230,7 +222,6 @@ def test_large_answers_come_in_parts_if_the_client_puts_them_together(
 
 
 def test_many_changes_come_in_several_small_answers(node: MemoryNode, call: WatchService) -> None:
-    """Of whole revisions: one slow client holds little here."""
     start = node.revision + 1
     for _ in range(60):
         node.put_together((b"a", b"v" * 1000), (b"b", b"v" * 1000))
@@ -248,7 +239,6 @@ def test_many_changes_come_in_several_small_answers(node: MemoryNode, call: Watc
 
 
 def test_watches_have_numbers(node: MemoryNode, call: WatchService) -> None:
-    """Those that the client chose, or the next ones that are free."""
     with watching(call) as client:
         for wanted, given in ((0, 0), (2, 2), (-5, -5), (0, 1), (0, 3)):
             client.create(b"a", watch_id=wanted)
@@ -262,7 +252,7 @@ def test_watches_have_numbers(node: MemoryNode, call: WatchService) -> None:
 
 
 @pytest.mark.parametrize(
-    ("asked", "why"),
+    ("fields", "reason"),
     [
         ({"key": b"b", "range_end": b"a"}, "mvcc: watcher range is empty"),
         ({"key": b"b", "range_end": b"b"}, "mvcc: watcher range is empty"),
@@ -277,16 +267,15 @@ def test_watches_have_numbers(node: MemoryNode, call: WatchService) -> None:
     ],
 )
 def test_a_watch_that_cannot_be_is_refused_in_one_answer(
-    node: MemoryNode, call: WatchService, asked: dict[str, object], why: str
+    node: MemoryNode, call: WatchService, fields: dict[str, object], reason: str
 ) -> None:
-    """The others on its stream go on."""
     with watching(call) as client:
         client.create(b"a", watch_id=7)
         client.created()
-        client.create(**asked)  # type: ignore[arg-type]
+        client.create(**fields)  # type: ignore[arg-type]
         answer = client.read()
         assert (answer.watch_id, answer.created, answer.canceled) == (-1, True, True)
-        assert (answer.cancel_reason, answer.header.revision) == (why, node.revision)
+        assert (answer.cancel_reason, answer.header.revision) == (reason, node.revision)
         node.put(b"a")
         assert client.read().watch_id == 7
 
@@ -294,7 +283,7 @@ def test_a_watch_that_cannot_be_is_refused_in_one_answer(
 def test_after_a_cancelled_watch_says_so_it_is_told_nothing(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """One that there is not gets no answer, nor does a request for nothing."""
+    """Cancelling an unknown watch and an empty request get no response."""
     with watching(call) as client:
         for _ in range(2):
             client.create(b"a")
@@ -312,7 +301,6 @@ def test_after_a_cancelled_watch_says_so_it_is_told_nothing(
 
 
 def test_what_is_forgotten_cannot_be_watched(node: MemoryNode, call: WatchService) -> None:
-    """The watch is created, then cancelled with the oldest revision there is."""
     revisions = [node.put(b"a") for _ in range(5)]
     node.compact(revisions[3])
     with watching(call) as client:
@@ -330,7 +318,6 @@ def test_what_is_forgotten_cannot_be_watched(node: MemoryNode, call: WatchServic
 def test_the_oldest_revision_is_told_to_who_begins_there(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """A deletion too; and if it had to make room, the next one is where to begin."""
     node.put(b"a")
     deleted = node.delete(b"a")
     node.compact(deleted)
@@ -343,7 +330,7 @@ def test_the_oldest_revision_is_told_to_who_begins_there(
         newest = node.put(b"a")
         client.read_events(1)
         node.write(encode_command(Compact(kept_bytes=1)), None, 1)
-        node.machine.load(node.records)  # with nothing in memory
+        node.machine.load(node.records)  # empties the in-memory history
         client.create(b"a", start_revision=newest - 1)
         client.created()
         assert client.read().compact_revision == newest
@@ -355,7 +342,7 @@ def test_the_oldest_revision_is_told_to_who_begins_there(
 def test_who_lists_keys_may_watch_from_that_revision_on_after_a_restore(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """Patroni does. Nothing has changed then, and there is no need to write something first."""
+    """Patroni does this, before anything has been written."""
     node.machine.apply([entry_of(node.applied_index + 1, BumpRevision(5000), term=node.term)])
     node.machine.load(node.records)
     with watching(call) as client:
@@ -369,7 +356,6 @@ def test_who_lists_keys_may_watch_from_that_revision_on_after_a_restore(
 
 
 def test_all_that_ever_happened_begins_with_revision_1(call: WatchService) -> None:
-    """Which is that of an empty store."""
     with watching(call) as client:
         client.create(ALL, ALL, start_revision=1)
         client.created()
@@ -379,7 +365,7 @@ def test_all_that_ever_happened_begins_with_revision_1(call: WatchService) -> No
 def test_progress_is_told_once_all_watches_of_the_stream_keep_up(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """Else there is no answer; so it is without any, or while one waits for what is to come."""
+    """There is no response without watches, or while one waits for a future revision."""
     with watching(call) as client:
         client.ask_progress()
         client.create(b"a")
@@ -403,7 +389,6 @@ def test_progress_is_told_once_all_watches_of_the_stream_keep_up(
 def test_a_quiet_watch_is_told_that_it_missed_nothing_if_it_asks_for_that(
     node: MemoryNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Now and then, by its number."""
     monkeypatch.setattr(fan_out, "PROGRESS_SECONDS", 0.0)
     with watching(WatchService(ServiceContext(node, 1.0), progress_seconds=1e-9)) as client:
         client.create(b"a")
@@ -417,7 +402,6 @@ def test_a_quiet_watch_is_told_that_it_missed_nothing_if_it_asks_for_that(
 
 
 def test_a_stream_goes_on_after_the_last_request(node: MemoryNode, call: WatchService) -> None:
-    """Clients that only listen have said all they have to."""
     with watching(call) as client:
         client.create(b"a")
         client.created()
@@ -428,7 +412,6 @@ def test_a_stream_goes_on_after_the_last_request(node: MemoryNode, call: WatchSe
 
 
 def test_a_client_that_does_not_read_holds_up_nobody(node: MemoryNode, call: WatchService) -> None:
-    """Little waits for it, and it is told all the same once it reads."""
     value = b"v" * 10_000
     with watching(call, holds=1) as slow, watching(call) as quick:
         for client in (slow, quick):
@@ -438,7 +421,7 @@ def test_a_client_that_does_not_read_holds_up_nobody(node: MemoryNode, call: Wat
         for _ in range(50):
             node.put(b"a", value)
             assert len(quick.read().events) == 1
-        assert node.watches.count == 1  # it has fallen behind
+        assert node.watches.count == 1  # the slow watch is unsynced
         told = [each[0] for each in slow.read_events(50)]
         assert told == list(range(first, first + 50))
         node.put(b"a")
@@ -447,7 +430,6 @@ def test_a_client_that_does_not_read_holds_up_nobody(node: MemoryNode, call: Wat
 
 
 def test_what_waits_for_a_client_takes_little_memory(node: MemoryNode, call: WatchService) -> None:
-    """However many watches it has, and whatever happens to them."""
     node.machine.recent._max_changes = 4
     with watching(call, holds=1) as client:
         for number in range(100):
@@ -468,7 +450,6 @@ def test_what_waits_for_a_client_takes_little_memory(node: MemoryNode, call: Wat
 def test_a_client_that_falls_behind_the_history_is_told_so(
     node: MemoryNode, call: WatchService
 ) -> None:
-    """Its watch ends with the oldest revision there is; others on its stream go on."""
     node.machine.recent._max_changes = 4
     with watching(call, holds=1) as slow:
         for key in (b"a", b"b"):
@@ -491,7 +472,6 @@ def test_a_client_that_falls_behind_the_history_is_told_so(
 def test_one_that_catches_up_holds_up_no_other_on_its_stream(
     node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """They are told of changes between the parts of the past."""
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
     start = node.revision + 1
     for _ in range(200):
@@ -513,7 +493,7 @@ def test_one_that_catches_up_holds_up_no_other_on_its_stream(
 def test_a_node_that_stops_ends_the_stream_so_that_clients_go_on_elsewhere(
     node: MemoryNode, call: WatchService, *, is_quiet: bool
 ) -> None:
-    """With UNAVAILABLE: after any other end they would give up."""
+    """Clients reconnect only after that status."""
     with watching(call) as client:
         if not is_quiet:
             for _ in range(2):
@@ -529,7 +509,6 @@ def test_a_node_that_stops_ends_the_stream_so_that_clients_go_on_elsewhere(
 def test_a_watch_waits_for_a_leader_and_misses_nothing(
     node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whoever does not want to wait says so with ``hasleader``."""
     monkeypatch.setattr(under_test, "LEADERLESS_RETRY_SECONDS", 0.001)
     with watching(call) as client:
         client.create(b"a")
@@ -548,7 +527,6 @@ def test_a_watch_waits_for_a_leader_and_misses_nothing(
 def test_without_a_leader_who_has_read_all_holds_up_nobody_else(
     node: MemoryNode, call: WatchService, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The past can be read all the same, by all watches of a stream."""
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", 1)
     monkeypatch.setattr(under_test, "LEADERLESS_RETRY_SECONDS", 1000.0)
     start = node.revision + 1

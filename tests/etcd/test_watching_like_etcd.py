@@ -1,4 +1,4 @@
-"""The same watches on etcd and on a node of ours: they are told the same."""
+"""The same watches receive the same responses from etcd and anchor."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ALL = b"\0"
 
 
 class Client(Protocol):
-    """One stream, to either."""
+    """A watch stream to either server."""
 
     def create(self, key: bytes, range_end: bytes = b"", **asked: object) -> None: ...
     def cancel(self, number: int) -> None: ...
@@ -37,7 +37,7 @@ class Client(Protocol):
 
 
 class EtcdClient(Requests):
-    """One stream to etcd, by somebody else's code."""
+    """A watch stream to etcd, with grpcio."""
 
     def __init__(self, channel: grpc.Channel) -> None:
         self._asked: queue.Queue[pb.WatchRequest | None] = queue.Queue()
@@ -53,7 +53,7 @@ class EtcdClient(Requests):
             for answer in self._call:
                 self._told.put(answer)
         except grpc.RpcError:
-            pass  # it is closed
+            pass  # the stream was closed
 
     def request_vote(self, request: pb.WatchRequest) -> None:
         self._asked.put(request)
@@ -67,7 +67,7 @@ class EtcdClient(Requests):
 
 
 class Told:
-    """What was told at each step: to each watch its events, and all other answers."""
+    """The responses of each step: events by watch ID, and all other responses."""
 
     def __init__(self, client: Client, ask: Callable[[Message], Message]) -> None:
         self.steps: list[tuple[dict[int, list[str]], list[str]]] = []
@@ -88,7 +88,7 @@ class Told:
         self._ask(pb.CompactionRequest(revision=revision, physical=True))
 
     def hear(self, others: int = 0, events: int = 0) -> None:
-        """Wait for so many answers without events, and so many events."""
+        """Record a step with this many responses without events and this many events."""
         told: dict[int, list[str]] = {}
         rest: list[str] = []
         while len(rest) < others or sum(map(len, told.values())) < events:
@@ -99,13 +99,13 @@ class Told:
             else:
                 answer.header.cluster_id = answer.header.member_id = answer.header.raft_term = 0
                 if answer.compact_revision:
-                    answer.header.revision = 0  # which is etcd's
+                    answer.header.revision = 0  # etcd sends 0 here
                 rest.append(str(answer))
         self.steps.append((told, rest))
 
 
 def _watch(told: Told) -> None:
-    """Ask for whatever there is; each step waits for its answers."""
+    """Exercise all watch features. Each step waits for its responses."""
     client = told.client
     told.put(b"a", b"1")
     for key, range_end in ((b"a", b""), (b"a", b"b"), (b"b", ALL), (ALL, ALL), (b"", b"")):
@@ -138,7 +138,7 @@ def _watch(told: Told) -> None:
 
 
 def _forget(told: Told) -> None:
-    """Begin before, at and behind the oldest revision there is."""
+    """Start watches before, at and after the compact revision."""
     client = told.client
     for number in range(1, 8):
         client.cancel(number)
@@ -156,7 +156,7 @@ def _forget(told: Told) -> None:
 
 
 def test_watches_are_told_what_etcd_tells(tmp_path: Path) -> None:
-    """But for what the history had to forget, and how far it is with events of the past."""
+    """Except for the header revisions of historical events and compaction errors."""
     with running_etcd(tmp_path / "etcd") as stubs:
         client = EtcdClient(stubs._channel)
         theirs = Told(client, stubs.ask)

@@ -1,4 +1,4 @@
-"""Any watches, beside a simple model of what each of them has to be told."""
+"""Random watches, checked against a model of the events that each must receive."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Told = tuple[int, bytes, "bytes | None"]
 
 
 class Expected:
-    """What one watch has to be told, in order, each once."""
+    """The events that one watch must receive, in order and exactly once."""
 
     def __init__(self, key: bytes, range_end: bytes, start: int, filters: list[int]) -> None:
         self.key, self.range_end = key, range_end
@@ -45,7 +45,7 @@ class Expected:
         return key >= self.key and (self.range_end == b"\0" or key < self.range_end)
 
     def check(self, happened: list[Told], up_to: int | None = None) -> None:
-        """See that it was told these, and no revision in part; all up to one, if that is said."""
+        """Check that it received a prefix of whole revisions, complete up to ``up_to`` if given."""
         wanted = [event for event in happened if self.wants(event)]
         assert self.told == wanted[: len(self.told)]
         left = wanted[len(self.told) :]
@@ -54,12 +54,12 @@ class Expected:
         assert up_to is None or not left or left[0][0] > up_to
 
     def is_done(self, happened: list[Told]) -> bool:
-        """Whether it was told all there is."""
+        """Return whether it has received all its events."""
         return len(self.told) == sum(map(self.wants, happened))
 
 
 class Follower:
-    """A stream, and what its watches have to be told."""
+    """A watch stream and the model of each of its watches."""
 
     def __init__(self, client: WatchClient, node: MemoryNode) -> None:
         self.client = client
@@ -76,7 +76,7 @@ class Follower:
         self.client.create(key, range_end, start_revision=start, filters=filters)
 
     def hear(self) -> pb.WatchResponse:
-        """Read one answer, and check it."""
+        """Read one response and check it."""
         answer = self.client.read()
         if answer.created:
             expected = self.asked.pop(0)
@@ -98,7 +98,7 @@ class Follower:
         return answer
 
     def _check_compacted(self, expected: Expected, oldest: int) -> None:
-        """See that something may be forgotten that it has not been told."""
+        """Check that the watch really needed a compacted revision."""
         next_revision = expected.told[-1][0] + 1 if expected.told else expected.start
         assert next_revision < oldest <= max(self._node.compacted, next_revision + 1)
 
@@ -107,7 +107,7 @@ class Follower:
 def test_each_watch_is_told_exactly_what_it_should_be(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whatever is created, cancelled, forgotten and read slowly meanwhile."""
+    """Under random creations, cancellations, compactions and slow reads."""
     chance = random.Random(seed)
     monkeypatch.setattr(under_test, "MAX_UNSENT_BYTES", chance.choice([1, 200, 64 << 10]))
     monkeypatch.setattr(fan_out, "CATCH_UP_BYTES", chance.choice([1, 64 << 10]))
@@ -149,7 +149,7 @@ def _some(chance: random.Random) -> list[bytes]:
 
 
 def _finish(node: MemoryNode, follower: Follower) -> None:
-    """Read until nothing is missing; whatever comes before all are cancelled is too much."""
+    """Read all outstanding events, then cancel every watch and check for extra events."""
     while follower.asked or not all(
         each.is_done(node.happened) for each in follower.watches.values()
     ):

@@ -1,4 +1,4 @@
-"""A watch of etcd's own client on a cluster whose leaders die."""
+"""An etcdctl watch on a cluster whose leaders are killed."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @contextmanager
 def etcdctl_watch(cluster: Cluster, log: Path) -> Iterator[subprocess.Popen[bytes]]:
-    """Follow all keys below ``k/``, by whichever node answers."""
+    """Watch the prefix ``k/`` with all nodes as endpoints."""
     endpoints = ",".join(f"{node.host}:{node.http_port}" for node in cluster.nodes)
     command = [program("etcdctl"), "--endpoints", endpoints, "watch", "--prefix", "k/"]
     with log.open("wb") as said, subprocess.Popen(command, stdout=said, stderr=said) as process:
@@ -31,12 +31,11 @@ def etcdctl_watch(cluster: Cluster, log: Path) -> Iterator[subprocess.Popen[byte
 
 
 def told(log: Path) -> list[int]:
-    """Give the numbers of the keys that it has printed."""
+    """Return the numbers of the keys that etcdctl has printed."""
     return [int(line[2:]) for line in log.read_text().splitlines() if line.startswith("k/")]
 
 
 def test_a_watch_goes_on_through_two_dead_leaders(tmp_path: Path) -> None:
-    """It is told of each change once; without any leader it ends, as it asked for."""
     log = tmp_path / "log"
     written: list[int] = []
     numbers = count()
@@ -44,7 +43,7 @@ def test_a_watch_goes_on_through_two_dead_leaders(tmp_path: Path) -> None:
     def put(node: NodeProcess) -> bool:
         number = next(numbers)
         if node.request("PUT", f"/kv/k/{number}", b"v")[0] != 200:
-            return False  # it may yet be written, or never
+            return False  # the outcome is unknown
         written.append(number)
         return True
 

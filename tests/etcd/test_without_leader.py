@@ -1,4 +1,4 @@
-"""What a node answers etcd's clients that has lost the others."""
+"""The responses of a node that has lost its quorum."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 
 
 def test_only_serializable_reads_need_no_leader(tmp_path: Path) -> None:
-    """All else is UNAVAILABLE: another node may know one."""
     with running_cluster(tmp_path, 3, "--request-timeout", "1s") as cluster:
         first, *others = cluster.nodes
         with Stubs(f"127.0.0.1:{first.http_port}") as stubs:

@@ -1,4 +1,4 @@
-"""A client of the ``watch`` call, which reads only when it is asked to."""
+"""A client of the Watch service that reads only when the test does."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
 
     from anchor.etcd.watch.service import WatchService
 
-PATIENCE_SECONDS = 60  # only who hangs takes so long, however busy the machine is
+PATIENCE_SECONDS = 60  # long enough that only a hang reaches it, even on a busy machine
 
 
 class Requests:
-    """What a client says on a stream."""
+    """Builds and sends watch requests."""
 
     def request_vote(self, request: pb.WatchRequest) -> None:
         raise NotImplementedError
@@ -43,7 +43,7 @@ class Requests:
 
 
 class WatchClient(Requests):
-    """One stream. ``holds`` is how many answers it takes before somebody reads them."""
+    """One watch stream, which buffers up to ``capacity`` unread responses."""
 
     def __init__(self, call: WatchService, holds: int = 1000) -> None:
         self._asked: Queue[pb.WatchRequest | None] = Queue()
@@ -73,11 +73,11 @@ class WatchClient(Requests):
 
     @property
     def has_news(self) -> bool:
-        """Whether there is an answer to read."""
+        """Whether a response is buffered."""
         return bool(self._told)
 
     def read(self) -> pb.WatchResponse:
-        """Wait for the next answer; raises what ended the stream."""
+        """Wait for the next response. Raises the error that ended the stream."""
         with gevent.Timeout(PATIENCE_SECONDS):
             while not self._told:
                 if self.greenlet.ready():
@@ -89,14 +89,14 @@ class WatchClient(Requests):
         return self._told.popleft()
 
     def created(self) -> int:
-        """Read that a watch is there; give its number."""
+        """Read a ``created`` response and return its watch ID."""
         answer = self.read()
         assert answer.created, answer
         assert not answer.canceled, answer
         return answer.watch_id
 
     def read_events(self, count: int) -> list[tuple[int, bytes, bytes | None]]:
-        """Read answers with so many events: revision, key, and value or None."""
+        """Read this many events, as (revision, key, value or None)."""
         found: list[tuple[int, bytes, bytes | None]] = []
         while len(found) < count:
             answer = self.read()
@@ -106,7 +106,7 @@ class WatchClient(Requests):
 
 
 def events_of(answer: pb.WatchResponse) -> list[tuple[int, bytes, bytes | None]]:
-    """Give its events in short."""
+    """Return a response's events as (revision, key, value or None)."""
     return [
         (each.kv.mod_revision, each.kv.key, None if each.type else each.kv.value)
         for each in answer.events
@@ -115,7 +115,7 @@ def events_of(answer: pb.WatchResponse) -> list[tuple[int, bytes, bytes | None]]
 
 @contextmanager
 def watching(call: WatchService, holds: int = 1000) -> Iterator[WatchClient]:
-    """Open a stream, and hang up in the end."""
+    """Open a stream, and kill it on exit."""
     client = WatchClient(call, holds)
     try:
         yield client
@@ -124,7 +124,7 @@ def watching(call: WatchService, holds: int = 1000) -> Iterator[WatchClient]:
 
 
 def ended_by(client: WatchClient, what: Callable[[], object]) -> EtcdError:
-    """Do something that ends a stream; give how."""
+    """Run an action that ends the stream, and return the stream's error."""
     what()
     try:
         while True:

@@ -1,1 +1,1 @@
-"""The transport, on real gRPC over loopback."""
+"""Tests of the peer transport, with real gRPC over loopback."""

@@ -1,4 +1,4 @@
-"""What runs here only on gevent: everything that has a transport in it."""
+"""Skips the tests that need gevent's monkey-patching, unless the process is patched."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ ON_GEVENT = [
     "test_snapshots.py",
     "test_storm.py",
 ]
-# test_under_gevent.py runs these in processes that are patched.
+# test_under_gevent.py runs these in patched subprocesses.
 collect_ignore = [] if monkey.is_module_patched("socket") else ON_GEVENT
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Refuse those that were asked for by name: without gevent they wait for ever."""
+    """Fail if such a test was selected by name: without gevent it would hang."""
     for path in {item.path for item in items}:
         if path.parent == Path(__file__).parent and path.name in collect_ignore:
             relative_path = path.relative_to(path.parents[2])

@@ -1,7 +1,7 @@
-"""The other side by grpcio's own public API, in a process that gevent has not touched.
+"""A grpcio echo server and client, for interoperability tests. Run it without gevent.
 
-``python -m tests.transport.grpcio serve`` echoes; ``call ADDRESS`` asks what ``echo_methods`` of
-``test_rpc.py`` answer, and prints what came back.
+``python -m tests.transport.grpcio serve`` starts the server. ``call ADDRESS`` calls the
+``echo_methods`` of ``test_rpc.py`` and prints the responses.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def _fail(_wire: bytes, context: grpc.ServicerContext) -> bytes:
 
 
 def serve() -> None:
-    """Serve until stdin ends; prints the port."""
+    """Print the port and serve until stdin is closed."""
     server = grpc.server(futures.ThreadPoolExecutor(4))
     handlers = {
         "One": grpc.unary_unary_rpc_method_handler(_one),
@@ -44,11 +44,11 @@ def serve() -> None:
     print(server.add_insecure_port("127.0.0.1:0"), flush=True)
     server.start()
     sys.stdin.read()
-    server.stop(10).wait()  # it says goodbye at once, and calls under way have so long
+    server.stop(10).wait()  # sends GOAWAY now; calls in progress get 10 s
 
 
 def call(address: str) -> None:
-    """Make one call of each kind; prints a line each."""
+    """Make one call of each kind and print a line for each."""
     with grpc.insecure_channel(address) as channel:
         print(channel.unary_unary(ONE, bytes, bytes)(b"x", timeout=60))
         print(

@@ -1,4 +1,4 @@
-"""Real transports on loopback, and a node's side of them that writes down what it hears."""
+"""Real transports on loopback, with fake nodes that record what they receive."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ if TYPE_CHECKING:
     from anchor.transport.outgoing.channel import Channel
 
 CLUSTER = "cluster-of-tests"
-TIMEOUT_SECONDS = 60.0  # only who hangs takes so long, however busy the machine is
+TIMEOUT_SECONDS = 60.0  # long enough that only a hang reaches it, even on a busy machine
 OPTIONS = TransportOptions(silence_timeout_ms=600, ping_interval_ms=300)
 
 M = TypeVar("M")
 
 
 def incarnation_of(member_id: str) -> int:
-    """Each member's incarnation, told by its name."""
+    """Derive a member's incarnation from its ID."""
     return 1000 + sum(member_id.encode())
 
 
@@ -68,7 +68,7 @@ def append(
     epoch: int = 1,
     read_round: int = 0,
 ) -> AppendEntries:
-    """An AppendEntries as a leader would send it."""
+    """Build an AppendEntries as a leader would."""
     entries = tuple(
         Entry(index, term, EntryKind.COMMAND, payload)
         for index, payload in enumerate(payloads, prev_log_index + 1)
@@ -80,7 +80,7 @@ def append(
 
 
 def acknowledge(message: AppendEntries) -> AppendEntriesResponse:
-    """What a follower that took it says."""
+    """Build a follower's successful response to an append."""
     return AppendEntriesResponse(
         message.term,
         message.recipient,
@@ -96,7 +96,7 @@ def acknowledge(message: AppendEntries) -> AppendEntriesResponse:
 
 
 class FakeNode:
-    """A TransportHandler that answers like a willing follower and remembers everything."""
+    """A TransportHandler that accepts appends, grants votes and records every callback."""
 
     def __init__(self, member_id: str) -> None:
         self.member_id = member_id
@@ -120,13 +120,13 @@ class FakeNode:
         self._changed = threading.Condition()
 
     def wait_until(self, condition: Callable[[], M], timeout_seconds: float = TIMEOUT_SECONDS) -> M:
-        """Wait until something holds; looks again after each thing heard."""
+        """Wait until the condition is true and return its value."""
         deadline = time.monotonic() + timeout_seconds
         with self._changed:
             while not (result := condition()):
                 remaining = deadline - time.monotonic()
                 assert remaining > 0, (
-                    f"{self.member_id} waited in vain; heard {self.last_contacts[-3:]}"
+                    f"{self.member_id} timed out; received {self.last_contacts[-3:]}"
                 )
                 self._changed.wait(min(remaining, 0.02))
         return result
@@ -137,14 +137,14 @@ class FakeNode:
             self._changed.notify_all()
 
     def of_type(self, kind: type[M]) -> list[M]:
-        """What of this kind was heard, in order."""
+        """Return the received messages of this type, in order."""
         return [message for message in self.last_contacts if isinstance(message, kind)]
 
     def on_message(self, message: Message) -> None:
-        """Note it, and answer it as a willing follower would."""
+        """Record the message and respond as a cooperative follower."""
         self.before_message()
         if self.rejects_messages:
-            raise InvalidMessage("nonsense, says the core")
+            raise InvalidMessage("the core finds this invalid")
         self._record(self.last_contacts, message)
         if isinstance(message, AppendEntries) and self.acknowledges_appends:
             self.transport.send([acknowledge(message)])
@@ -159,11 +159,11 @@ class FakeNode:
             self.transport.send([granted])
 
     def on_disconnected(self, member_id: str) -> None:
-        """Note it."""
+        """Record the member."""
         self._record(self.disconnected, member_id)
 
     def on_forward(self, request: ForwardRequest, reply: Callable[[ForwardResponse], None]) -> None:
-        """Answer read questions with 70 and their number, and refuse what asks for it."""
+        """Respond to reads with index 70 + request ID, and reject the batch ``refuse me``."""
         self._record(self.forwarded, request)
         if request.read_index:
             reply(ForwardResponse(request.request_id, term=3, read_index=70 + request.request_id))
@@ -171,35 +171,35 @@ class FakeNode:
             reply(ForwardResponse(request.request_id, "not_leader", leader_id="somebody", term=3))
 
     def on_forward_response(self, leader_id: str, response: ForwardResponse) -> None:
-        """Note it."""
+        """Record the response."""
         assert leader_id
         self._record(self.forward_responses, response)
 
     def on_forward_broken(self, leader_id: str) -> None:
-        """Note it."""
+        """Record the leader."""
         self._record(self.broken, leader_id)
 
     def on_join(self, request: JoinRequest, timeout_seconds: float) -> JoinResponse:
-        """Let everybody in."""
+        """Accept every join."""
         assert 0 < timeout_seconds <= 60
         self._record(self.joins, request)
         self.before_join()
         return JoinResponse(cluster_id=self.cluster_id, leader_id=self.member_id, promoted=True)
 
     def on_remove(self, request: RemoveRequest, timeout_seconds: float) -> RemoveResponse:
-        """Let nobody go."""
+        """Reject every removal."""
         assert 0 < timeout_seconds <= 60
         self._record(self.removes, request)
         return RemoveResponse("last_voter", "it is the last voter")
 
     def on_admin_request(self, request: AdminRequest, timeout_seconds: float) -> AdminResponse:
-        """Know nobody."""
+        """Reject every admin request."""
         assert 0 < timeout_seconds <= 60
         self._record(self.admin_requests, request)
         return AdminResponse("not_a_member", "no such member")
 
     def on_identify(self, incarnation: int) -> Identification:
-        """Tell the truth, and remember the asker's incarnation as an index."""
+        """Identify this node, and echo the caller's incarnation as the remembered match index."""
         return Identification(
             self.member_id,
             self.incarnation,
@@ -212,13 +212,13 @@ class FakeNode:
         )
 
     def on_compare_digest(self, request: CompareDigest) -> bytes | None:
-        """Know the digest of one index only."""
+        """Return a digest only for index 7."""
         self._record(self.compared, request)
         return b"digest of 7" if request.applied_index == 7 else None
 
 
 class ResponseIterator(Iterator[bytes]):
-    """What comes back over a stream, to be waited for; raises CallFailed at a bad end."""
+    """A blocking iterator over the responses of a stream. Raises CallFailed if it fails."""
 
     def __init__(self, channel: Channel, path: str, outbox: Outbox[bytes]) -> None:
         self._responses: Queue[bytes | BaseException] = Queue()
@@ -241,22 +241,22 @@ class ResponseIterator(Iterator[bytes]):
 
 
 class Network:
-    """Some transports that know each other."""
+    """A set of transports on loopback."""
 
     def __init__(self, options: TransportOptions = OPTIONS) -> None:
         self.options = options
         self.nodes: dict[str, FakeNode] = {}
         self.members: dict[str, Member] = {}
-        self.tls: dict[str, PeerTls] = {}  # of those that have one
+        self.tls: dict[str, PeerTls] = {}  # only for the members that use TLS
 
     def add(self, member_id: str, port: int = 0) -> FakeNode:
-        """Start one more; ``share_members`` makes it known."""
+        """Start a fake node. ``share_members`` introduces it to the others."""
         return self.add_node(FakeNode(member_id), port)
 
     def add_node(
         self, node: FakeNode, port: int = 0, snapshot_receiver: SnapshotReceiver | None = None
     ) -> FakeNode:
-        """Start one more, which is something special."""
+        """Start a transport for the given node."""
         member_id = node.member_id
         tls = self.tls.get(member_id)
         local = LocalMember(member_id, node.incarnation, CLUSTER, tls)
@@ -270,31 +270,31 @@ class Network:
         return node
 
     def add_remote(self, member_id: str, port: int) -> None:
-        """One that lives in another process."""
+        """Add a member that runs in another process."""
         self.members[member_id] = Member(
             member_id, f"127.0.0.1:{port}", "", incarnation_of(member_id)
         )
 
     def share_members(self) -> None:
-        """Everybody knows everybody."""
+        """Give every node the full member list."""
         for node in self.nodes.values():
             node.transport.set_members(self.members.values())
 
     def override_member(self, node: FakeNode, member_id: str, **overrides: object) -> None:
-        """Let one node know a member wrongly."""
+        """Give one node wrong values for a member's fields."""
         members = dict(self.members)
         members[member_id] = replace(members[member_id], **overrides)  # type: ignore[arg-type]
         node.transport.set_members(members.values())
 
     def stop(self) -> None:
-        """Stop them all."""
+        """Stop all transports."""
         for node in self.nodes.values():
             node.transport.stop(0.2)
 
 
 @contextmanager
 def running_network(*member_ids: str, options: TransportOptions = OPTIONS) -> Iterator[Network]:
-    """Transports by these names that know each other, stopped at the end."""
+    """Start transports with these IDs that know each other, and stop them on exit."""
     net = Network(options)
     try:
         for member_id in member_ids:

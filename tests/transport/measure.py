@@ -1,8 +1,8 @@
-"""What a message costs here against a bare gRPC stream: ``python -m tests.transport.measure``.
+"""Compares the cost of a peer message with grpcio: ``python -m tests.transport.measure``.
 
-Bare is grpcio's public API in native threads, an echo of bytes; ours is the whole transport on
-gevent, an append and its acknowledgement. Each has a process on either side. Rounds of both kinds
-alternate, since the machine's noise is larger than the difference; the medians are printed.
+"bare" is an echo stream on grpcio with native threads. "ours" is an append and its acknowledgement
+through the whole transport on gevent. Each uses a client and a server process. The two kinds
+alternate to even out machine noise, and the medians are printed.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ METHOD = "/bare.Stream/Echo"
 
 
 def echo(requests: Iterator[bytes], _context: grpc.ServicerContext) -> Iterator[bytes]:
-    """Answer each message with itself."""
+    """Echo each message."""
     yield from requests
 
 
 def serve_bare() -> None:
-    """Be the other side of the bare stream, until stdin ends."""
+    """Run the grpcio server until stdin is closed."""
     server = grpc.server(futures.ThreadPoolExecutor(4))
     handler = grpc.stream_stream_rpc_method_handler(echo)
     service = grpc.method_handlers_generic_handler("bare.Stream", {"Echo": handler})
@@ -47,7 +47,7 @@ def serve_bare() -> None:
 
 
 def serve_ours() -> None:
-    """Be the member that acknowledges, until stdin ends."""
+    """Run a follower that acknowledges appends, until stdin is closed."""
     import gevent  # noqa: PLC0415 - only here
 
     from anchor.raft.configuration import Member  # noqa: PLC0415 - after the patching
@@ -66,7 +66,7 @@ def serve_ours() -> None:
 
 
 def bare(port: int) -> Callable[[], None]:
-    """One exchange over a bare stream."""
+    """Return a function that does one round trip on a grpcio stream."""
     requests: queue.SimpleQueue[bytes] = queue.SimpleQueue()
     stream = grpc.insecure_channel(f"127.0.0.1:{port}").stream_stream(METHOD, bytes, bytes)
     responses: Any = stream(iter(requests.get, None))
@@ -79,7 +79,7 @@ def bare(port: int) -> Callable[[], None]:
 
 
 def ours(port: int) -> Callable[[], None]:
-    """One append of one entry, and its answer."""
+    """Return a function that sends one append and waits for its response."""
     from gevent.event import Event  # noqa: PLC0415 - only here
 
     from tests.transport.harness import Network, append  # noqa: PLC0415 - after the patching
@@ -107,7 +107,7 @@ def ours(port: int) -> Callable[[], None]:
 
 
 def run_rounds(exchange: Callable[[], None]) -> None:
-    """Make a round for each line on stdin; prints its microseconds a message."""
+    """Run one round per line of stdin, and print its microseconds per message."""
     for _ in sys.stdin:
         started = time.perf_counter()
         for _ in range(MESSAGES):
@@ -116,7 +116,7 @@ def run_rounds(exchange: Callable[[], None]) -> None:
 
 
 class Pair:
-    """Both processes of one kind."""
+    """The client and server processes of one kind."""
 
     def __init__(self, kind: str) -> None:
         self._server = self._start("serve", kind)
@@ -133,7 +133,7 @@ class Pair:
         return process.stdout.readline().strip()
 
     def round(self) -> tuple[float, float]:
-        """Microseconds a message: how long it took, and the CPU of both sides."""
+        """Run a round. Return the latency and the CPU time of both sides, in µs per message."""
         before = self._cpu_seconds()
         assert self._client.stdin is not None
         self._client.stdin.write("\n")
@@ -150,14 +150,14 @@ class Pair:
         return ticks / os.sysconf("SC_CLK_TCK")
 
     def stop(self) -> None:
-        """Stop both."""
+        """Kill both processes."""
         for process in (self._client, self._server):
             process.kill()
             process.communicate()
 
 
 def main() -> None:
-    """Measure both kinds in turn and compare."""
+    """Measure both kinds alternately and print the comparison."""
     pairs = {kind: Pair(kind) for kind in ("bare", "ours")}
     measured: dict[str, list[tuple[float, float]]] = {kind: [] for kind in pairs}
     try:
@@ -177,7 +177,7 @@ def main() -> None:
 
 
 def start(role: str, kind: str, *port: str) -> None:
-    """Be one of the processes."""
+    """Run as a client or server subprocess."""
     if kind == "ours":
         from gevent import monkey  # noqa: PLC0415 - only here
 

@@ -1,6 +1,6 @@
 """Run pytest on gevent: ``python -m tests.transport.patched ARGUMENTS``.
 
-Monkey-patching cannot be undone, so it happens in a process of its own.
+Monkey-patching cannot be undone, so it needs a separate process.
 """
 
 # ruff: noqa: E402 - patching comes first, or it is too late
@@ -16,8 +16,8 @@ import sys
 
 import pytest
 
-# In a child that is about to become another program, gRPC's preparations for a fork start threads,
-# which then miss the files that are being closed: the child dies now and then.
+# grpcio's fork handlers start threads in the child before exec. These use file descriptors that are
+# being closed, which occasionally crashes the child.
 os.environ["GRPC_ENABLE_FORK_SUPPORT"] = "0"
 
 if __name__ == "__main__":

@@ -1,9 +1,8 @@
-"""A slow and long link on loopback: a TCP relay with a delay, a speed and a short queue.
+"""Simulates a slow, high-latency link: a TCP relay with a delay, a rate limit and a short queue.
 
-All connections through it share the link, as they share a line to the next office: each direction
-has one queue, first come, first served, and what does not fit waits at its sender.
-``python -m tests.transport.relay PORT BYTES_PER_SECOND DELAY_SECONDS`` prints where it listens, and
-relays to that port until its standard input ends.
+All connections share the link. Each direction has one FIFO queue, which blocks senders when full.
+``python -m tests.transport.relay PORT BYTES_PER_SECOND DELAY_SECONDS`` prints its own port and
+relays to ``PORT`` until stdin is closed.
 """
 
 from __future__ import annotations
@@ -26,11 +25,11 @@ if TYPE_CHECKING:
 
 PACKET_BYTES = 1448
 _MIN_SLEEP_SECONDS = 0.001
-_SOCKET_BYTES = 8 << 10  # what the system may keep for us: it is no part of the link
+_SOCKET_BYTES = 8 << 10  # small, so that kernel buffers do not add to the link's queue
 
 
 class Direction:
-    """One way of the link: so many bytes a second, each ``delay_seconds`` late."""
+    """One direction of the link, with its rate limit and delay."""
 
     def __init__(self, bytes_per_second: float, delay_seconds: float, queue_bytes: int) -> None:
         self.bytes_per_second = bytes_per_second
@@ -41,7 +40,7 @@ class Direction:
         self.greenlets = [gevent.spawn(self._transmit), gevent.spawn(self._deliver)]
 
     def forward_all(self, source: socket.socket, target: socket.socket) -> None:
-        """Bring all that one end says to the other, and at last that it has ended."""
+        """Queue everything from ``source`` for ``target``, followed by an empty packet for EOF."""
         packet = b"first"
         while packet:
             try:
@@ -56,7 +55,7 @@ class Direction:
             target, packet = self._waiting.get()
             free_at = max(free_at, time.monotonic()) + len(packet) / self.bytes_per_second
             ahead_seconds = free_at - time.monotonic()
-            if ahead_seconds > _MIN_SLEEP_SECONDS:  # sleeps take no less
+            if ahead_seconds > _MIN_SLEEP_SECONDS:  # shorter sleeps are not possible
                 gevent.sleep(ahead_seconds)
             self.passed_bytes += len(packet)
             self._in_flight.put((free_at + self._delay_seconds, target, packet))
@@ -74,7 +73,7 @@ class Direction:
 
 
 class Relay:
-    """Listens at ``port`` and relays to ``target_port``, over the one link."""
+    """Listens on ``port`` and relays all connections to ``target_port`` over one link."""
 
     def __init__(
         self,
@@ -88,7 +87,7 @@ class Relay:
         self.downstream = Direction(bytes_per_second, delay_seconds, queue_bytes)
         self._readers = Group()
         listener = Socket()
-        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _SOCKET_BYTES)  # connections too
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _SOCKET_BYTES)  # inherited
         listener.bind(("127.0.0.1", 0))
         listener.listen()
         self.port = listener.getsockname()[1]
@@ -107,7 +106,7 @@ class Relay:
             gevent.joinall(readers)
 
     def stop(self) -> None:
-        """Cut the link."""
+        """Close the link and its connections."""
         self._server.stop(timeout=0)
         self._readers.kill()
         gevent.killall([*self.upstream.greenlets, *self.downstream.greenlets])
@@ -117,7 +116,7 @@ class Relay:
 def relay_to(
     target_port: int, bytes_per_second: float, delay_seconds: float = 0.0
 ) -> Iterator[Relay]:
-    """A link for as long as it is needed."""
+    """Run a relay for the duration of the context."""
     relay = Relay(target_port, bytes_per_second, delay_seconds)
     try:
         yield relay

@@ -1,6 +1,7 @@
-"""A member in a process of its own, to be killed and paused: ``python -m tests.transport.remote``.
+"""A member in its own process, which tests can kill and pause.
 
-Runs on gevent like a real node. Prints its port, then serves until its stdin ends.
+``python -m tests.transport.remote`` runs on gevent like a real node, prints its port, and serves
+until stdin is closed.
 """
 
 # ruff: noqa: E402 - patching comes first, or it is too late

@@ -1,4 +1,4 @@
-"""Who may speak, who may not, and how often that is worth a line."""
+"""Peer authentication, and the rate limit on logging rejections."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ VALID = Envelope(1, "c", "a", "b", PEER_INCARNATION, LOCAL_INCARNATION)
 def make_authenticator(
     *, cluster_id: str = "c", members: tuple[Member, ...] | None = None
 ) -> PeerAuthenticator:
-    """Member b, which knows a."""
+    """Return the authenticator of member b, which knows member a."""
     result = PeerAuthenticator(LocalMember("b", LOCAL_INCARNATION, cluster_id))
     known = (Member("a", "h:1", "", PEER_INCARNATION), Member("b", "h:2", "", LOCAL_INCARNATION))
     result.set_members(known if members is None else members)
@@ -35,7 +35,7 @@ def make_authenticator(
 
 
 def test_member_with_matching_header_is_accepted() -> None:
-    """Everything matches; the recipient's incarnation may be unknown to a known sender."""
+    """A known sender may omit the recipient's incarnation."""
     make_authenticator().check(VALID)
     make_authenticator().check(VALID._replace(recipient_incarnation=0))
 
@@ -58,24 +58,23 @@ def test_member_with_matching_header_is_accepted() -> None:
     ],
 )
 def test_header_with_one_wrong_field_is_rejected(reason: str, envelope: Envelope) -> None:
-    """One wrong field is enough, and the reason names it."""
     with pytest.raises(Rejection) as rejected:
         make_authenticator().check(envelope)
     assert rejected.value.reason == reason
 
 
 def test_leader_with_new_incarnation_is_accepted_if_it_knows_ours() -> None:
-    """The change that put it in the place of the one we know has yet to reach us: from it."""
+    """This node can learn of the replacement only from that leader."""
     other = VALID._replace(sender_incarnation=23)
     make_authenticator().check(other, is_leader=True)
-    with pytest.raises(Rejection, match="made anew"):
+    with pytest.raises(Rejection, match="recreated"):
         make_authenticator().check(other)
-    with pytest.raises(Rejection, match="made anew"):
+    with pytest.raises(Rejection, match="recreated"):
         make_authenticator().check(other._replace(recipient_incarnation=0), is_leader=True)
 
 
 def test_unknown_sender_is_accepted_if_it_knows_our_incarnation() -> None:
-    """Its configuration may be newer than ours, or ours empty while we join."""
+    """This node's configuration may be outdated, or empty while it joins."""
     make_authenticator().check(VALID._replace(sender="newcomer"))
     make_authenticator(members=()).check(VALID)
     with pytest.raises(Rejection):
@@ -83,14 +82,13 @@ def test_unknown_sender_is_accepted_if_it_knows_our_incarnation() -> None:
 
 
 def test_node_without_cluster_id_rejects_all_messages() -> None:
-    """A node in no cluster refuses, and says that this is why."""
     with pytest.raises(Rejection) as rejected:
         make_authenticator(cluster_id="").check(VALID)
     assert rejected.value.reason == "no_cluster"
 
 
 def test_newest_claim_of_another_cluster_is_recorded() -> None:
-    """The newest of them. To mean whoever is at this address is not to mean us."""
+    """Only messages that name this node as their recipient count."""
     authenticator = PeerAuthenticator(LocalMember("b", LOCAL_INCARNATION, "c"), clock=lambda: 7.0)
     others = [
         VALID._replace(cluster_id="d", recipient="z"),
@@ -115,7 +113,7 @@ def test_newest_claim_of_another_cluster_is_recorded() -> None:
 
 
 def test_protocol_check_allows_non_members_unless_they_name_another_cluster() -> None:
-    """Who wants to join knows no cluster id yet."""
+    """A joining node does not know the cluster ID yet."""
     make_authenticator().check_protocol(VALID._replace(cluster_id="", sender="z"))
     make_authenticator(cluster_id="").check_protocol(VALID)
     with pytest.raises(Rejection):
@@ -123,7 +121,6 @@ def test_protocol_check_allows_non_members_unless_they_name_another_cluster() ->
 
 
 def test_generation_increases_with_each_change() -> None:
-    """A verdict about a stream holds only until something changes."""
     authenticator = make_authenticator()
     before = authenticator.generation
     authenticator.set_members([])
@@ -134,7 +131,6 @@ def test_generation_increases_with_each_change() -> None:
 def test_rejection_is_logged_once_per_caller_and_reason_in_ten_seconds(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """One line a caller and reason; the next one counts what was silent."""
     now = 100.0
     log = RejectionLog(lambda: now)
     with caplog.at_level(logging.WARNING, "anchor.transport"):
@@ -142,18 +138,18 @@ def test_rejection_is_logged_once_per_caller_and_reason_in_ten_seconds(
             log.rejected("z\n", "sender", "not a member")
         log.rejected("z\n", "cluster", "another cluster")
         assert [r.getMessage() for r in caplog.records] == [
-            "refused 'z\\n': not a member",
-            "refused 'z\\n': another cluster",
+            "rejected 'z\\n': not a member",
+            "rejected 'z\\n': another cluster",
         ]
         now = 111.0
         log.rejected("z\n", "sender", "not a member")
-    assert caplog.records[-1].getMessage() == "refused 'z\\n': not a member (4 more before)"
+    last_line = caplog.records[-1].getMessage()
+    assert last_line == "rejected 'z\\n': not a member (4 similar messages suppressed)"
 
 
 def test_rejection_log_tracks_a_bounded_number_of_callers(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """However many names a hostile caller has, the memory for them is bounded."""
     log = RejectionLog(lambda: 0.0)
     with caplog.at_level(logging.WARNING, "anchor.transport"):
         for number in range(1000):
@@ -164,7 +160,6 @@ def test_rejection_log_tracks_a_bounded_number_of_callers(
 def test_joining_node_warns_once_after_five_seconds(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """Not in a cluster yet: normal for five seconds, then one warning; anew the next time."""
     now = 100.0
     log = RejectionLog(lambda: now)
     with caplog.at_level(logging.INFO, "anchor.transport"):
@@ -176,7 +171,7 @@ def test_joining_node_warns_once_after_five_seconds(
             log.rejected("ipv4:127.0.0.1", "no_cluster", "not in a cluster yet")
             now += 0.25
         assert [r.getMessage() for r in caplog.records] == [
-            "refused 'ipv4:127.0.0.1' for 5 s: not in a cluster yet"
+            "rejected 'ipv4:127.0.0.1' for 5 s: not in a cluster yet"
         ]
         now += 60
         log.rejected("ipv4:127.0.0.1", "no_cluster", "not in a cluster yet")
@@ -184,7 +179,7 @@ def test_joining_node_warns_once_after_five_seconds(
 
 
 def test_certificate_must_cover_the_sender() -> None:
-    """Where there is one: a connection that is not encrypted proves nothing."""
+    """A plaintext connection has no certificate to check."""
     for nodes in (None, frozenset("a"), frozenset("ab"), frozenset("*")):
         check_certificate(nodes, "a")
     for nodes in (frozenset("b"), frozenset(["a1", "A"])):

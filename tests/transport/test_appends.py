@@ -1,4 +1,4 @@
-"""What waits for a member's stream: joined where it may be, cut to what the link bears, once."""
+"""The append outbox: merging, splitting and deduplication, and the chunk sizer."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ OPTIONS = TransportOptions()
 
 
 def drain(outbox: AppendOutbox) -> Iterator[AppendEntries]:
-    """What leaves, as fast as it is taken."""
+    """Pop messages until the outbox is empty."""
     return iter(outbox.pop, None)
 
 
 def entry_indexes(messages: list[AppendEntries]) -> list[int]:
-    """The indexes of all entries, in the order in which they travel."""
+    """Return the indexes of all entries, in order."""
     return [entry.index for message in messages for entry in message.entries]
 
 
@@ -42,7 +42,7 @@ def entry_indexes(messages: list[AppendEntries]) -> list[int]:
     st.sampled_from([10, 20_000, 70_000]),
 )
 def test_merging_and_splitting_preserve_the_log(sizes: list[int], entry_bytes: int) -> None:
-    """Joined or cut, no entry is lost, none comes twice, and each message fits the log."""
+    """No entry is lost or duplicated, and each message continues the previous one."""
     outbox = AppendOutbox(OPTIONS)
     index = 0
     for number, size in enumerate(sizes):
@@ -59,7 +59,6 @@ def test_merging_and_splitting_preserve_the_log(sizes: list[int], entry_bytes: i
 
 
 def test_only_contiguous_appends_of_one_epoch_and_term_are_merged() -> None:
-    """Another epoch, another term, a gap or an overlap stays apart."""
     first = append("a", "b", 3, (b"x", b"y"))
     merged = merge_appends(first, append("a", "b", 5, (b"z",), read_round=7))
     assert merged is not None
@@ -74,7 +73,7 @@ def test_only_contiguous_appends_of_one_epoch_and_term_are_merged() -> None:
 
 
 def test_heartbeat_is_merged_into_a_probe_with_the_same_prev_index() -> None:
-    """While a probe waits the core asks again with each heartbeat: that need not pile up."""
+    """Heartbeats must not pile up behind a queued probe."""
     probe = append("a", "b", 3, (b"x",))
     merged = merge_appends(probe, append("a", "b", 3, (), read_round=7))
     assert merged is not None
@@ -82,7 +81,6 @@ def test_heartbeat_is_merged_into_a_probe_with_the_same_prev_index() -> None:
 
 
 def test_messages_of_an_old_epoch_are_dropped() -> None:
-    """The core begins anew where it was refused, and what it had sent ahead is of no use."""
     outbox = AppendOutbox(OPTIONS)
     outbox.append(append("a", "b", 50, (b"x",) * 3))
     outbox.append(append("a", "b", 53, (b"y",)))
@@ -92,7 +90,7 @@ def test_messages_of_an_old_epoch_are_dropped() -> None:
 
 
 def test_entries_are_sent_once_per_epoch() -> None:
-    """Once its probe has succeeded the core sends the same entries again, and more."""
+    """After a successful probe, the core sends the same entries again."""
     outbox = AppendOutbox(OPTIONS)
     outbox.append(append("a", "b", 0, (b"x",) * 5))
     first = list(drain(outbox))
@@ -104,7 +102,7 @@ def test_entries_are_sent_once_per_epoch() -> None:
 
 
 def test_large_first_append_is_preceded_by_an_empty_one() -> None:
-    """The member would otherwise hear nothing for as long as that takes, and hang up."""
+    """Otherwise the follower would close the stream before it learns the sender."""
     outbox = AppendOutbox(OPTIONS)
     probe = append("a", "b", 7, (bytes(100_000),))
     outbox.append(probe)
@@ -115,7 +113,7 @@ def test_large_first_append_is_preceded_by_an_empty_one() -> None:
 
 
 def test_out_of_band_heartbeat_requires_a_success_in_the_same_epoch() -> None:
-    """It asks about no entry: those may be on their way. Before, its answer would mislead."""
+    """Before that, its response would mislead the leader about the match index."""
     heartbeat = append("a", "b", 9, (), epoch=2, read_round=5)
     success = acknowledge(append("a", "b", 3, epoch=2))
     assert out_of_band_heartbeat(heartbeat, success) == append(
@@ -130,7 +128,6 @@ def test_out_of_band_heartbeat_requires_a_success_in_the_same_epoch() -> None:
 def test_chunk_size_grows_on_fast_sends_and_shrinks_to_the_target_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """They grow while they leave at once, and after one that took too long the next fits."""
     now = 100.0
     monkeypatch.setattr("anchor.transport.outgoing.chunk_size.time.monotonic", lambda: now)
     sizer = ChunkSizer(1 << 20, target_seconds=0.25)

@@ -1,4 +1,4 @@
-"""Real cores with slow links between them: what is done to appends on their way changes nothing."""
+"""Real Raft cores on simulated slow links: the append outbox must not affect correctness."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ from tests.replica.replicas import World, put
 if TYPE_CHECKING:
     from anchor.raft.messages import Message
 
-BREAK_PROBABILITY = 0.02  # of a stream, in each tick
-OUT_OF_BAND_PROBABILITY = 0.5  # of a heartbeat
-DELIVERY_PROBABILITY = 0.15  # of a portion, in each tick
+BREAK_PROBABILITY = 0.02  # per stream and tick
+OUT_OF_BAND_PROBABILITY = 0.5  # per heartbeat
+DELIVERY_PROBABILITY = 0.15  # per stream and tick
 
 
 class Stream:
-    """From one member to another, for as long as it lasts."""
+    """The AppendEntries stream from one member to another."""
 
     def __init__(self) -> None:
         self.outbox = AppendOutbox(TransportOptions())
@@ -30,7 +30,7 @@ class Stream:
 
 
 class SlowWorld(World):
-    """Each stream lets a small portion through now and then, in order; heartbeats overtake."""
+    """Streams deliver a small chunk at random times, in order; heartbeats may bypass them."""
 
     def __init__(self, seed: int) -> None:
         super().__init__()
@@ -48,13 +48,13 @@ class SlowWorld(World):
             if isinstance(message, AppendEntriesResponse):
                 stream = self.streams.get((message.recipient, message.sender))
                 if stream is None:
-                    continue  # it went back over a stream that is gone
+                    continue  # its stream has broken
                 stream.last_response = message
             self._arrive(message)
         return delivered
 
     def _enqueue(self, message: AppendEntries) -> None:
-        """Put it on its stream, and perhaps let it overtake that."""
+        """Queue an append, and sometimes also deliver a heartbeat out of band."""
         stream = self.streams.setdefault((message.sender, message.recipient), Stream())
         stream.outbox.append(message)
         if not message.entries and self.rng.random() < OUT_OF_BAND_PROBABILITY:
@@ -67,7 +67,7 @@ class SlowWorld(World):
         self.replicas[message.recipient].receive(message)
 
     def tick(self, ticks: int = 1) -> None:
-        """Let time pass, and with it what is on the streams."""
+        """Advance time, and randomly break streams or deliver from them."""
         for _ in range(ticks):
             for endpoints, stream in list(self.streams.items()):
                 if self.rng.random() < BREAK_PROBABILITY:
@@ -79,7 +79,7 @@ class SlowWorld(World):
             super().tick()
 
     def _deliver_chunk(self, stream: Stream) -> None:
-        """A portion of some size, of which a member hears no entry twice in an epoch."""
+        """Deliver a chunk of random size, and check that no entry repeats within an epoch."""
         stream.outbox._sizer.size_bytes = self.rng.randrange(50, 500)
         message = stream.outbox.pop()
         if message is not None:
@@ -91,7 +91,6 @@ class SlowWorld(World):
 
 @pytest.mark.parametrize("seed", range(20))
 def test_logs_converge_despite_split_merged_and_lost_appends(seed: int) -> None:
-    """Cut, joined, skipped, overtaken and lost with their stream: no core ever hears nonsense."""
     world = SlowWorld(seed)
     world.tick(200)
     clients = []

@@ -1,4 +1,4 @@
-"""Which answer of the core belongs to which waiting vote."""
+"""Matching the core's vote responses to the RPCs that wait for them."""
 
 from __future__ import annotations
 
@@ -13,19 +13,19 @@ from tests.transport.harness import FakeNode
 
 
 def vote_request(term: int, candidate: str = "a", *, pre_vote: bool = False) -> RequestVote:
-    """A candidate's question."""
+    """Build a candidate's vote request."""
     return RequestVote(term, candidate, "b", 1, 1, pre_vote)
 
 
 def vote_response(
     term: int, candidate: str = "a", *, pre_vote: bool = False
 ) -> RequestVoteResponse:
-    """Our core's answer."""
+    """Build this node's denial of a vote."""
     return RequestVoteResponse(term, "b", candidate, vote_granted=False, pre_vote=pre_vote)
 
 
 class Voter:
-    """Ballots with askers that wait in threads."""
+    """Pending votes whose callers wait in threads."""
 
     def __init__(self) -> None:
         self.node = FakeNode("b")
@@ -35,7 +35,7 @@ class Voter:
         self._callers: list[threading.Thread] = []
 
     def request(self, vote: RequestVote, timeout: float = 10.0) -> None:
-        """Start to wait for an answer."""
+        """Start a caller that waits for the response."""
         count = len(self.node.last_contacts)
 
         def wait() -> None:
@@ -47,7 +47,7 @@ class Voter:
         self.node.wait_until(lambda: len(self.node.last_contacts) > count)
 
     def close(self) -> dict[RequestVote, RequestVoteResponse | None]:
-        """Let everybody go; who got what."""
+        """Wake all callers and return the response of each request."""
         self.votes.close()
         for caller in self._callers:
             caller.join(60)
@@ -56,7 +56,6 @@ class Voter:
 
 
 def test_response_goes_to_the_request_of_its_term() -> None:
-    """Of two questions of one candidate the one with the answer's term gets it."""
     voter = Voter()
     voter.request(vote_request(5))
     voter.request(vote_request(6))
@@ -65,7 +64,6 @@ def test_response_goes_to_the_request_of_its_term() -> None:
 
 
 def test_denial_with_another_term_goes_to_the_oldest_request() -> None:
-    """A refusal carries the voter's own term, which nobody asked about."""
     voter = Voter()
     voter.request(vote_request(5))
     voter.request(vote_request(6))
@@ -74,7 +72,6 @@ def test_denial_with_another_term_goes_to_the_oldest_request() -> None:
 
 
 def test_responses_are_matched_by_candidate_and_kind() -> None:
-    """An answer never goes to another candidate, nor a pre-vote's to a vote."""
     voter = Voter()
     voter.request(vote_request(5, "a"))
     voter.request(vote_request(5, "c"))
@@ -89,7 +86,6 @@ def test_responses_are_matched_by_candidate_and_kind() -> None:
 
 
 def test_response_after_the_timeout_is_dropped() -> None:
-    """The asker's patience may have ended first."""
     voter = Voter()
     voter.request(vote_request(5), timeout=0.0)
     assert voter.close() == {vote_request(5): None}
@@ -97,7 +93,6 @@ def test_response_after_the_timeout_is_dropped() -> None:
 
 
 def test_pending_votes_are_bounded_per_candidate_and_in_total() -> None:
-    """The oldest of one candidate is let go; one candidate too many is refused."""
     voter = Voter()
     for term in range(5, 10):
         voter.request(vote_request(term))

@@ -1,4 +1,4 @@
-"""Messages as bytes and back, and the bytes that are no messages."""
+"""Round trips of peer messages, and validation of malformed ones."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ANY = st.integers(0, 2**64 - 1)
 
 @st.composite
 def appends(draw: st.DrawFn) -> AppendEntries:
-    """An AppendEntries that may exist."""
+    """Generate a valid AppendEntries."""
     terms = sorted(draw(st.lists(TERM, max_size=4)))
     prev_log_index = draw(INDEX)
     entries = tuple(
@@ -55,7 +55,6 @@ def appends(draw: st.DrawFn) -> AppendEntries:
 
 @given(appends())
 def test_an_append_survives_the_wire(message: AppendEntries) -> None:
-    """Decode gives back what was encoded, and the header with it."""
     header, decoded = codec.decode_append(codec.encode_append(HEADER, message))
     assert decoded == message
     assert header == HEADER
@@ -71,7 +70,6 @@ BOOLEAN = st.booleans()
     )
 )
 def test_an_append_response_survives_the_wire(message: AppendEntriesResponse) -> None:
-    """Decode gives back what was encoded."""
     wire = codec.encode_append_response(HEADER, message)
     assert codec.decode_append_response(wire) == (HEADER, message)
 
@@ -86,7 +84,6 @@ def test_an_append_response_survives_the_wire(message: AppendEntriesResponse) ->
     ),
 )
 def test_votes_survive_the_wire(vote: RequestVote, answer: RequestVoteResponse) -> None:
-    """Decode gives back what was encoded, question, answer and handover."""
     assert codec.decode_vote(codec.encode_vote(HEADER, vote)) == (HEADER, vote)
     wire = codec.encode_vote_response(HEADER, answer)
     assert codec.decode_vote_response(wire) == (HEADER, answer)
@@ -96,7 +93,7 @@ def test_votes_survive_the_wire(vote: RequestVote, answer: RequestVoteResponse) 
 
 
 def raw_append(**fields: object) -> bytes:
-    """An AppendEntriesRequest with these fields, sense or not."""
+    """Encode an AppendEntriesRequest with these fields, without validation."""
     fields = {"header": HEADER, "term": 5, "prev_log_index": 3, "prev_log_term": 2} | fields
     return raft_pb2.AppendEntriesRequest(**fields).SerializeToString()  # type: ignore[arg-type]
 
@@ -105,30 +102,29 @@ GOOD = Entry(4, 5, EntryKind.COMMAND, b"x").encode()
 
 
 @pytest.mark.parametrize(
-    ("why", "wire"),
+    ("reason", "wire"),
     [
         ("not an AppendEntries", b"\xff garbage \x00"),
-        ("term 0 is absurd", raw_append(term=0)),
-        ("is absurd", raw_append(term=2**63)),
-        ("is absurd", raw_append(term=2**64 - 1)),
-        ("index .* is absurd", raw_append(prev_log_index=2**63)),
-        ("index .* is absurd", raw_append(prev_log_index=2**63 - 1, entries=[GOOD])),
-        ("index .* is absurd", raw_append(commit_index=2**63)),
+        ("term 0 is out of range", raw_append(term=0)),
+        ("is out of range", raw_append(term=2**63)),
+        ("is out of range", raw_append(term=2**64 - 1)),
+        ("index .* is out of range", raw_append(prev_log_index=2**63)),
+        ("index .* is out of range", raw_append(prev_log_index=2**63 - 1, entries=[GOOD])),
+        ("index .* is out of range", raw_append(commit_index=2**63)),
         ("prev_log_term 9 is above term 5", raw_append(prev_log_term=9)),
-        ("entry 4 cannot be read", raw_append(entries=[b""])),
-        ("entry 4 cannot be read", raw_append(entries=[b"\x01short"])),
-        ("entry 4 cannot be read", raw_append(entries=[b"\x63" + GOOD[1:]])),
-        ("entry 4 has term 6", raw_append(entries=[Entry(4, 6, EntryKind.NOOP, b"").encode()])),
-        ("entry 4 has term 1", raw_append(entries=[Entry(4, 1, EntryKind.NOOP, b"").encode()])),
+        ("entry 4 cannot be decoded", raw_append(entries=[b""])),
+        ("entry 4 cannot be decoded", raw_append(entries=[b"\x01short"])),
+        ("entry 4 cannot be decoded", raw_append(entries=[b"\x63" + GOOD[1:]])),
+        ("entry 4 .* term 6", raw_append(entries=[Entry(4, 6, EntryKind.NOOP, b"").encode()])),
+        ("entry 4 .* term 1", raw_append(entries=[Entry(4, 1, EntryKind.NOOP, b"").encode()])),
         (
-            "entry 5 has term 4",
+            "entry 5 .* term 4",
             raw_append(entries=[GOOD, Entry(5, 4, EntryKind.NOOP, b"").encode()]),
         ),
     ],
 )
-def test_an_append_that_makes_no_sense_is_malformed(why: str, wire: bytes) -> None:
-    """What can be judged without state is judged before the core sees it."""
-    with pytest.raises(Malformed, match=why):
+def test_invalid_append_is_malformed(reason: str, wire: bytes) -> None:
+    with pytest.raises(Malformed, match=reason):
         codec.decode_append(wire)
 
 
@@ -158,42 +154,38 @@ DECODERS: list[Callable[[bytes], object]] = [
 def test_any_bytes_are_a_message_or_malformed(
     decode: Callable[[bytes], object], wire: bytes
 ) -> None:
-    """No bytes whatever make a decoder fail in another way."""
     with contextlib.suppress(Malformed):
         decode(wire)
 
 
 @pytest.mark.parametrize("term", [0, 2**63, 2**64 - 1])
 def test_absurd_terms_of_votes_and_handovers_are_malformed(term: int) -> None:
-    """The same bounds hold for whoever could raise our term."""
-    with pytest.raises(Malformed, match="absurd"):
+    with pytest.raises(Malformed, match="out of range"):
         codec.decode_vote(codec.encode_vote(HEADER, RequestVote(term, "a", "b", 0, 0)))
-    with pytest.raises(Malformed, match="absurd"):
+    with pytest.raises(Malformed, match="out of range"):
         codec.decode_timeout_now(codec.encode_timeout_now(HEADER, TimeoutNow(term, "a", "b")))
 
 
 def test_another_protocol_version_is_named() -> None:
-    """Who answers in another version cannot be understood."""
     wire = raft_pb2.IdentifyResponse(protocol_version=9, id="z").SerializeToString()
     with pytest.raises(Malformed, match="version 9"):
         codec.decode_identification(wire)
 
 
 @pytest.mark.parametrize(
-    "absurd", ["remembered_term", "remembered_match_index", "remembered_committed_index"]
+    "field", ["remembered_term", "remembered_match_index", "remembered_committed_index"]
 )
-def test_nobody_remembers_what_no_disk_can_have_held(absurd: str) -> None:
-    """Whoever believed it would give its own disk up."""
-    fields = {"protocol_version": 1, "id": "z", absurd: 2**63}
-    with pytest.raises(Malformed, match=f"{absurd} {2**63} is absurd"):
+def test_remembered_state_out_of_range_is_malformed(field: str) -> None:
+    """A node that believed it would consider its own data directory stale."""
+    fields = {"protocol_version": 1, "id": "z", field: 2**63}
+    with pytest.raises(Malformed, match=f"{field} {2**63} is out of range"):
         codec.decode_identification(
             raft_pb2.IdentifyResponse(**fields).SerializeToString()  # type: ignore[arg-type]
         )
 
 
 def test_a_forward_request_must_ask_something() -> None:
-    """An empty question is malformed."""
-    with pytest.raises(Malformed, match="asks nothing"):
+    with pytest.raises(Malformed, match="empty"):
         codec.decode_forward(b"")
 
 
@@ -208,7 +200,6 @@ ORDERS: list[admin_requests.AdminOperation] = [
 @pytest.mark.parametrize("order", [*ORDERS, admin_requests.Move("n1", DISK, "a:1", "h:1")])
 @pytest.mark.parametrize("forwarded", [False, True])
 def test_orders_survive_the_wire(order: admin_requests.AdminOperation, *, forwarded: bool) -> None:
-    """What the leader reads is what was asked."""
     request = AdminRequest(order, forwarded)
     assert codec.decode_admin_request(codec.encode_admin_request(HEADER, request)) == (
         HEADER,
@@ -220,7 +211,6 @@ def test_orders_survive_the_wire(order: admin_requests.AdminOperation, *, forwar
 def test_the_first_releases_are_understood_when_they_give_orders(
     order: admin_requests.AdminOperation,
 ) -> None:
-    """They write them as joins, which are read as what they are."""
     request = AdminRequest(order, forwarded=True)
     assert codec.decode_join(codec.encode_admin_request_as_join(HEADER, request)) == (
         HEADER,
@@ -239,6 +229,5 @@ def test_the_first_releases_are_understood_when_they_give_orders(
     ],
 )  # fmt: skip
 def test_what_is_no_order_is_malformed(order: bytes) -> None:
-    """Nothing is guessed."""
-    with pytest.raises(Malformed, match="order"):
+    with pytest.raises(Malformed, match="admin operation"):
         codec.decode_join(raft_pb2.JoinRequest(order=order).SerializeToString())

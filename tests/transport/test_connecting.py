@@ -1,4 +1,4 @@
-"""The way to an address: names with several, and name servers that are down."""
+"""Dialing names that have several addresses, and name servers that are down."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def listener() -> Iterator[socket.socket]:
-    """Somebody who listens on IPv4."""
+    """Listen on IPv4 loopback."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         yield listener
 
@@ -26,7 +26,7 @@ def listener() -> Iterator[socket.socket]:
 def test_a_name_whose_first_address_is_dead_is_reached_at_the_next(
     listener: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whether the first refuses or swallows what is sent there."""
+    """One address drops SYNs and one refuses the connection."""
     port = listener.getsockname()[1]
     with socket.create_server(("127.0.0.2", port), backlog=0) as full:
         fillers = [socket.socket() for _ in range(3)]
@@ -46,16 +46,15 @@ def test_a_name_whose_first_address_is_dead_is_reached_at_the_next(
 def test_an_answer_that_takes_long_is_waited_for(
     listener: socket.socket, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Attempts that are begun meanwhile, in case it was lost, do not cut the first one short."""
     begun: list[FarSocket] = []
     all_are_begun = Event()
 
     class FarSocket(gevent.socket.socket):
-        """The answer to the first attempt comes after the last one was begun, and no other."""
+        """Only the first attempt connects, and only after the last one has started."""
 
-        def connect(self, address: Any) -> None:  # noqa: ANN401 - as the system takes it
+        def connect(self, address: Any) -> None:  # noqa: ANN401 - depends on the address family
             begun.append(self)
-            if len(begun) == 2:  # the last one has all the time that a busy machine needs
+            if len(begun) == 2:  # the last attempt must not time out on a busy machine
                 monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 60.0)
             if len(begun) == 3:
                 all_are_begun.set()
@@ -68,16 +67,16 @@ def test_an_answer_that_takes_long_is_waited_for(
     monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.01)
     with dialing.connect(listener.getsockname()) as sock:
         assert sock is begun[0]
-    gevent.idle()  # the others end
+    gevent.idle()  # let the other attempts exit
     assert [each.fileno() for each in begun] == [-1] * 3
 
 
 def test_a_name_is_looked_up_once_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Or silent name servers would take up all of gevent's threads, which others need."""
+    """Otherwise unresponsive name servers would occupy all of gevent's threads."""
     lookups: list[object] = []
     answered = Event()
 
-    def look_up(*name: object, **_: object) -> Any:  # noqa: ANN401 - never gives anything
+    def look_up(*name: object, **_: object) -> Any:  # noqa: ANN401 - never returns
         lookups.append(name)
         answered.wait()
         raise socket.gaierror(-3, "Temporary failure in name resolution")
@@ -85,7 +84,7 @@ def test_a_name_is_looked_up_once_at_a_time(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr(dialing, "getaddrinfo", look_up)
     monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 0.01)
     for _ in range(3):
-        with pytest.raises(CallFailed, match="is still being looked up"):
+        with pytest.raises(CallFailed, match=r"DNS lookup .* timed out"):
             dialing.connect(("slow.example", 1))
     assert len(lookups) == 1
     monkeypatch.setattr(dialing, "_CONNECT_SECONDS", 5)

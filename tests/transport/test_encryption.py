@@ -1,4 +1,4 @@
-"""Nodes with certificates: who may speak to whom, and what both sides say of it."""
+"""Mutual TLS between nodes: which peers are accepted, and what both sides log."""
 
 from __future__ import annotations
 
@@ -34,26 +34,26 @@ A, B = incarnation_of("a"), incarnation_of("b")
 
 @pytest.fixture(name="directory")
 def made_directory(tmp_path: Path) -> Path:
-    """Make certificates for three nodes and a user."""
+    """Create certificates for three nodes and a user."""
     return made_in(tmp_path / "s", "a", "b", "c", users=("bob",))
 
 
 @pytest.fixture(name="net")
 def empty_net() -> Iterator[Network]:
-    """Nobody yet."""
+    """Return a network without members."""
     net = Network()
     yield net
     net.stop()
 
 
 def encryption_of(folder: Path, *, is_permissive: bool = False) -> PeerTls:
-    """What a node starts with. Whatever it is, its own certificate is fit."""
+    """Load a node's TLS settings from its certificate directory."""
     credentials = Credentials(files_in(folder), folder.name.removeprefix("user-"))
     return PeerTls(credentials, is_permissive=is_permissive)
 
 
 def is_heard(net: Network, sender: str, recipient: str) -> None:
-    """Wait until an append arrives, and its answer."""
+    """Send an append and wait for its response."""
     answers = len(net.nodes[sender].of_type(AppendEntriesResponse))
     net.nodes[sender].transport.send([append(sender, recipient)])
     net.nodes[sender].wait_until(
@@ -62,7 +62,7 @@ def is_heard(net: Network, sender: str, recipient: str) -> None:
 
 
 def test_nodes_with_certificates_understand_each_other(net: Network, directory: Path) -> None:
-    """Both ways, and also who asks an address of which it knows no name."""
+    """In both directions, and also when dialing an address without an expected ID."""
     for name in "ab":
         net.tls[name] = encryption_of(directory / name)
         net.add(name)
@@ -76,7 +76,6 @@ def test_nodes_with_certificates_understand_each_other(net: Network, directory: 
 def test_another_node_than_the_one_dialled_is_refused_and_both_say_so(
     net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """It is told nothing but that."""
     caplog.set_level(logging.INFO, "anchor.transport")
     for name in "ac":
         net.tls[name] = encryption_of(directory / name)
@@ -84,19 +83,18 @@ def test_another_node_than_the_one_dialled_is_refused_and_both_say_so(
     where = net.members["c"].address
     net.nodes["a"].transport.set_members([Member("b", where, "", B)])
     net.nodes["a"].transport.send([append("a", "b")])
-    why = f"b should be at {where}, and the certificate there is c's"
+    why = f"expected b at {where}, but its certificate is for c"
     net.nodes["a"].wait_until(lambda: caplog.text.count(why) >= 2)
     lines = [record.getMessage() for record in caplog.records if why in record.getMessage()]
-    cure = "see the --advertise and --port of both"
+    cure = "check --advertise and --port on both nodes"
     assert set(lines) == {
         f"cannot reach b at {where}: {why}; {cure}",
-        f"'127.0.0.1' refuses this node: {why}; {cure}",
+        f"'127.0.0.1' rejected this node: {why}; {cure}",
     }
     assert not net.nodes["c"].last_contacts
 
 
 def test_nobody_speaks_for_another_by_whatever_call(net: Network, directory: Path) -> None:
-    """A node with a good certificate that says it is somebody else."""
     net.tls["b"] = encryption_of(directory / "b")
     b = net.add_node(FakeNode("b"), 0, Receiver())
     b.transport.set_members([Member("a", "127.0.0.1:1", "", A)])
@@ -135,34 +133,32 @@ def test_nobody_speaks_for_another_by_whatever_call(net: Network, directory: Pat
 def test_a_users_certificate_is_no_nodes(
     net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Though the same authority has made it."""
     net.tls["b"] = encryption_of(directory / "b")
     net.add("b")
     impostor = encryption_of(directory / "a")
     pair = directory / "user-bob"
     impostor._credentials.current.to_nodes.load_cert_chain(pair / "client.crt", pair / "client.key")
     channel = Channel(net.members["b"].address, 1 << 20, impostor)
-    with pytest.raises(CallFailed, match=r"it refuses us: the certificate is urn:anchor:user:bob"):
+    with pytest.raises(CallFailed, match=r"rejected this node: not a node certificate: .*user:bob"):
         channel.call(channels.IDENTIFY, codec.encode_identify(CLUSTER, "a", A), 5)
     channel.close()
-    assert "urn:anchor:user:bob's, who is no node" in caplog.text
+    assert "not a node certificate: it is for urn:anchor:user:bob" in caplog.text
 
 
 def test_whoever_does_not_encrypt_is_refused_and_both_say_so(
     net: Network, directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Whichever of the two dials."""
     net.tls["b"] = encryption_of(directory / "b")
     plain, encrypted = net.add("a"), net.add("b")
-    with pytest.raises(Exception, match="takes encrypted connections alone"):
+    with pytest.raises(Exception, match="the peer requires TLS"):
         plain.transport.identify(net.members["b"].address, 5)
-    assert "refused '127.0.0.1': it does not encrypt" in caplog.text
-    with pytest.raises(Exception, match="it does not encrypt; start it with --secure"):
+    assert "rejected '127.0.0.1': the peer does not use TLS" in caplog.text
+    with pytest.raises(Exception, match="does not use TLS; start it with --secure"):
         encrypted.transport.identify(net.members["a"].address, 5)
 
 
 def test_who_shows_no_certificate_can_read_that_it_needs_one(net: Network, directory: Path) -> None:
-    """Though it has said a lot already: it may have taken the port for that of clients."""
+    """It may have mistaken the peer port for the client port."""
     net.tls["b"] = encryption_of(directory / "b")
     net.add("b")
     host, port = net.members["b"].address.split(":")
@@ -174,11 +170,10 @@ def test_who_shows_no_certificate_can_read_that_it_needs_one(net: Network, direc
         encrypted.sendall(bytes(64 << 10))
         with pytest.raises(ssl.SSLError, match=r"(?i)certificate.required"):
             encrypted.recv(1)
-        assert encrypted.getpeername()  # curl asks that first, and says nothing else if it fails
+        assert encrypted.getpeername()  # curl calls this first, and hides the alert if it fails
 
 
 def test_a_cluster_becomes_secure_node_by_node(net: Network, directory: Path) -> None:
-    """One that is permissive speaks with those that are not yet, and with those that are."""
     net.tls["b"] = encryption_of(directory / "b", is_permissive=True)
     net.tls["c"] = encryption_of(directory / "c")
     for name in "abc":
@@ -191,7 +186,6 @@ def test_a_cluster_becomes_secure_node_by_node(net: Network, directory: Path) ->
 def test_new_certificates_are_taken_while_it_runs(
     net: Network, directory: Path, tmp_path: Path
 ) -> None:
-    """Connections that there are go on, and new ones are made with the new."""
     for name in "ab":
         net.tls[name] = encryption_of(directory / name)
         net.add(name)
@@ -204,7 +198,7 @@ def test_new_certificates_are_taken_while_it_runs(
             net.tls[name]._credentials.reload_if_changed()
     is_heard(net, "a", "b")
     late = Channel(net.members["b"].address, 1 << 20, encryption_of(directory / "c"))
-    with pytest.raises(CallFailed, match="folders from the same `secure new`"):
+    with pytest.raises(CallFailed, match="directories from the same `secure new`"):
         late.call(channels.IDENTIFY, codec.encode_identify(CLUSTER, "c", 1), 5)
     late.close()
     channel = Channel(net.members["b"].address, 1 << 20, encryption_of(other / "c"))
@@ -213,7 +207,6 @@ def test_new_certificates_are_taken_while_it_runs(
 
 
 def test_connections_that_say_nothing_keep_nobody_out(net: Network, directory: Path) -> None:
-    """More of them than there are places."""
     for name in "ab":
         net.tls[name] = encryption_of(directory / name)
         net.add(name)
@@ -221,7 +214,7 @@ def test_connections_that_say_nothing_keep_nobody_out(net: Network, directory: P
     host, port = net.members["b"].address.split(":")
     silent = [socket.create_connection((host, int(port))) for _ in range(400)]
     for each in silent[-100:]:
-        each.sendall(PREFACE)  # these are answered that they have to encrypt
+        each.sendall(PREFACE)  # these get the "requires TLS" error
     is_heard(net, "a", "b")
     for each in silent:
         each.close()

@@ -1,4 +1,4 @@
-"""Two or three real transports on loopback say everything they can to each other."""
+"""Every kind of message and call, between real transports on loopback."""
 
 from __future__ import annotations
 
@@ -32,7 +32,6 @@ A, B = incarnation_of("a"), incarnation_of("b")
 
 
 def test_an_append_arrives_and_its_answer_comes_back() -> None:
-    """An AppendEntries arrives as it was sent, and so does its response."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         question = append("a", "b", 4, (b"one", b"\0two"), term=3, epoch=9, read_round=2)
@@ -46,7 +45,6 @@ def test_an_append_arrives_and_its_answer_comes_back() -> None:
 
 
 def test_appends_arrive_in_order_whether_joined_or_not() -> None:
-    """Entries reach the member in log order, each exactly once."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         for index in range(0, 400, 2):
@@ -60,7 +58,6 @@ def test_appends_arrive_in_order_whether_joined_or_not() -> None:
 
 
 def test_every_message_of_another_epoch_is_kept_apart() -> None:
-    """Appends of two replication epochs are never joined into one."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         sent = [append("a", "b", 0, (), epoch=epoch) for epoch in range(1, 21)]
@@ -71,7 +68,6 @@ def test_every_message_of_another_epoch_is_kept_apart() -> None:
 
 
 def test_a_leader_speaks_to_each_member_at_once() -> None:
-    """Three members: a message goes to whom it is for, and nobody else."""
     with running_network("a", "b", "c") as net:
         a, b, c = (net.nodes[name] for name in "abc")
         a.transport.send([append("a", "b"), append("a", "c", 7)])
@@ -83,7 +79,6 @@ def test_a_leader_speaks_to_each_member_at_once() -> None:
 
 
 def test_a_vote_is_answered_over_its_own_call() -> None:
-    """A RequestVote finds its recipient, and the core's answer its way back."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         question = RequestVote(5, "a", "b", 3, 2, leadership_transfer=True, incarnation=A)
@@ -96,7 +91,7 @@ def test_a_vote_is_answered_over_its_own_call() -> None:
 
 
 def test_votes_and_pre_votes_are_told_apart() -> None:
-    """A refused pre-vote carries another term, and still goes to who asked for a pre-vote."""
+    """A denied pre-vote carries another term, and must still complete the pre-vote's call."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.grants_votes = False
@@ -114,7 +109,6 @@ def test_votes_and_pre_votes_are_told_apart() -> None:
 
 
 def test_a_vote_that_the_core_ignores_ends_quietly() -> None:
-    """No answer is no vote: the call ends with its deadline, and later votes work."""
     options = TransportOptions(silence_timeout_ms=600, vote_timeout_ms=100)
     with running_network("a", "b", options=options) as net:
         a, b = net.nodes["a"], net.nodes["b"]
@@ -128,7 +122,6 @@ def test_a_vote_that_the_core_ignores_ends_quietly() -> None:
 
 
 def test_a_handover_arrives() -> None:
-    """A TimeoutNow reaches the member it is for."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([TimeoutNow(5, "a", "b")])
@@ -137,7 +130,6 @@ def test_a_handover_arrives() -> None:
 
 
 def test_what_is_for_nobody_we_know_is_dropped() -> None:
-    """Sending to a stranger is no error: the core copes with loss."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "z"), RequestVote(5, "a", "z", 3, 2), append("a", "b")])
@@ -146,7 +138,6 @@ def test_what_is_for_nobody_we_know_is_dropped() -> None:
 
 
 def test_members_find_each_other_without_anything_to_say() -> None:
-    """Idle members ping: each knows that the others live."""
     with running_network("a", "b", "c") as net:
         for name, node in net.nodes.items():
             for other in set("abc") - {name}:
@@ -155,7 +146,6 @@ def test_members_find_each_other_without_anything_to_say() -> None:
 
 
 def test_a_read_index_is_asked_and_answered() -> None:
-    """Questions over a forward stream get their answers, by number."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         stream = a.transport.forward("b")
@@ -173,7 +163,6 @@ def test_a_read_index_is_asked_and_answered() -> None:
 
 
 def test_a_proposal_is_answered_only_when_refused() -> None:
-    """An accepted proposal is silent; a refused one says why, and who leads."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         stream = a.transport.forward("b")
@@ -191,7 +180,6 @@ def test_a_proposal_is_answered_only_when_refused() -> None:
 
 
 def test_a_closed_forward_stream_takes_nothing_and_says_nothing() -> None:
-    """After close there is no on_forward_broken, and asking raises ForwardClosed."""
     with running_network("a", "b") as net:
         a = net.nodes["a"]
         stream = a.transport.forward("b")
@@ -208,7 +196,6 @@ def test_a_closed_forward_stream_takes_nothing_and_says_nothing() -> None:
 
 
 def test_a_leader_that_stops_breaks_the_forward_stream_once() -> None:
-    """Whatever ends the stream but our own close is told once."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         stream = a.transport.forward("b")
@@ -221,13 +208,11 @@ def test_a_leader_that_stops_breaks_the_forward_stream_once() -> None:
 
 
 def test_forwarding_to_a_stranger_is_refused_at_once() -> None:
-    """There is no stream to somebody who is not a member."""
-    with running_network("a") as net, pytest.raises(Unreachable, match="z is not a member"):
+    with running_network("a") as net, pytest.raises(Unreachable, match="z is not a known member"):
         net.nodes["a"].transport.forward("z")
 
 
 def test_anybody_may_ask_who_answers() -> None:
-    """Identify needs no cluster and no membership."""
     with running_network("a", "b") as net:
         found = net.nodes["a"].transport.identify(net.members["b"].address, 5)
         assert (found.member_id, found.incarnation) == ("b", incarnation_of("b"))
@@ -236,7 +221,6 @@ def test_anybody_may_ask_who_answers() -> None:
 
 
 def test_joining_and_removing_are_asked_at_an_address() -> None:
-    """Join and Remove carry all their fields there, and their answers back."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         request = JoinRequest("z", "z:1", "z:2", 77, voter=False, forwarded=True)
@@ -251,19 +235,18 @@ def test_joining_and_removing_are_asked_at_an_address() -> None:
 def test_who_is_not_let_in_as_whom_it_says_is_told_of_on_both_sides(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Once, however often it asks."""
     with running_network("a", "b") as net:
         refusal = JoinResponse("wrong_node", "the node at z:1 is y, not z")
         monkeypatch.setattr(net.nodes["b"], "on_join", lambda *_: refusal)
         for _ in range(3):
             request = JoinRequest("z", "z:1", "")
             assert net.nodes["a"].transport.join(net.members["b"].address, request, 5) == refusal
-        assert caplog.text.count("refused 'z': it is not let in: the node at z:1 is y, not z") == 1
+        assert caplog.text.count("rejected 'z': join denied: the node at z:1 is y, not z") == 1
 
 
 @pytest.mark.parametrize("path", [channels.ADMIN, "/anchor.v1.Peer/Nothing"])
 def test_orders_are_asked_at_an_address(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Also of the first releases, which do not know the call and take a join for it."""
+    """The first releases lack the method and accept the request as a join."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         monkeypatch.setattr(channels, "ADMIN", path)
@@ -274,7 +257,6 @@ def test_orders_are_asked_at_an_address(path: str, monkeypatch: pytest.MonkeyPat
 
 
 def test_digests_are_compared() -> None:
-    """A member's digest is known at some indexes, and not at others."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         assert a.transport.compare_digest("b", 7, b"", [5, 6], 5) == b"digest of 7"
@@ -288,7 +270,6 @@ def test_digests_are_compared() -> None:
 
 
 def test_nobody_there_is_unreachable() -> None:
-    """A call to a closed port says so at once, in a few words."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.transport.stop(0)
@@ -297,7 +278,6 @@ def test_nobody_there_is_unreachable() -> None:
 
 
 def test_a_follower_answers_a_leader_it_does_not_know_yet() -> None:
-    """Our configuration may be older than theirs: naming our incarnation is enough."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.transport.set_members([])
@@ -309,7 +289,6 @@ def test_a_follower_answers_a_leader_it_does_not_know_yet() -> None:
 
 
 def test_a_joiner_hears_its_leader_once_it_knows_its_cluster() -> None:
-    """Without a cluster id everything is refused; with it the leader gets through soon."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         b.transport.set_members([])
@@ -328,7 +307,6 @@ def test_a_joiner_hears_its_leader_once_it_knows_its_cluster() -> None:
 
 
 def test_remove_needs_the_cluster_id() -> None:
-    """A Remove from outside the cluster is refused."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.set_cluster_id("another")

@@ -1,4 +1,4 @@
-"""A member that dies, hangs or comes back, in a process of its own."""
+"""Failure detection, with a member in another process that is killed, paused or restarted."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SILENCE_SECONDS = OPTIONS.silence_timeout_ms / 1000
 
 
 class Remote:
-    """Member r, in another process; ``net`` knows it under the same port all the time."""
+    """Member r, in another process. It keeps its port across restarts."""
 
     def __init__(self, net: Network) -> None:
         self._others = [f"{m.id}={m.address.rpartition(':')[2]}" for m in net.members.values()]
@@ -36,7 +36,7 @@ class Remote:
         net.share_members()
 
     def start(self) -> None:
-        """Start it, again at the same port."""
+        """Start the process, on the previous port if there was one."""
         command = [sys.executable, "-m", "tests.transport.remote", "r", str(self.port)]
         self.process = subprocess.Popen(
             [*command, *self._others],
@@ -53,11 +53,11 @@ class Remote:
         self.port = int(said)
 
     def signal(self, number: signal.Signals) -> None:
-        """Kill, pause or resume it."""
+        """Send a signal to the process."""
         self.process.send_signal(number)
 
     def end(self) -> str:
-        """End it, whatever state it is in, and close its pipes; what it logged."""
+        """Kill the process and return its log."""
         self.process.kill()
         return self.process.communicate()[1]
 
@@ -66,7 +66,7 @@ class Remote:
 def leader_and_remote(
     options: TransportOptions = OPTIONS,
 ) -> Iterator[tuple[FakeNode, Remote]]:
-    """Node a here and member r there, connected."""
+    """Yield local node a and remote member r, once they are connected."""
     with running_network("a", options=options) as net:
         remote = Remote(net)
         try:
@@ -78,7 +78,7 @@ def leader_and_remote(
 
 
 def exchange(a: FakeNode) -> float:
-    """Send what a leader would, every 20 ms, until it is answered; when that was."""
+    """Send an append every 20 ms until it is acknowledged, and return the time."""
     count = len(a.last_contacts)
 
     def answered() -> bool:
@@ -93,14 +93,13 @@ def exchange(a: FakeNode) -> float:
 
 
 def heartbeat(a: FakeNode, until: float) -> None:
-    """Go on sending what nobody may answer."""
+    """Send heartbeats until the given time."""
     while time.monotonic() < until:
         a.transport.send([append("a", "r", 0, ())])
-        time.sleep(0.02)  # a leader's heartbeat: time passing is what is tested
+        time.sleep(0.02)  # the heartbeat interval; real time is under test
 
 
 def test_a_killed_member_is_noticed_at_once(caplog: pytest.LogCaptureFixture) -> None:
-    """A broken connection needs no timer: lost, told once as a line, told to the core."""
     with caplog.at_level(logging.INFO, "anchor.transport"), leader_and_remote() as (a, remote):
         remote.signal(signal.SIGKILL)
         with Stopwatch() as watch:
@@ -112,7 +111,6 @@ def test_a_killed_member_is_noticed_at_once(caplog: pytest.LogCaptureFixture) ->
 
 
 def test_a_killed_member_that_comes_back_is_served_at_once() -> None:
-    """However long the back-off has become: who speaks to us is tried at once."""
     patient = replace(OPTIONS, backoff_min_ms=300_000, backoff_max_ms=600_000)
     with leader_and_remote(patient) as (a, remote):
         remote.signal(signal.SIGKILL)
@@ -120,12 +118,12 @@ def test_a_killed_member_that_comes_back_is_served_at_once() -> None:
         heartbeat(a, time.monotonic() + 1.0)
         remote.start()
         back = time.monotonic()
-        assert exchange(a) - back < 0.6  # 0.3 s, and as much for a busy machine
+        assert exchange(a) - back < 0.6  # 0.3 s, doubled for a busy machine
         assert a.transport.connected("r")
 
 
 def test_a_paused_member_is_recognised_and_recovered(caplog: pytest.LogCaptureFixture) -> None:
-    """Its connection stays open, so silence is judged here; resumed, it is served again soon."""
+    """Its connection stays open, so only the failure detector can notice."""
     with caplog.at_level(logging.INFO, "anchor.transport"), leader_and_remote() as (a, remote):
         before = len(a.disconnected)
         remote.signal(signal.SIGSTOP)
@@ -144,7 +142,6 @@ def test_a_paused_member_is_recognised_and_recovered(caplog: pytest.LogCaptureFi
 
 
 def test_an_idle_member_that_is_paused_is_lost_too() -> None:
-    """Without a stream pings find out; a call to it ends with its own timeout."""
     with running_network("a") as net:
         remote = Remote(net)
         try:
@@ -162,7 +159,6 @@ def test_an_idle_member_that_is_paused_is_lost_too() -> None:
 
 
 def test_who_was_paused_itself_blames_nobody() -> None:
-    """It heard nothing because it did not listen."""
     with running_network("a") as net:
         remote = Remote(net)
         try:
@@ -170,10 +166,10 @@ def test_who_was_paused_itself_blames_nobody() -> None:
             a.wait_until(lambda: a.transport.connected("r"))
             remote.signal(signal.SIGSTOP)
             a.wait_until(lambda: not a.transport.connected("r"))
-            time.sleep(1.0)  # a pause longer than every timeout of the paused one
+            time.sleep(1.0)  # longer than all of its timeouts
             remote.signal(signal.SIGCONT)
             a.wait_until(lambda: a.transport.connected("r"))
-            time.sleep(0.3)  # for its monitor to look round
+            time.sleep(0.3)  # let its monitor poll
         finally:
             logged = remote.end()
         assert "connected to a" in logged
@@ -181,7 +177,6 @@ def test_who_was_paused_itself_blames_nobody() -> None:
 
 
 def test_a_lost_leader_breaks_the_forward_stream() -> None:
-    """A paused leader cannot say that it is gone; what was asked is in doubt once it is lost."""
     with running_network("a") as net:
         remote = Remote(net)
         try:
@@ -199,7 +194,7 @@ def test_a_lost_leader_breaks_the_forward_stream() -> None:
 
 
 def test_a_member_whose_disk_is_slow_is_not_lost() -> None:
-    """It acknowledges nothing for a while, but answers pings: the stream stays."""
+    """It acknowledges nothing for a while but responds to pings."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
@@ -210,14 +205,13 @@ def test_a_member_whose_disk_is_slow_is_not_lost() -> None:
         while time.monotonic() < deadline:
             a.transport.send([append("a", "b", index)])
             index += 1
-            time.sleep(0.02)  # the disk's time, which is what is tested
+            time.sleep(0.02)  # real time is under test
         assert a.disconnected == []
         assert a.transport.connected("b")
         assert b.last_contacts[-1].term == 1
 
 
 def test_a_member_that_is_not_there_costs_few_attempts() -> None:
-    """The back-off grows: many heartbeats are few attempts."""
     options = TransportOptions(silence_timeout_ms=600, backoff_min_ms=50, backoff_max_ms=400)
     with running_network("a", options=options) as net:
         net.add_remote("r", 1)
@@ -228,7 +222,6 @@ def test_a_member_that_is_not_there_costs_few_attempts() -> None:
 
 
 def test_a_queue_for_a_member_that_does_not_read_is_bounded() -> None:
-    """What cannot be sent is dropped, the oldest first; the newest arrives."""
     options = TransportOptions(silence_timeout_ms=60_000, max_queued_messages=16)
     with running_network("a", "b", options=options) as net:
         a, b = net.nodes["a"], net.nodes["b"]

@@ -1,4 +1,4 @@
-"""What a call looks like in HTTP/2, by gRPC's own description of its protocol."""
+"""gRPC's message framing, timeouts and trailers."""
 
 from __future__ import annotations
 
@@ -21,7 +21,6 @@ from anchor.transport.rpc.framing import (
 
 @given(st.lists(st.binary(max_size=300), max_size=6), st.lists(st.integers(0, 400), max_size=12))
 def test_messages_survive_however_they_are_cut_up(messages: list[bytes], cuts: list[int]) -> None:
-    """Frames of HTTP/2 end where they like."""
     stream = b"".join(map(with_prefix, messages))
     at = sorted({0, len(stream), *(cut for cut in cuts if cut < len(stream))})
     there = MessageAssembler(300)
@@ -30,7 +29,6 @@ def test_messages_survive_however_they_are_cut_up(messages: list[bytes], cuts: l
 
 
 def test_a_message_that_is_too_large_is_refused_before_it_came() -> None:
-    """Its length is enough to know."""
     there = MessageAssembler(100)
     assert there.feed(with_prefix(b"x" * 100)) == [b"x" * 100]
     with pytest.raises(CallFailed, match="101 bytes; 100 are allowed") as failed:
@@ -39,7 +37,6 @@ def test_a_message_that_is_too_large_is_refused_before_it_came() -> None:
 
 
 def test_a_compressed_message_is_not_taken_for_a_plain_one() -> None:
-    """Nobody was told that it would be understood."""
     with pytest.raises(CallFailed) as failed:
         MessageAssembler(100).feed(b"\1\0\0\0\1x")
     assert failed.value.status is Status.UNIMPLEMENTED
@@ -62,14 +59,12 @@ def test_a_compressed_message_is_not_taken_for_a_plain_one() -> None:
     ],
 )
 def test_a_caller_says_how_long_it_waits(given: bytes, seconds: float | None) -> None:
-    """In any unit; what cannot be read is no deadline."""
     said = timeout_seconds([(b"grpc-timeout", given)])
     assert said == pytest.approx(seconds) if seconds else said is None
 
 
 @pytest.mark.parametrize("seconds", [0.0, 0.0001, 1.5, 1e9])
 def test_our_own_deadline_can_be_read_and_is_not_shortened(seconds: float) -> None:
-    """Eight digits are all there may be."""
     said = timeout_seconds(request_headers("/a/b", "host:1", seconds))
     assert said is not None
     assert said >= min(seconds, 99_999.0)
@@ -77,7 +72,6 @@ def test_our_own_deadline_can_be_read_and_is_not_shortened(seconds: float) -> No
 
 @given(st.sampled_from(list(Status)), st.text(max_size=50))
 def test_a_status_arrives_as_it_was_sent(status: Status, detail: str) -> None:
-    """Whatever the detail holds: percent signs, line ends, any letter."""
     failure = parse_trailers(trailers(status, detail.encode("utf-8", "replace").decode()))
     if status is Status.OK:
         assert failure is None
@@ -89,7 +83,6 @@ def test_a_status_arrives_as_it_was_sent(status: Status, detail: str) -> None:
 
 @pytest.mark.parametrize("number", [b"99", b"x", b"", b"9" * 5_000])
 def test_a_status_that_nobody_knows_is_unknown(number: bytes) -> None:
-    """And never taken for success."""
     failure = parse_trailers([(b":status", b"502"), (b"grpc-status", number)])
     assert failure is not None
     assert failure.status is Status.UNKNOWN

@@ -1,4 +1,4 @@
-"""Hostile callers: each is refused with a status, and the core hears nothing of it."""
+"""Invalid and abusive peer calls get an error status and never reach the Raft core."""
 
 from __future__ import annotations
 
@@ -37,24 +37,24 @@ ABSURD = 2**64 - 1
 
 
 class Caller:
-    """Somebody with a connection to b who sends whatever it likes."""
+    """A client of node b that sends arbitrary bytes."""
 
     def __init__(self, address: str) -> None:
         self.channel = Channel(address, 64 << 20)
 
     def open(self, path: str, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
-        """Open a stream that says this and stays open."""
+        """Open a stream, send these messages, and leave it open."""
         outbox: Outbox[bytes] = Outbox(1000, 1 << 30)
         for wire in wires:
             outbox.put(wire)
         return ResponseIterator(self.channel, path, outbox), outbox
 
     def close(self) -> None:
-        """Hang up."""
+        """Close the connection."""
         self.channel.close()
 
     def status_of(self, path: str, *wires: bytes) -> Status:
-        """How a stream that says this ends."""
+        """Send these messages on a stream and return its final status."""
         stream, outbox = self.open(path, *wires)
         try:
             list(stream)
@@ -65,7 +65,7 @@ class Caller:
         return Status.OK
 
     def status_of_call(self, path: str, wire: bytes) -> Status:
-        """How a call with these bytes ends."""
+        """Make a unary call with these bytes and return its status."""
         try:
             self.channel.call(path, wire, 5)
         except CallFailed as error:
@@ -75,21 +75,21 @@ class Caller:
 
 @dataclass
 class Scene:
-    """Node b, which knows a; and a hostile caller."""
+    """Node b, which knows member a, and raw callers."""
 
     b: FakeNode
     caller: Caller
     others: list[Caller] = field(default_factory=list)
 
     def another(self) -> Caller:
-        """One more caller, over a connection of its own."""
+        """Add a caller with its own connection."""
         self.others.append(Caller(self.caller.channel.address))
         return self.others[-1]
 
 
 @contextmanager
 def scene(options: TransportOptions | None = None) -> Iterator[Scene]:
-    """Node b alone, knowing a member a that is not there."""
+    """Start node b, with a member a that is not running."""
     with running_network(
         "b", options=options or TransportOptions(silence_timeout_ms=60_000)
     ) as net:
@@ -104,7 +104,7 @@ def scene(options: TransportOptions | None = None) -> Iterator[Scene]:
 
 
 def headed(**wrong: object) -> bytes:
-    """A fair append but for its header."""
+    """Encode a valid append with these header fields overridden."""
     message = codec.header(CLUSTER, "a", A, "b", B)
     for name, value in wrong.items():
         setattr(message, name, value)
@@ -112,7 +112,7 @@ def headed(**wrong: object) -> bytes:
 
 
 def encoded(**wrong: object) -> bytes:
-    """An append from a, wrong in this."""
+    """Encode an append from a with these fields overridden."""
     return codec.encode_append(HEADER, replace(append("a", "b", 4, term=3), **wrong))  # type: ignore[arg-type]
 
 
@@ -148,7 +148,6 @@ GAP = encoded(entries=(Entry(5, 4, EntryKind.NOOP, b""), Entry(6, 1, EntryKind.N
 def test_a_hostile_append_is_refused_and_changes_nothing(
     status: str, wire: bytes | raft_pb2.AppendEntriesRequest
 ) -> None:
-    """The stream ends with a status; the core hears nothing, and the next caller is served."""
     if not isinstance(wire, bytes):
         wire = wire.SerializeToString()
     with scene() as it:
@@ -206,7 +205,6 @@ def test_a_hostile_append_is_refused_and_changes_nothing(
     ],
 )
 def test_a_hostile_call_is_refused_and_changes_nothing(status: str, path: str, wire: bytes) -> None:
-    """Votes and handovers could raise our term: they never reach the core."""
     with scene() as it:
         assert it.caller.status_of_call(path, wire).name == status
         assert (it.b.last_contacts, it.b.joins, it.b.removes) == ([], [], [])
@@ -214,14 +212,12 @@ def test_a_hostile_call_is_refused_and_changes_nothing(status: str, path: str, w
 
 @pytest.mark.parametrize("wire", [b"\xff\xff", b"", headed(cluster_id="other")])
 def test_a_hostile_forward_is_refused(wire: bytes) -> None:
-    """The same checks stand before forwarded questions."""
     with scene() as it:
         assert it.caller.status_of(channels.FORWARD_STREAM, wire) is not Status.OK
         assert it.b.forwarded == []
 
 
 def test_a_member_may_not_change_its_name_within_a_stream() -> None:
-    """A stream belongs to who opened it."""
     with scene() as it:
         stranger = codec.header(CLUSTER, "z", 5, "b", B)
         second = codec.encode_append(stranger, append("z", "b"))
@@ -231,20 +227,19 @@ def test_a_member_may_not_change_its_name_within_a_stream() -> None:
 
 
 def test_a_member_that_was_replaced_is_cut_off_within_its_stream() -> None:
-    """A verdict about a stream is no longer than the configuration it was made under."""
     with scene() as it:
         stream, outbox = it.caller.open(channels.APPEND_ENTRIES, headed(recipient_incarnation=0))
         answers = iter(stream)
         assert next(answers)
         it.b.transport.set_members([Member("a", "127.0.0.1:1", "", A + 1)])
         outbox.put(headed(recipient_incarnation=0))
-        with pytest.raises(CallFailed, match="made anew"):
+        with pytest.raises(CallFailed, match="recreated"):
             next(answers)
         assert len(it.b.last_contacts) == 1
 
 
 def test_what_the_core_finds_to_be_nonsense_ends_the_stream() -> None:
-    """InvalidMessage at once, or refuse() later: INVALID_ARGUMENT either way."""
+    """Both when the handler raises InvalidMessage and when the node rejects it later."""
     with scene() as it:
         it.b.rejects_messages = True
         status = it.caller.status_of(channels.APPEND_ENTRIES, encoded())
@@ -263,7 +258,6 @@ def test_what_the_core_finds_to_be_nonsense_ends_the_stream() -> None:
 
 
 def test_a_hostile_caller_is_logged_at_a_bounded_rate(caplog: pytest.LogCaptureFixture) -> None:
-    """Ten refusals of one kind are one line, without a traceback."""
     with caplog.at_level(logging.INFO), scene() as it:
         for _ in range(10):
             it.another().status_of_call(
@@ -272,14 +266,13 @@ def test_a_hostile_caller_is_logged_at_a_bounded_rate(caplog: pytest.LogCaptureF
                     codec.header("other", "a", A, "b", B), RequestVote(9, "a", "b", 1, 1)
                 ),
             )
-    lines = [record for record in caplog.records if record.getMessage().startswith("refused")]
+    lines = [record for record in caplog.records if record.getMessage().startswith("rejected")]
     assert len(lines) == 1
     assert all(record.exc_info is None for record in caplog.records)
     assert not [record for record in caplog.records if record.name.startswith("grpc")]
 
 
 def test_the_newest_stream_of_a_member_wins() -> None:
-    """An older one, perhaps of a connection that hangs, is ended and says why."""
     with scene() as it:
         old, _outbox = it.caller.open(channels.APPEND_ENTRIES, encoded())
         old_answers = iter(old)
@@ -293,7 +286,6 @@ def test_the_newest_stream_of_a_member_wins() -> None:
 
 
 def test_streams_that_say_nothing_are_few_and_end_soon() -> None:
-    """A caller that opens many streams gets a few, for a while; a member gets in at any time."""
     options = TransportOptions(silence_timeout_ms=2_000, first_message_timeout_ms=1_000)
     with scene(options) as it:
         ended: list[Status] = []
@@ -320,7 +312,6 @@ def test_streams_that_say_nothing_are_few_and_end_soon() -> None:
 
 
 def test_strangers_share_few_streams() -> None:
-    """Whoever names our incarnation may speak, but only so many strangers at once."""
     with scene() as it:
         refused: list[Status] = []
         streams = []
@@ -339,7 +330,6 @@ def test_strangers_share_few_streams() -> None:
 
 
 def test_bytes_that_are_no_http2_harm_nobody() -> None:
-    """Somebody else's protocol on our port is hung up on."""
     with scene() as it:
         host, _, port = it.caller.channel.address.rpartition(":")
         with socket.create_connection((host, int(port)), timeout=60) as connection:

@@ -1,4 +1,4 @@
-"""Starting, stopping, changing members: what is left behind, and what is said about it."""
+"""Starting, stopping and changing members: cleanup, errors and log lines."""
 
 from __future__ import annotations
 
@@ -27,12 +27,11 @@ from tests.transport.harness import CLUSTER, FakeNode, append, incarnation_of, r
 
 
 def transport_at(address: str) -> Transport:
-    """A transport that would listen there."""
+    """Create a transport for this address without starting it."""
     return Transport(LocalMember("a", 1, CLUSTER), address, FakeNode("a"))
 
 
 def test_a_port_in_use_is_said_in_one_line() -> None:
-    """Another listener, also another transport, makes start raise PortInUse."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         with pytest.raises(PortInUse, match=f"127.0.0.1:{port}: the port is in use"):
@@ -45,7 +44,6 @@ def test_a_port_in_use_is_said_in_one_line() -> None:
 
 @pytest.mark.parametrize("address", ["203.0.113.7:0", "no such host:0", "nonsense", "127.0.0.1:x"])
 def test_an_address_that_is_not_ours_cannot_be_had(address: str) -> None:
-    """Another host's address, an unknown name or no address at all: BindFailed, one line."""
     with pytest.raises(BindFailed) as failed:
         transport_at(address).start()
     assert not isinstance(failed.value, PortInUse)
@@ -53,7 +51,6 @@ def test_an_address_that_is_not_ours_cannot_be_had(address: str) -> None:
 
 
 def test_a_port_is_free_again_after_stop() -> None:
-    """Stop gives the port back; a second stop does nothing."""
     with running_network("a") as net:
         port = net.nodes["a"].transport.port
         net.nodes["a"].transport.stop(0.1)
@@ -62,7 +59,6 @@ def test_a_port_is_free_again_after_stop() -> None:
 
 
 def test_stop_leaves_nothing_running(caplog: pytest.LogCaptureFixture) -> None:
-    """After stop no greenlet or thread of the transport is left, and nothing was complained of."""
     with caplog.at_level(logging.WARNING), running_network("a", "b", "c") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b"), append("a", "c"), RequestVote(5, "a", "b", 1, 1)])
@@ -76,7 +72,6 @@ def test_stop_leaves_nothing_running(caplog: pytest.LogCaptureFixture) -> None:
 
 
 def test_stop_gives_calls_under_way_their_grace_and_no_more() -> None:
-    """A call that takes longer than the grace is cut off; stop returns in time."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         let_go = threading.Event()
@@ -102,7 +97,6 @@ def test_stop_gives_calls_under_way_their_grace_and_no_more() -> None:
 
 
 def test_a_call_that_takes_too_long_times_out() -> None:
-    """The caller's timeout is kept, whatever the other side does."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         let_go = threading.Event()
@@ -115,7 +109,6 @@ def test_a_call_that_takes_too_long_times_out() -> None:
 
 
 def test_a_member_that_moves_is_followed() -> None:
-    """A member with a new address is spoken to there."""
     with running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
@@ -131,21 +124,19 @@ def test_a_member_that_moves_is_followed() -> None:
 def test_a_member_that_is_not_who_we_mean_is_never_connected(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """Another node at its address, or its disk made anew: not connected, and it is said why."""
     with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.wait_until(lambda: a.transport.connected("b") and a.transport.connected("c"))
         net.override_member(a, "b", incarnation=incarnation_of("b") + 1)
-        a.wait_until(lambda: "made anew" in caplog.text)
+        a.wait_until(lambda: "recreated" in caplog.text)
         assert not a.transport.connected("b")
         net.override_member(a, "b", address=net.members["c"].address)
-        a.wait_until(lambda: "'c' answers there" in caplog.text)
+        a.wait_until(lambda: "'c' responds at this address" in caplog.text)
         assert not a.transport.connected("b")
         assert a.transport.connected("c")
 
 
 def test_a_healthy_idle_cluster_says_nothing(caplog: pytest.LogCaptureFixture) -> None:
-    """One line a member when it is found, and not another while all is well."""
     with caplog.at_level(logging.DEBUG), running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.wait_until(lambda: a.transport.connected("b") and b.transport.connected("a"))
@@ -159,7 +150,6 @@ def test_a_healthy_idle_cluster_says_nothing(caplog: pytest.LogCaptureFixture) -
 
 
 def test_changing_members_never_switches_greenlets() -> None:
-    """Nobody else runs while members go, come or move."""
     with running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.transport.send([append("a", "b"), append("a", "c")])
@@ -176,7 +166,6 @@ def test_changing_members_never_switches_greenlets() -> None:
 
 
 def test_stop_closes_what_was_not_closed_yet() -> None:
-    """A member taken off the list right before the stop is closed all the same."""
     with running_network("a", "b") as net:
         a = net.nodes["a"]
         a.wait_until(lambda: a.transport.connected("b"))
@@ -186,7 +175,6 @@ def test_stop_closes_what_was_not_closed_yet() -> None:
 
 
 def test_an_orderly_stop_is_told_as_one(caplog: pytest.LogCaptureFixture) -> None:
-    """Who stays says that the other stops, without a warning; who stops says nothing."""
     with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b") as net:
         a, b = net.nodes["a"], net.nodes["b"]
         a.transport.send([append("a", "b")])
@@ -202,7 +190,6 @@ def test_an_orderly_stop_is_told_as_one(caplog: pytest.LogCaptureFixture) -> Non
 def test_a_cluster_that_stops_says_nothing_of_its_members(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """Whoever is closed while we stop ourselves is no news, however busy all were."""
     with caplog.at_level(logging.INFO, "anchor.transport"), running_network("a", "b", "c") as net:
         a = net.nodes["a"]
         a.transport.send([append("a", "b"), append("a", "c")])
@@ -213,7 +200,6 @@ def test_a_cluster_that_stops_says_nothing_of_its_members(
 
 
 def test_a_member_that_is_being_closed_fails_calls_as_any_other() -> None:
-    """Each public call raises nothing but a TransportError, also at that moment."""
     with running_network("a", "b") as net:
         a = net.nodes["a"]
         stream = a.transport.forward("b")
@@ -233,13 +219,11 @@ def test_a_member_that_is_being_closed_fails_calls_as_any_other() -> None:
 
 @pytest.mark.parametrize("address", ["", "\udc80:1", "a\0b:1", "x y:1", "127.0.0.1:1"])
 def test_an_address_that_leads_nowhere_is_a_transport_error(address: str) -> None:
-    """Nonsense for an address fails as an address where nobody is."""
     with running_network("a") as net, pytest.raises(TransportError):
         net.nodes["a"].transport.identify(address, 1.0)
 
 
 def test_a_port_that_does_not_speak_grpc_is_recognised() -> None:
-    """The HTTP port given instead of the node's is the usual mistake, and is named."""
     with running_network("a") as net, socket.create_server(("127.0.0.1", 0)) as listener:
 
         def answer() -> None:
@@ -253,7 +237,7 @@ def test_a_port_that_does_not_speak_grpc_is_recognised() -> None:
         web = threading.Thread(target=answer, daemon=True)
         web.start()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        with pytest.raises(Unreachable, match="does not speak gRPC; is that an HTTP port"):
+        with pytest.raises(Unreachable, match="does not use gRPC; is that an HTTP port"):
             net.nodes["a"].transport.identify(address, 2.0)
         listener.shutdown(socket.SHUT_RDWR)
         web.join(60)

@@ -1,4 +1,4 @@
-"""What a link makes of a ping that nobody answered, on a clock and a channel of the test's own."""
+"""How a link treats ping timeouts, with a fake clock and channel."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TOO_LATE = CallFailed(Status.DEADLINE_EXCEEDED, "")
 
 
 class Pinged:
-    """A link that asked whether its member lives, at second 100."""
+    """A link that sent a ping at second 100."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.now = 100.0
@@ -43,34 +43,33 @@ class Pinged:
         self.link.ping(self.now, TIMEOUT_SECONDS)
 
     def look_round_until(self, end: float) -> None:
-        """Look round as often as a transport does."""
+        """Advance the clock, polling as often as a transport does."""
         while self.now < end:
             self.now += OPTIONS.poll_interval_seconds
             self.link.poll(self.now)
 
 
 def test_who_does_not_answer_a_ping_is_lost(monkeypatch: pytest.MonkeyPatch) -> None:
-    """As long as this process listened all the time."""
     pinged = Pinged(monkeypatch)
     pinged.look_round_until(100 + TIMEOUT_SECONDS)
     pinged.asked[0](TOO_LATE)
     assert not pinged.link.connected
 
 
-@pytest.mark.parametrize("looks_round_first", [True, False])
+@pytest.mark.parametrize("polls_first", [True, False])
 def test_a_ping_that_ran_out_while_this_process_was_paused_says_nothing(
-    monkeypatch: pytest.MonkeyPatch, *, looks_round_first: bool
+    monkeypatch: pytest.MonkeyPatch, *, polls_first: bool
 ) -> None:
-    """Whether waking up is noticed first, or that the deadline has passed."""
+    """Whether the poll or the timeout runs first after the pause."""
     pinged = Pinged(monkeypatch)
     pinged.now = 102.0
-    if looks_round_first:
+    if polls_first:
         pinged.link.poll(pinged.now)
     pinged.asked[0](TOO_LATE)
     assert pinged.link.connected
     pinged.link.poll(pinged.now)
     pinged.link.ping(pinged.now, TIMEOUT_SECONDS)
-    assert len(pinged.asked) == 2  # it is asked again at once
+    assert len(pinged.asked) == 2  # it is pinged again immediately
     pinged.look_round_until(pinged.now + TIMEOUT_SECONDS)
     pinged.asked[1](TOO_LATE)
     assert not pinged.link.connected
@@ -79,7 +78,6 @@ def test_a_ping_that_ran_out_while_this_process_was_paused_says_nothing(
 def test_a_member_is_looked_for_where_it_speaks_from_as_long_as_it_does(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Now and then by its name alone: there may be something else where it seems to speak from."""
     pinged = Pinged(monkeypatch)
     pinged.link.on_request("10.0.0.7")
     found = []

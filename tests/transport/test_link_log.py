@@ -1,4 +1,4 @@
-"""What is said about a connection, at which level, and how often."""
+"""Which link state changes are logged, at which level, and how often."""
 
 from __future__ import annotations
 
@@ -8,52 +8,52 @@ import pytest
 
 from anchor.transport.outgoing.link_log import LinkLog
 
-JOINING = "it refuses: not in a cluster yet"
+JOINING = "stream rejected: not in a cluster yet"
 
 
 class Clock:
-    """Time that passes when told to."""
+    """A clock that the test advances."""
 
     def __init__(self) -> None:
         self.now = 100.0
 
     def __call__(self) -> float:
-        """Tell it."""
+        """Return the current time."""
         return self.now
 
 
 @pytest.fixture
 def clock() -> Clock:
-    """A clock."""
+    """Return a fake clock."""
     return Clock()
 
 
 @pytest.fixture
 def log(clock: Clock, caplog: pytest.LogCaptureFixture) -> LinkLog:
-    """The log about member b, of which everything is recorded."""
+    """Return the log for member b, with all levels captured."""
     caplog.set_level(logging.DEBUG, "anchor.transport")
     return LinkLog("b", "b:1", clock)
 
 
 def said(caplog: pytest.LogCaptureFixture) -> list[tuple[str, str]]:
-    """Level and text of each line, but for what only a debugger wants."""
+    """Return the level and text of each line above DEBUG."""
     return [(r.levelname, r.getMessage()) for r in caplog.records if r.levelname != "DEBUG"]
 
 
 def test_each_reason_is_said_once_until_it_is_over(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Reasons that take turns are two lines, not two every ten seconds; numbers do not count."""
+    """Even if reasons alternate or differ in their numbers."""
     log.connected()
     for round_number in range(20):
         log.failed("connection refused")
         clock.now += 11
-        log.failed(f"nothing heard for 1.{round_number} s")
+        log.failed(f"no response for 1.{round_number} s")
         clock.now += 11
     assert said(caplog) == [
         ("INFO", "connected to b at b:1"),
         ("WARNING", "lost b at b:1: connection refused"),
-        ("INFO", "cannot reach b at b:1: nothing heard for 1.0 s"),
+        ("INFO", "cannot reach b at b:1: no response for 1.0 s"),
     ]
     log.connected()
     log.failed("connection refused")
@@ -63,7 +63,6 @@ def test_each_reason_is_said_once_until_it_is_over(
 def test_reasons_made_up_at_will_are_bounded(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """A peer whose every word is new does not fill the log."""
     for number in range(500):
         log.failed("x" * number)
         clock.now += 11
@@ -71,7 +70,6 @@ def test_reasons_made_up_at_will_are_bounded(
 
 
 def test_a_member_that_stops_is_no_warning(log: LinkLog, caplog: pytest.LogCaptureFixture) -> None:
-    """An orderly stop is told as such."""
     log.connected()
     log.failed("stopping")
     log.failed("stopping")
@@ -81,7 +79,6 @@ def test_a_member_that_stops_is_no_warning(log: LinkLog, caplog: pytest.LogCaptu
 def test_a_member_that_joins_is_no_news(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """In no cluster yet, for as long as joining takes: not a line above debug."""
     log.connected()
     for _ in range(20):
         log.failed(JOINING)
@@ -96,7 +93,6 @@ def test_a_member_that_joins_is_no_news(
 def test_a_member_that_joins_for_too_long_is_one_warning(
     log: LinkLog, clock: Clock, caplog: pytest.LogCaptureFixture, *, connected_before: bool
 ) -> None:
-    """After five seconds it is said, once."""
     if connected_before:
         log.connected()
     caplog.clear()

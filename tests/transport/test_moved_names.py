@@ -1,6 +1,6 @@
-"""Members whose names stay while their addresses change: all go on with the new ones.
+"""Members that keep their DNS names while their addresses change, as rescheduled pods do.
 
-As where pods are moved. One resolver answers for all members here, and a test says what.
+Each test controls a fake resolver that all members share.
 """
 
 from __future__ import annotations
@@ -25,24 +25,24 @@ IDS = ("a", "b", "c")
 
 
 class Town:
-    """Members that have a name and a port each, at addresses that change."""
+    """Members with fixed names and one port, at changing addresses."""
 
     def __init__(self) -> None:
         self.port = free_ports(1)[0]
-        self.hosts: dict[str, str] = {}  # by name, as the resolver has them
+        self.hosts: dict[str, str] = {}  # the resolver's records
         self.nodes: dict[str, FakeNode] = {}
         self._members = [
             Member(i, f"{i}.example:{self.port}", incarnation=FakeNode(i).incarnation) for i in IDS
         ]
 
     def look_up(self, host: str, port: int, **_: object) -> list[tuple[Any, ...]]:
-        """Answer as ``getaddrinfo`` does."""
+        """Resolve a name like ``getaddrinfo``."""
         if host not in self.hosts:
             raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (self.hosts[host], port))]
 
     def start(self, member_id: str, host: str) -> None:
-        """Start a member there; the resolver knows it as soon as it is told."""
+        """Start a member at this address, without updating the resolver."""
         node = self.nodes[member_id] = FakeNode(member_id)
         local = LocalMember(member_id, node.incarnation, CLUSTER, None)
         node.transport = Transport(local, f"{host}:{self.port}", node, OPTIONS)
@@ -50,12 +50,12 @@ class Town:
         node.transport.set_members(self._members)
 
     def stop(self, *member_ids: str) -> None:
-        """End these."""
+        """Stop these members."""
         for member_id in member_ids:
             self.nodes.pop(member_id).transport.stop(0.1)
 
     def exchange(self) -> None:
-        """Have each member send something to each other one until that is answered."""
+        """Have each member send appends to every other until they are acknowledged."""
         for sender, node in self.nodes.items():
             for recipient in self.nodes.keys() - {sender}:
                 self._exchange(node, sender, recipient)
@@ -76,7 +76,7 @@ class Town:
 
 @pytest.fixture
 def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[Town]:
-    """Three members that speak to each other."""
+    """Yield three connected members."""
     town = Town()
     monkeypatch.setattr(dialing, "getaddrinfo", town.look_up)
     for number, member_id in enumerate(IDS, 1):
@@ -88,7 +88,6 @@ def town(monkeypatch: pytest.MonkeyPatch) -> Iterator[Town]:
 
 
 def test_a_member_is_followed_to_where_its_name_leads(town: Town) -> None:
-    """Nobody is at its old address, and for a while the resolver does not know the new one."""
     town.stop("b")
     town.start("b", "127.0.1.9")
     town.nodes["a"].wait_until(lambda: not town.nodes["a"].transport.connected("b"))
@@ -96,22 +95,22 @@ def test_a_member_is_followed_to_where_its_name_leads(town: Town) -> None:
     town.exchange()
 
 
-@pytest.mark.parametrize("leads_nowhere", [False, True])
+@pytest.mark.parametrize("is_unresolvable", [False, True])
 def test_a_member_is_reached_where_it_is_before_its_name_leads_there(
-    town: Town, *, leads_nowhere: bool
+    town: Town, *, is_unresolvable: bool
 ) -> None:
-    """Resolvers keep what they knew for some seconds, and also that there was nothing."""
+    """Resolvers cache both old addresses and negative responses."""
     town.stop("b")
-    if leads_nowhere:
+    if is_unresolvable:
         del town.hosts["b.example"]
-    town.start("b", "127.0.0.1")  # where its own connections come from
+    town.start("b", "127.0.0.1")  # the source host of its connections
     town.exchange()
 
 
 def test_a_member_is_reached_while_no_resolver_answers(
     town: Town, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who begins to lead needs a connection more to each of the others, at once."""
+    """A new leader immediately needs another connection to each member."""
     town.stop("b")
     town.start("b", "127.0.0.1")
     town.nodes["b"].wait_until(lambda: town.nodes["b"].transport.connected("a"))
@@ -128,7 +127,6 @@ def test_a_member_is_reached_while_no_resolver_answers(
 
 
 def test_two_members_that_changed_places_are_told_apart(town: Town) -> None:
-    """Somebody answers at each old address, and it is the wrong one."""
     town.stop("b", "c")
     town.start("b", "127.0.1.3")
     town.start("c", "127.0.1.2")
@@ -138,7 +136,6 @@ def test_two_members_that_changed_places_are_told_apart(town: Town) -> None:
 
 
 def test_all_members_move_at_once(town: Town) -> None:
-    """And their names lead nowhere for a moment."""
     town.stop(*IDS)
     town.hosts.clear()
     for number, member_id in enumerate(IDS, 7):

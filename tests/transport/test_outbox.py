@@ -1,4 +1,4 @@
-"""What waits to be sent: order, bounds, and which neighbours may be joined."""
+"""The outbox: ordering, bounds and merging."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from anchor.transport.outbox import Outbox, merge_append_responses
 
 
 def response(match_index: int, read_round: int = 0, **changed: int) -> AppendEntriesResponse:
-    """A success; ``term`` and ``epoch`` may be changed, and ``success``."""
+    """Build a successful response. ``term``, ``epoch`` and ``success`` can be overridden."""
     return AppendEntriesResponse(
         changed.get("term", 1),
         "b",
@@ -25,7 +25,6 @@ def response(match_index: int, read_round: int = 0, **changed: int) -> AppendEnt
 
 
 def test_what_was_put_first_is_taken_first() -> None:
-    """An outbox keeps the order."""
     outbox: Outbox[int] = Outbox(10, 100)
     for number in range(5):
         assert outbox.put(number)
@@ -33,7 +32,6 @@ def test_what_was_put_first_is_taken_first() -> None:
 
 
 def test_what_nothing_stands_before_need_not_wait() -> None:
-    """But nothing overtakes: once something waits, what comes later waits behind it."""
     outbox, sent, is_clear = Outbox[str](10, 100), list[str](), True
 
     def send(item: str) -> bool:
@@ -53,7 +51,6 @@ def test_what_nothing_stands_before_need_not_wait() -> None:
 
 
 def test_past_either_bound_the_oldest_is_dropped() -> None:
-    """Too many, or too many bytes: the newest stays, and the loss is counted."""
     outbox: Outbox[str] = Outbox(3, 100)
     for item in "abcd":
         outbox.put(item, 10)
@@ -65,7 +62,6 @@ def test_past_either_bound_the_oldest_is_dropped() -> None:
 
 
 def test_an_offer_past_a_bound_is_refused() -> None:
-    """Offer drops nothing: it says no."""
     outbox: Outbox[str] = Outbox(2, 100)
     assert outbox.offer("a", 90)
     assert not outbox.offer("b", 20)
@@ -75,7 +71,6 @@ def test_an_offer_past_a_bound_is_refused() -> None:
 
 
 def test_a_closed_outbox_takes_nothing_and_gives_what_it_has() -> None:
-    """After close what is in it may still be taken, then None, without blocking."""
     outbox: Outbox[str] = Outbox(10, 100)
     outbox.put("a")
     outbox.close()
@@ -88,7 +83,6 @@ def test_a_closed_outbox_takes_nothing_and_gives_what_it_has() -> None:
 
 
 def test_who_waits_is_woken_by_a_put_and_by_the_end() -> None:
-    """A taker blocks until there is something, or nothing will ever be."""
     outbox: Outbox[str] = Outbox(10, 100)
     taken: list[str | None] = []
     got_one = threading.Event()
@@ -111,7 +105,6 @@ def test_who_waits_is_woken_by_a_put_and_by_the_end() -> None:
 
 
 def test_only_successes_of_one_epoch_supersede_each_other() -> None:
-    """The newest match and read round win; a refusal or another epoch stays apart."""
     assert merge_append_responses(response(5, 1), response(7, 2)) == response(7, 2)
     assert merge_append_responses(response(9, 1), response(7, 2)) == response(9, 2)
     assert merge_append_responses(response(5), response(7, epoch=2)) is None

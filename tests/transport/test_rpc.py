@@ -1,4 +1,4 @@
-"""gRPC for greenlets: it is real gRPC, it waits without blocking the hub, it leaves nothing."""
+"""The gevent gRPC layer: interoperability with grpcio, limits, and cleanup."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ LIMIT = 4 << 20
 
 @contextmanager
 def grpcio_server() -> Iterator[tuple[str, Callable[[], None]]]:
-    """An echo by grpcio's own server; its address, and what makes it stop."""
+    """Run grpcio's echo server. Yield its address and a function that stops it gracefully."""
     with subprocess.Popen(
         [*GRPCIO, "serve"], stdin=subprocess.PIPE, stdout=subprocess.PIPE
     ) as process:
@@ -59,7 +59,7 @@ def grpcio_server() -> Iterator[tuple[str, Callable[[], None]]]:
 
 @contextmanager
 def server_of(methods: dict[str, Method], max_calls: int = 10) -> Iterator[tuple[str, RpcServer]]:
-    """A server of ours; its address."""
+    """Run an ``RpcServer`` with these methods. Yield its address and the server."""
     server = RpcServer(methods, LIMIT, max_calls)
     server.listen("127.0.0.1:0")
     server.start()
@@ -70,13 +70,13 @@ def server_of(methods: dict[str, Method], max_calls: int = 10) -> Iterator[tuple
 
 
 def our_server(max_calls: int = 10) -> AbstractContextManager[tuple[str, RpcServer]]:
-    """The same echo by ours; its address."""
+    """Run an ``RpcServer`` with the echo methods."""
     return server_of(echo_methods(), max_calls)
 
 
 @contextmanager
 def channel_to(address: str) -> Iterator[Channel]:
-    """A channel of ours."""
+    """Yield a channel and close it on exit."""
     channel = Channel(address, LIMIT)
     try:
         yield channel
@@ -85,7 +85,7 @@ def channel_to(address: str) -> Iterator[Channel]:
 
 
 def echo_methods() -> dict[str, Method]:
-    """One message there and back, many, and a failure."""
+    """Return a unary echo, a streaming echo, and a method that fails."""
 
     def one(call: ServerCall) -> None:
         for wire in call.messages():
@@ -110,7 +110,7 @@ def echo_methods() -> dict[str, Method]:
 
 
 def stream_of(channel: Channel, *wires: bytes) -> tuple[ResponseIterator, Outbox[bytes]]:
-    """A stream that says this."""
+    """Open an echo stream and send these messages."""
     outbox: Outbox[bytes] = Outbox(100, 1 << 20)
     answers = ResponseIterator(channel, MANY, outbox)
     for wire in wires:
@@ -119,7 +119,6 @@ def stream_of(channel: Channel, *wires: bytes) -> tuple[ResponseIterator, Outbox
 
 
 def test_our_calls_reach_a_server_of_grpcio() -> None:
-    """Calls, streams and failures arrive there and come back, byte for byte."""
     with grpcio_server() as (address, _), channel_to(address) as channel:
         assert channel.call(ONE, b"\0x", 5) == b"one \0x"
         answers, outbox = stream_of(channel, b"a", b"b" * 100_000)
@@ -131,7 +130,6 @@ def test_our_calls_reach_a_server_of_grpcio() -> None:
 
 
 def test_a_client_of_grpcio_is_served_by_us() -> None:
-    """The same the other way round; an unknown method is UNIMPLEMENTED."""
     with our_server() as (address, _):
         command = [*GRPCIO, "call", address]
         run = subprocess.run(command, capture_output=True, text=True, check=True, timeout=60)
@@ -144,7 +142,6 @@ def test_a_client_of_grpcio_is_served_by_us() -> None:
 
 
 def test_waiting_for_an_answer_lets_other_greenlets_run() -> None:
-    """A call that takes its time holds up nobody: here it ends because another greenlet ran."""
     ripe = Event()
 
     def answer_late(call: ServerCall) -> None:
@@ -159,7 +156,6 @@ def test_waiting_for_an_answer_lets_other_greenlets_run() -> None:
 
 
 def test_messages_of_a_stream_stay_in_order_however_fast_they_come() -> None:
-    """Ten thousand messages there and back, each once."""
     with our_server() as (address, _), channel_to(address) as channel:
         outbox: Outbox[bytes] = Outbox(20_000, 1 << 30)
         answers = ResponseIterator(channel, MANY, outbox)
@@ -172,7 +168,6 @@ def test_messages_of_a_stream_stay_in_order_however_fast_they_come() -> None:
 
 
 def test_more_calls_than_are_allowed_are_refused() -> None:
-    """The one too many is RESOURCE_EXHAUSTED; when one has ended there is room again."""
     with our_server(max_calls=2) as (address, _), channel_to(address) as channel:
         first, outbox = stream_of(channel, b"a")
         second, _ = stream_of(channel, b"b")
@@ -188,11 +183,10 @@ def test_more_calls_than_are_allowed_are_refused() -> None:
                     assert channel.call(ONE, b"x", 5) == b"one x"
                     break
                 except CallFailed:
-                    gevent.sleep(0.01)  # the end of the stream is on its way
+                    gevent.sleep(0.01)  # the end of the stream is in flight
 
 
 def test_a_closed_channel_ends_its_calls_and_takes_no_more() -> None:
-    """Whoever waits gets CANCELLED, and so does whoever comes late."""
     with our_server() as (address, _), channel_to(address) as channel:
         answers, _ = stream_of(channel, b"a")
         assert next(answers) == b"many a"
@@ -205,7 +199,6 @@ def test_a_closed_channel_ends_its_calls_and_takes_no_more() -> None:
 
 
 def test_a_server_that_stops_cuts_off_what_outlasts_its_grace() -> None:
-    """An open stream ends, what waits for its messages is ended, and the port is free."""
     with our_server() as (address, server), channel_to(address) as channel:
         answers, _ = stream_of(channel, b"a")
         assert next(answers) == b"many a"
@@ -220,7 +213,7 @@ def test_a_server_that_stops_cuts_off_what_outlasts_its_grace() -> None:
 
 
 def test_calls_leave_nothing_behind() -> None:
-    """A thousand calls and a hundred streams later none is alive; calls are not even garbage."""
+    """Unary calls must not even need the cycle collector."""
     with our_server() as (address, server), channel_to(address) as channel:
         gc.collect()
         gc.disable()
@@ -242,25 +235,25 @@ def test_calls_leave_nothing_behind() -> None:
 
 
 def calls_alive() -> list[object]:
-    """All calls there are, of ours and of others."""
+    """Return all client and server call objects."""
     return [o for o in gc.get_objects() if isinstance(o, ServerCall | ClientCall)]
 
 
 def eventually(what: Callable[[], object]) -> None:
-    """Wait for something that nobody announces."""
+    """Poll until the condition is true."""
     with gevent.Timeout(5):
         while not what():
             gevent.sleep(0.005)
 
 
 def silent_call(channel: Channel, path: str) -> tuple[Outbox[bytes], ResponseIterator]:
-    """A call that says nothing for now."""
+    """Open a call that sends no message yet."""
     outbox: Outbox[bytes] = Outbox(10, 1 << 20)
     return outbox, ResponseIterator(channel, path, outbox)
 
 
 def status_of(answers: ResponseIterator) -> Status:
-    """How it ends."""
+    """Wait for a stream to fail and return its status."""
     with pytest.raises(CallFailed) as failed:
         list(answers)
     return failed.value.status
@@ -268,7 +261,6 @@ def status_of(answers: ResponseIterator) -> Status:
 
 @pytest.mark.parametrize("path", [ONE, MANY])
 def test_a_call_that_says_nothing_holds_its_place_for_a_while_only(path: str) -> None:
-    """It is ended with a status, and its place is free."""
     with our_server() as (address, server), channel_to(address) as channel:
         _, answers = silent_call(channel, path)
         eventually(lambda: server._calls)
@@ -281,7 +273,7 @@ def test_a_call_that_says_nothing_holds_its_place_for_a_while_only(path: str) ->
 
 
 def test_half_a_message_is_no_better_than_none() -> None:
-    """Or a few bytes from a stranger would hold all places for ever."""
+    """Otherwise a few bytes could occupy all call slots forever."""
     with our_server() as (address, server):
         connection = Connector(address, LIMIT)
         ended: AsyncResult[CallFailed | None] = AsyncResult()
@@ -298,7 +290,6 @@ def test_half_a_message_is_no_better_than_none() -> None:
 
 
 def test_silent_calls_make_room_for_who_speaks() -> None:
-    """The oldest are let go when others come; those that may be about to speak are not."""
     with our_server(max_calls=8) as (address, server), channel_to(address) as channel:
         ends = [gevent.spawn(status_of, silent_call(channel, MANY)[1]) for _ in range(6)]
         eventually(lambda: len(server._calls) == 6)
@@ -317,7 +308,6 @@ def test_silent_calls_make_room_for_who_speaks() -> None:
 
 
 def test_a_call_without_a_message_is_refused() -> None:
-    """Half-closed at once: INVALID_ARGUMENT, not silence."""
     with running_network("b") as net, channel_to(net.members["b"].address) as channel:
         outbox, answers = silent_call(channel, channels.IDENTIFY)
         outbox.close()
@@ -325,7 +315,6 @@ def test_a_call_without_a_message_is_refused() -> None:
 
 
 def test_a_client_that_does_not_read_cannot_keep_a_call_open() -> None:
-    """Told to end while its answers are stuck, it is cut off."""
     calls: list[ServerCall] = []
     outbox: Outbox[bytes] = Outbox(1000, 1 << 30)
 
@@ -358,7 +347,6 @@ def test_a_client_that_does_not_read_cannot_keep_a_call_open() -> None:
 
 
 def test_a_connection_that_ends_with_much_unsaid_leaves_nothing() -> None:
-    """Neither its socket nor whoever waited for the socket to take more."""
 
     def flood(call: ServerCall) -> None:
         for _ in range(4):
@@ -378,7 +366,6 @@ def test_a_connection_that_ends_with_much_unsaid_leaves_nothing() -> None:
 
 
 def test_an_upload_whose_messages_cannot_be_made_fails_with_that() -> None:
-    """Whatever making them raised reaches who waits for the answer, and the call ends."""
 
     def failing() -> Iterator[bytes]:
         yield b"x"
@@ -391,7 +378,6 @@ def test_an_upload_whose_messages_cannot_be_made_fails_with_that() -> None:
 
 
 def test_small_calls_do_not_use_a_connection_up() -> None:
-    """More bytes than all windows have room for go over one connection, a little at a time."""
     with our_server() as (address, _), channel_to(address) as channel:
         large = b"x" * (LIMIT - 10)
         for _ in range(10):
@@ -402,7 +388,6 @@ def test_small_calls_do_not_use_a_connection_up() -> None:
 
 
 def test_a_message_larger_than_allowed_is_refused_either_way() -> None:
-    """By the server with a status; an answer, by ourselves."""
     with our_server() as (address, server), channel_to(address) as channel:
         for size in (LIMIT + 1, LIMIT - 3):
             with pytest.raises(CallFailed, match="bytes") as failed:
@@ -413,7 +398,6 @@ def test_a_message_larger_than_allowed_is_refused_either_way() -> None:
 
 
 def test_a_call_that_gets_no_answer_in_time_ends() -> None:
-    """The caller gets DEADLINE_EXCEEDED, and the server learns that nobody waits any more."""
     gone = Event()
 
     def never(call: ServerCall) -> None:
@@ -429,7 +413,6 @@ def test_a_call_that_gets_no_answer_in_time_ends() -> None:
 
 
 def test_a_connection_that_broke_is_made_anew_by_the_next_call() -> None:
-    """Calls under way end as UNAVAILABLE, and nothing has to be told to try again."""
     with our_server() as (address, server), channel_to(address) as channel:
         answers, _ = stream_of(channel, b"a")
         assert next(answers) == b"many a"
@@ -442,14 +425,13 @@ def test_a_connection_that_broke_is_made_anew_by_the_next_call() -> None:
 
 
 def test_calls_under_way_finish_when_the_other_side_goes() -> None:
-    """It says goodbye first, takes no new ones, and goes on with those it has."""
     with grpcio_server() as (address, stop), channel_to(address) as channel:
         answers, outbox = stream_of(channel, b"a")
         assert next(answers) == b"many a"
         (wire,) = channel._connector._connections
         stop()
         while wire.accepts_calls:
-            gevent.sleep(0.01)  # its goodbye is on its way
+            gevent.sleep(0.01)  # the GOAWAY is in flight
         outbox.put(b"b")
         assert next(answers) == b"many b"
         outbox.close()
@@ -459,12 +441,12 @@ def test_calls_under_way_finish_when_the_other_side_goes() -> None:
 
 
 def test_a_goodbye_ends_only_what_the_other_side_has_not_begun() -> None:
-    """That can be asked again at once, over a new connection; the last answer ends the old one."""
+    """New calls use a new connection, and the old one closes after its last call."""
     with our_server() as (address, server), channel_to(address) as channel:
         begun, outbox = stream_of(channel, b"a")
         assert next(begun) == b"many a"
         (wire,) = server._connections
-        wire.http.say_goodbye()  # not sent before the next call is on its way
+        wire.http.say_goodbye()  # flushed only after the next call has been sent
         late, _ = stream_of(channel)
         with pytest.raises(CallFailed, match="stopping") as failed:
             next(late)
@@ -475,11 +457,10 @@ def test_a_goodbye_ends_only_what_the_other_side_has_not_begun() -> None:
         outbox.close()
         assert list(begun) == [b"many c"]
         while wire.is_open:
-            gevent.sleep(0.01)  # our side hangs up
+            gevent.sleep(0.01)  # the client closes it
 
 
 def test_nobody_listens_there() -> None:
-    """Said in plain words, at once."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
     with channel_to(f"127.0.0.1:{port}") as channel:
@@ -492,7 +473,6 @@ def test_nobody_listens_there() -> None:
 
 
 def test_an_http_port_is_told_from_one_that_speaks_grpc() -> None:
-    """Mixing the two up is the likeliest mistake: both sides say what is wrong."""
 
     def answer(sock: socket.socket, _address: object) -> None:
         sock.recv(1000)
@@ -512,7 +492,6 @@ def test_an_http_port_is_told_from_one_that_speaks_grpc() -> None:
 
 
 def test_connections_that_say_nothing_leave_room_for_members() -> None:
-    """The oldest of them gives way to who comes."""
     with our_server() as (address, server), channel_to(address) as channel:
         answers, _ = stream_of(channel, b"a")
         assert next(answers) == b"many a"
@@ -521,15 +500,14 @@ def test_connections_that_say_nothing_leave_room_for_members() -> None:
         eventually(lambda: len(server._connections) == MAX_CONNECTIONS)
         with channel_to(address) as another:
             assert another.call(ONE, b"x", 5) == b"one x"
-        assert silent[0].makefile("rb").read() == b""  # it was ended
+        assert silent[0].makefile("rb").read() == b""  # it was closed
         for sock in silent:
             sock.close()
         eventually(lambda: len(server._connections) == 1)
-        assert not answers._responses.qsize()  # the stream lives
+        assert not answers._responses.qsize()  # the stream is still open
 
 
 def test_connections_whose_calls_say_nothing_leave_room_too() -> None:
-    """However often such calls are begun anew."""
     with our_server(max_calls=2 * MAX_CONNECTIONS) as (address, server):
         strangers = [Connector(address, LIMIT) for _ in range(MAX_CONNECTIONS)]
         for stranger in strangers:
@@ -542,7 +520,6 @@ def test_connections_whose_calls_say_nothing_leave_room_too() -> None:
 
 
 def test_who_comes_while_a_server_stops_is_hung_up_on() -> None:
-    """A connection may have been accepted before, and its greenlet not have begun."""
     with our_server() as (_, server):
         server.stop(0.0)
         ours, theirs = socket.socketpair()
@@ -551,7 +528,7 @@ def test_who_comes_while_a_server_stops_is_hung_up_on() -> None:
 
 
 def test_who_does_not_read_answers_is_not_heard(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Or a flood of pings would fill the memory with their answers."""
+    """Otherwise a PING flood would fill memory with acknowledgements."""
     monkeypatch.setattr("anchor.transport.rpc.connection._PAUSE_READING_BYTES", 100_000)
     with our_server() as (address, server), socket.socket() as flooding:
         flooding.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
@@ -560,18 +537,18 @@ def test_who_does_not_read_answers_is_not_heard(monkeypatch: pytest.MonkeyPatch)
         ping = b"\0\0\x08\6\0\0\0\0\0" + bytes(8)
         flood = gevent.spawn(flooding.sendall, Http2(LIMIT).said + ping * 600_000)
         eventually(lambda: any(len(each.backlog) > 100_000 for each in server._connections))
-        flood.join(timeout=0.3)  # it should not get any further
+        flood.join(timeout=0.3)  # the flood must stall
         (flooded,) = server._connections
         assert len(flooded.backlog) < 200_000
         flood.kill()
 
 
 def test_a_call_that_was_cancelled_hears_nothing_more() -> None:
-    """Not even what came together with the message that made somebody cancel it."""
+    """Not even those from the frame whose first message caused the cancellation."""
 
     def talk(call: ServerCall) -> None:
         call.send_response_headers()
-        call._unsent = 3 * with_prefix(b"x")  # which we never do; others may
+        call._unsent = 3 * with_prefix(b"x")  # several messages in one frame, as other servers may send
         call._send_buffered()
 
     heard: list[bytes] = []

@@ -1,7 +1,6 @@
-"""Members behind a slow and long link: all of it arrives, once, and nothing else waits for it.
+"""Members behind a slow, high-latency link: everything arrives once and blocks nothing else.
 
-What takes longer than a silence timeout is the subject, so that is short here: in it the link
-carries a fifth of what is sent at once.
+The silence timeout is short here, so that one large message takes five of them.
 """
 
 from __future__ import annotations
@@ -44,16 +43,16 @@ OPTIONS = TransportOptions(
     silence_timeout_ms=400,
     ping_interval_ms=400,
     vote_timeout_ms=5_000,
-    first_message_timeout_ms=1_000,  # half of what the large one takes
+    first_message_timeout_ms=1_000,  # half the transfer time of LARGE
 )
 SILENCE_SECONDS = OPTIONS.silence_timeout_ms / 1000
 BYTES_PER_SECOND = 200_000
-LARGE = bytes(BYTES_PER_SECOND * 2)  # a fifth of them takes a silence timeout
+LARGE = bytes(BYTES_PER_SECOND * 2)  # takes five silence timeouts
 
 
 @dataclass
 class Scene:
-    """Node a, which leads, and b, which it reaches by a slow link only."""
+    """Leader a, and follower b behind a slow link."""
 
     a: FakeNode
     b: Follower
@@ -63,19 +62,19 @@ class Scene:
     rounds: int = 0
 
     def send(self, *payloads: bytes) -> None:
-        """Have a send these entries."""
+        """Send these entries from a."""
         self.a.transport.send([append("a", "b", self.last_index, payloads)])
         self.last_index += len(payloads)
 
     def beat_until(self, event: threading.Event) -> None:
-        """Have a send heartbeats, as a leader does: five in each timeout."""
+        """Send five heartbeats per silence timeout until the event is set."""
         while not event.wait(OPTIONS.poll_interval_seconds):
             self.rounds += 1
             assert self.rounds < 500
             self.a.transport.send([append("a", "b", self.last_index, (), read_round=self.rounds)])
 
     def lead(self) -> None:
-        """Go on until b has acknowledged everything."""
+        """Send heartbeats until b has acknowledged all entries."""
         done = threading.Event()
 
         def hear(message: object) -> None:
@@ -88,13 +87,13 @@ class Scene:
         self.a.on_message = on_message  # type: ignore[method-assign]
 
     def entries(self) -> list[int]:
-        """The indexes of all entries that b has heard, in order."""
+        """Return the indexes of all entries that b has received, in order."""
         return [entry.index for m in self.b.of_type(AppendEntries) for entry in m.entries]
 
 
 @contextmanager
 def far_apart(delay_seconds: float = 0.02) -> Iterator[Scene]:
-    """Both of them, connected."""
+    """Yield both nodes once they are connected."""
     with running_network("a", options=OPTIONS) as net:
         a, b, receiver = net.nodes["a"], Follower("b"), Receiver()
         net.add_node(b, snapshot_receiver=receiver)
@@ -109,7 +108,6 @@ def far_apart(delay_seconds: float = 0.02) -> Iterator[Scene]:
 
 
 def test_what_takes_longer_than_any_timeout_arrives_at_the_first_attempt() -> None:
-    """A full pipe is not silence: nobody cuts the stream, and nothing is said twice."""
     with far_apart() as it:
         it.send(LARGE)
         it.send(*[LARGE[:5_000]] * 80)
@@ -119,7 +117,6 @@ def test_what_takes_longer_than_any_timeout_arrives_at_the_first_attempt() -> No
 
 
 def test_heartbeats_and_votes_do_not_wait_behind_what_is_large() -> None:
-    """Both sides go on hearing each other: nobody campaigns, and no leader steps down."""
     with far_apart() as it:
         it.send(LARGE)
         it.a.transport.send([RequestVote(1, "a", "b", 1, 1)])
@@ -134,7 +131,6 @@ def test_heartbeats_and_votes_do_not_wait_behind_what_is_large() -> None:
 
 
 def test_a_member_of_an_older_version_gets_it_too(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It knows no heartbeats beside the stream; pings and a moving pipe tell that it lives."""
     methods = PeerServer._methods
 
     def older(server: PeerServer) -> dict[str, Method]:
@@ -151,7 +147,7 @@ def test_a_member_of_an_older_version_gets_it_too(monkeypatch: pytest.MonkeyPatc
 
 
 def test_an_older_leader_is_heard_out_and_gets_its_pings_answered() -> None:
-    """It begins with what is large, pings over the same connection, and cuts off who is silent."""
+    """It uses one connection for both, and its first message is the large one."""
     with far_apart() as it:
         header = codec.header(CLUSTER, "a", incarnation_of("a"), "b", incarnation_of("b"))
         outbox: Outbox[bytes] = Outbox(10, 1 << 30)
@@ -162,14 +158,13 @@ def test_an_older_leader_is_heard_out_and_gets_its_pings_answered() -> None:
             answers = ResponseIterator(channel, channels.APPEND_ENTRIES, outbox)
             for _ in range(2):
                 assert channel.call(channels.IDENTIFY, ping, 5)
-            assert it.entries() == [1]  # the large one is still on its way
+            assert it.entries() == [1]  # the large append is still in flight
             assert next(answers)
         finally:
             channel.close()
 
 
 def test_a_large_write_reaches_the_leader_once() -> None:
-    """What is forwarded may take as long as it needs, and the leader knows at once by whom."""
     with far_apart() as it:
         stream = it.a.transport.forward("b")
         stream.propose(1, [LARGE])
@@ -181,7 +176,6 @@ def test_a_large_write_reaches_the_leader_once() -> None:
 
 
 def test_who_is_further_away_than_anybody_waits_is_heard_all_the_same() -> None:
-    """How far that is shows soon, and distance is not silence."""
     with far_apart(delay_seconds=SILENCE_SECONDS) as it:
         it.a.wait_until(lambda: it.a.transport.min_rtt_seconds("b"))
         assert 2 * SILENCE_SECONDS <= it.a.transport.min_rtt_seconds("b") < 4 * SILENCE_SECONDS
@@ -195,14 +189,12 @@ def test_who_is_further_away_than_anybody_waits_is_heard_all_the_same() -> None:
 
 
 def test_who_is_asked_something_has_as_long_as_silence_takes() -> None:
-    """Where members are far apart that is set to more, and then callers need not know."""
     with far_apart() as it:
         assert it.a.transport.identify(it.address, 0.001).member_id == "b"
         assert it.a.transport.compare_digest("b", 7, b"", [], 0.001) == b"digest of 7"
 
 
 def test_a_snapshot_goes_in_chunks_that_suit_the_link_and_holds_nothing_up() -> None:
-    """No chunk is sent twice, and the leader is heard all the time."""
     with far_apart() as it:
         source, sent = Source((LARGE,)), threading.Event()
 

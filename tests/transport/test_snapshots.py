@@ -1,4 +1,4 @@
-"""Snapshots between real transports: whole, broken and resumed, refused, hostile."""
+"""Snapshot transfers between real transports: complete, resumed, rejected and malformed."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ CONTENTS = (b"", b"small", bytes(range(256)) * 10_000, b"", b"x" * (1 << 20), b"
 
 
 def manifest_of(contents: tuple[bytes, ...]) -> SnapshotManifest:
-    """Its files by number."""
+    """Build a manifest with one numbered file for each content."""
     return SnapshotManifest(
         1,
         tuple(
@@ -53,7 +53,7 @@ def manifest_of(contents: tuple[bytes, ...]) -> SnapshotManifest:
 
 
 class Source:
-    """Files in memory; ``before_read`` may get in the way."""
+    """Files in memory. ``before_read`` lets a test inject a fault."""
 
     def __init__(self, contents: tuple[bytes, ...] = CONTENTS) -> None:
         self.contents = contents
@@ -62,18 +62,18 @@ class Source:
 
     @property
     def manifest(self) -> SnapshotManifest:
-        """What will be sent."""
+        """The files to send."""
         return manifest_of(self.contents)
 
     def read(self, position: SnapshotPosition, size_bytes: int) -> bytes:
-        """Give that much."""
+        """Record the read and return the bytes."""
         self.reads.append(position)
         self.before_read(len(self.reads))
         return self.contents[position.file][position.offset : position.offset + size_bytes]
 
 
 class Sink:
-    """Keeps what arrives."""
+    """Stores the received files in memory."""
 
     def __init__(self, manifest: SnapshotManifest) -> None:
         self.manifest = manifest
@@ -83,13 +83,13 @@ class Sink:
         self.finished = 0
 
     def write(self, position: SnapshotPosition, content: bytes) -> None:
-        """Keep it."""
+        """Append the chunk."""
         assert len(self.files[position.file]) == position.offset
         self.files[position.file] += content
         self.position = SnapshotPosition(position.file, position.offset + len(content))
 
     def finish(self) -> None:
-        """Verify it."""
+        """Verify the checksums."""
         for file, kept in zip(self.manifest.files, self.files, strict=True):
             if hashlib.sha256(kept).digest() != file.sha256:
                 self.position = SnapshotPosition()
@@ -98,18 +98,18 @@ class Sink:
         self.finished += 1
 
     def suspend(self) -> None:
-        """Count it."""
+        """Count the interruption."""
         self.suspended += 1
 
 
 class Receiver:
-    """Goes on with the sink of the same snapshot."""
+    """Reuses the last sink if the manifest is the same."""
 
     def __init__(self) -> None:
         self.sinks: list[Sink] = []
 
     def receive(self, message: InstallSnapshot, manifest: SnapshotManifest) -> Sink:
-        """Begin or go on."""
+        """Start or resume a transfer."""
         if manifest.format_version != 1:
             raise SnapshotRejected(f"format {manifest.format_version} is not known here")
         assert message.snapshot == MESSAGE.snapshot
@@ -119,12 +119,12 @@ class Receiver:
 
 
 class Follower(FakeNode):
-    """Its core takes any snapshot."""
+    """A node whose core accepts every snapshot."""
 
     judges = True
 
     def on_message(self, message: Message) -> None:
-        """Install and answer."""
+        """Record the message, and acknowledge a snapshot."""
         super().on_message(message)
         if isinstance(message, InstallSnapshot) and self.judges:
             index = message.snapshot.last_included_index
@@ -133,7 +133,7 @@ class Follower(FakeNode):
 
 @contextmanager
 def scene() -> Iterator[tuple[Network, Follower, Receiver]]:
-    """A leader a, and b that receives."""
+    """Yield a network with leader a, and follower b with its receiver."""
     with running_network() as net:
         net.add("a")
         receiver = Receiver()
@@ -144,7 +144,6 @@ def scene() -> Iterator[tuple[Network, Follower, Receiver]]:
 
 
 def test_a_snapshot_arrives_whole_and_the_core_judges_it() -> None:
-    """Every file arrives byte for byte, then the message, then the answer comes back."""
     with scene() as (net, b, receiver):
         a = net.nodes["a"]
         a.transport.send_snapshot(MESSAGE, Source())
@@ -159,7 +158,6 @@ def test_a_snapshot_arrives_whole_and_the_core_judges_it() -> None:
 
 
 def test_a_broken_transfer_goes_on_where_it_broke() -> None:
-    """Nothing that arrived is sent again."""
     with scene() as (net, _b, receiver):
         a = net.nodes["a"]
         source = Source()
@@ -178,7 +176,7 @@ def test_a_broken_transfer_goes_on_where_it_broke() -> None:
 
 
 def sink_of(receiver: Receiver, position: SnapshotPosition) -> None:
-    """Wait until the sink has got that far."""
+    """Wait until the sink has reached this position."""
     deadline = time.monotonic() + 10
     while not receiver.sinks or receiver.sinks[-1].position < position:
         assert time.monotonic() < deadline
@@ -186,7 +184,6 @@ def sink_of(receiver: Receiver, position: SnapshotPosition) -> None:
 
 
 def test_damage_on_the_way_is_found_and_refused() -> None:
-    """A file that does not match its checksum never reaches the core."""
     with scene() as (net, b, receiver):
         source = Source()
         damaged = replace(source.manifest.files[1], sha256=b"\0" * 32)
@@ -202,7 +199,6 @@ def test_damage_on_the_way_is_found_and_refused() -> None:
 
 
 def test_a_format_that_is_not_known_is_refused() -> None:
-    """The receiver's own words reach the sender."""
     with scene() as (net, _b, _receiver):
 
         class Newer(Source):
@@ -213,7 +209,6 @@ def test_a_format_that_is_not_known_is_refused() -> None:
 
 
 def test_a_source_that_cannot_be_read_ends_the_transfer() -> None:
-    """What the source raised is raised to whoever sends."""
     with scene() as (net, b, _receiver):
         source = Source()
 
@@ -227,7 +222,6 @@ def test_a_source_that_cannot_be_read_ends_the_transfer() -> None:
 
 
 def test_nobody_to_send_to_is_unreachable() -> None:
-    """Neither a stranger nor a member that is gone gets a snapshot."""
     with scene() as (net, b, _receiver):
         a = net.nodes["a"]
         with pytest.raises(Unreachable):
@@ -250,7 +244,6 @@ def test_nobody_to_send_to_is_unreachable() -> None:
 
 
 def test_a_transport_without_a_receiver_has_no_such_call() -> None:
-    """UNIMPLEMENTED is said to whoever tries."""
     with running_network("a", "b") as net, pytest.raises(SnapshotRejected, match=r"(?i)not found"):
         net.nodes["a"].transport.send_snapshot(MESSAGE, Source())
 
@@ -261,7 +254,7 @@ BEGIN = codec.encode_snapshot_manifest(HEADER, MESSAGE, SMALL)
 
 
 def chunk(file: int, offset: int, content: bytes) -> bytes:
-    """A chunk as bytes."""
+    """Encode a chunk."""
     return codec.encode_snapshot_chunk(SnapshotPosition(file, offset), content)
 
 
@@ -291,7 +284,6 @@ WHOLE = [chunk(0, 0, b"12345"), chunk(1, 0, b"678")]
 def test_a_hostile_snapshot_is_refused_and_never_reaches_the_core(
     status: str, wires: list[bytes]
 ) -> None:
-    """Chunks out of turn, too long, too many, or none that fit."""
     with scene() as (net, b, _receiver):
         channel = Channel(net.members["b"].address, 8 << 20)
         with pytest.raises(CallFailed) as failed:
@@ -299,11 +291,10 @@ def test_a_hostile_snapshot_is_refused_and_never_reaches_the_core(
         channel.close()
         assert failed.value.status.name == status
         assert b.last_contacts == []
-        net.nodes["a"].transport.send_snapshot(MESSAGE, Source())  # it stands in nobody's way
+        net.nodes["a"].transport.send_snapshot(MESSAGE, Source())  # a valid transfer still works
 
 
 def test_the_newest_transfer_wins() -> None:
-    """A second transfer ends one that hangs."""
     with scene() as (net, b, receiver):
         hang = threading.Event()
 
@@ -324,7 +315,7 @@ def test_the_newest_transfer_wins() -> None:
 
 
 def edited(**wrong: object) -> bytes:
-    """A manifest's bytes, wrong in this."""
+    """Encode the manifest with these fields overridden."""
     request = raft_pb2.InstallSnapshotRequest.FromString(BEGIN)
     for name, value in wrong.items():
         setattr(request if name == "term" else request.manifest, name, value)
@@ -332,7 +323,7 @@ def edited(**wrong: object) -> bytes:
 
 
 def with_file(name: str, size_bytes: int = 1, sha256: bytes = b"\0" * 32) -> bytes:
-    """A manifest with one more file."""
+    """Encode the manifest with one more file."""
     request = raft_pb2.InstallSnapshotRequest.FromString(BEGIN)
     request.manifest.files.add(name=name, size_bytes=size_bytes, sha256=sha256)
     return request.SerializeToString()
@@ -357,11 +348,9 @@ def with_file(name: str, size_bytes: int = 1, sha256: bytes = b"\0" * 32) -> byt
     ],
 )
 def test_a_manifest_that_makes_no_sense_is_malformed(wire: bytes) -> None:
-    """Absurd numbers, and names that could lead out of a directory."""
     with pytest.raises(Malformed):
         codec.decode_snapshot_manifest(wire)
 
 
 def test_a_manifest_survives_the_wire() -> None:
-    """Decode gives back what was encoded."""
     assert codec.decode_snapshot_manifest(BEGIN) == (HEADER, MESSAGE, SMALL)

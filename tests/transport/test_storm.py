@@ -1,4 +1,4 @@
-"""Thousands of short calls while everything around them breaks: each ends once, nothing is left."""
+"""Stress test of the RPC layer: calls under random faults end exactly once and leak nothing."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SIZES = (0, 100, 20_000, 400_000)
 
 
 class Storm:
-    """A server that comes and goes, connections that break, and calls that are cancelled."""
+    """Makes random calls while the server restarts, connections break and calls are cancelled."""
 
     def __init__(self, seed: int) -> None:
         self.rng = random.Random(seed)
@@ -39,7 +39,7 @@ class Storm:
         self.servers.append(server)
 
     def call(self) -> None:
-        """Say a few things, and get them back in order, or some of them, or none."""
+        """Start an echo call whose responses must be a prefix of the expected ones."""
         rng = self.rng
         heard: list[bytes] = []
         ends: list[CallFailed | None] = []
@@ -67,25 +67,24 @@ class Storm:
             gevent.spawn_later(rng.random() / 50, call.cancel)
 
     def break_a_connection(self) -> None:
-        """As if somebody had pulled a cable."""
+        """Shut down one of the server's sockets."""
         for wire in list(self.servers[-1]._connections)[:1]:
             with suppress(OSError):
                 wire._socket.shutdown(socket.SHUT_RDWR)
 
     def close_a_connection(self) -> None:
-        """Ours, perhaps while it connects."""
+        """Close and replace a client connector, possibly while it is dialing."""
         self.connections.pop(0).close()
         self.connections.append(Connector(self.address, LIMIT))
 
     def restart(self) -> None:
-        """Cut off what is under way, and serve again."""
+        """Stop the server without a grace period, and start a new one."""
         self.servers[-1].stop(0.0)
         self._serve(self.address)
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_each_call_ends_once_whatever_breaks(seed: int, caplog: pytest.LogCaptureFixture) -> None:
-    """What was said comes back in order until then, nothing after it, and nobody waits for ever."""
     storm = Storm(seed)
     disasters: list[Callable[[], None]] = [
         storm.break_a_connection,
@@ -99,7 +98,7 @@ def test_each_call_ends_once_whatever_breaks(seed: int, caplog: pytest.LogCaptur
             storm.rng.choice(disasters)()
     eventually(lambda: all(storm.ends))
     assert {len(ends) for ends in storm.ends} == {1}
-    assert [None] in storm.ends  # some got through
+    assert [None] in storm.ends  # some calls succeeded
     for connection in storm.connections:
         assert connection._connection is None or not connection._connection.http.streams
         connection.close()

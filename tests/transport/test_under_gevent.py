@@ -1,4 +1,4 @@
-"""Whatever has a transport in it, run as a node runs: in a process that gevent has patched."""
+"""Runs the tests that need a real transport in a process that gevent has patched."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ SLOW = "test_failures.py"
     "names", [[SLOW], [name for name in ON_GEVENT if name != SLOW]], ids=["failures", "others"]
 )
 def test_the_transport_holds_what_it_promises(names: list[str]) -> None:
-    """Its own tests pass, in a process of their own: see ``python -m tests.transport.patched``."""
+    """See ``python -m tests.transport.patched``."""
     arguments = ["-q", "-p", "no:xdist", "-p", "no:cacheprovider"]
     run = subprocess.run(
         [sys.executable, "-m", "tests.transport.patched", *arguments, *(HERE / n for n in names)],

@@ -1,4 +1,4 @@
-"""How much may be on its way to us: what a link brings in half a second."""
+"""The receive window adapts to what the link delivers in half a second."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ MOST_BYTES = 5 << 20
 def test_a_window_suits_the_link(
     monkeypatch: pytest.MonkeyPatch, bytes_per_second: int, window_bytes: int
 ) -> None:
-    """It is never narrower than the first one, nor wider than it may be."""
     now = 100.0
     monkeypatch.setattr("anchor.transport.rpc.window.time.monotonic", lambda: now)
     window, open_bytes = ReceiveWindow(MOST_BYTES), INITIAL_WINDOW_BYTES

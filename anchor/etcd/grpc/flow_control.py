@@ -88,7 +88,7 @@ class ReceiveFlowControl(ResponseWriter):
             self.execute(call, message)
 
     def finish(self, call: Call, code: int = 0, text: str = "") -> None:
-        """End a call with this status, and report the error of its handler to the write throttle."""
+        """End a call with this status, and report its error to the write throttle."""
         # The client's own deadline says nothing about the node's progress.
         if code and (call.is_closed or call.deadline > self.now):
             self.resources.write_throttle.on_error(call, text, self.now)

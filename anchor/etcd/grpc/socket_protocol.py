@@ -37,7 +37,7 @@ class ClientSocket(Protocol):
         """Report that a call is in progress, so that a graceful shutdown waits for it."""
 
     def flush_soon(self, writer: Flushable) -> None:
-        """Call ``flush`` at the end of this event-loop iteration, batched with other connections."""
+        """Call ``flush`` at the end of this event-loop iteration, with other connections."""
 
     def send(self, payload: bytes) -> None:
         """Write all bytes, blocking while the client keeps reading. Raises OSError."""

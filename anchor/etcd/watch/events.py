@@ -31,11 +31,9 @@ _DELETE = pb.Event.DELETE
 class EventFormat(NamedTuple):
     """Encodes the events of a watch as a payload of :mod:`anchor.etcd.watch.fragments`.
 
-    The payload is empty if there are no events for it. ``fragment``: the client reassembles a large
-    revision from fragments.
-
-    A :class:`anchor.node.watch.fan_out.WatchFormat`. ``first`` and ``end`` are stored keys, and limit nothing
-    if they are empty.
+    This implements the fan-out's ``WatchFormat``. The payload is empty if no event is selected.
+    ``first`` and ``end`` are stored keys that bound the range, or empty for no bound. ``fragment``
+    means that the client reassembles a large revision from fragments.
     """
 
     first: bytes = b""

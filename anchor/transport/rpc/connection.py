@@ -272,7 +272,7 @@ class RpcConnection:
             gevent.sleep(0)  # yield, so that a continuous sender does not starve other greenlets
 
     def _on_goaway(self, code: int) -> None:
-        """Handle GOAWAY: fail the calls that the peer will not serve, and close after the others."""
+        """Handle GOAWAY: fail the calls that the peer will not serve; close after the rest."""
         if code:
             reason = "socket closed"
             if code == INADEQUATE_SECURITY:

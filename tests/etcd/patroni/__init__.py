@@ -1,13 +1,13 @@
-"""Patroni, which keeps PostgreSQL alive with etcd's API, on three nodes of ours.
+"""Runs PostgreSQL under Patroni, with a three-node anchor cluster as its etcd.
 
-``python -m tests.etcd.patroni --rounds 10`` kills and moves whoever leads, of both, while rows are
-written; ``--etcd`` does the same with etcd, to compare. A round of it is among the tests.
+``python -m tests.etcd.patroni --rounds 10`` forces failovers of both PostgreSQL and the store while
+rows are written. ``--etcd`` uses etcd instead, for comparison. The test suite runs one round.
 
 ===================  ===========================================================================
-``programs.py``      Patroni from PyPI and PostgreSQL from Debian, below ``.cache``
-``databases.py``     two databases, each looked after by a Patroni
-``writer.py``        writes rows to one of them, and notes what was acknowledged
-``rows.py``          whether all of these are there, and nobody else took any at the same time
-``rounds.py``        what happens
+``programs.py``      installs Patroni from PyPI and PostgreSQL from Debian under ``.cache``
+``databases.py``     one PostgreSQL instance and its Patroni
+``writer.py``        inserts rows into one database and prints the acknowledged ones
+``rows.py``          checks that no acknowledged row is lost and that there was one primary
+``rounds.py``        the failover scenario
 ===================  ===========================================================================
 """

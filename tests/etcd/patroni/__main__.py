@@ -1,4 +1,4 @@
-"""``python -m tests.etcd.patroni``: whoever leads is killed and moved, again and again."""
+"""``python -m tests.etcd.patroni``: repeated failovers of PostgreSQL and of its store."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.etcd.patroni.rounds import Round, running_databases
 
 
 def main() -> int:
-    """Print for how long no row was written; 1 if anything is wrong."""
+    """Print the write downtime of each failover. Return 1 if a check fails."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--rounds", type=int, default=10)
     parser.add_argument("--ttl", type=int, default=30, help="Patroni's, in seconds; 20 at least")
@@ -39,14 +39,14 @@ def main() -> int:
         faults = databases.faults(arguments.rounds)
         rows = sum(len(writer.rows) for writer in databases.writers)
     show(Round(*map(median, zip(*done, strict=True))))
-    print("\n".join(faults) or f"all {rows} rows are there, and none came from two at a time")
+    print("\n".join(faults) or f"all {rows} rows are present, and there was one primary")
     if not faults:
         shutil.rmtree(directory)
     return bool(faults)
 
 
 def show(figures: Round) -> None:
-    """Print a line."""
+    """Print one row of the table."""
     print(" ".join(f"{seconds:17.1f}" for seconds in figures), flush=True)
 
 

@@ -1,4 +1,4 @@
-"""A database that is looked after by a Patroni, both as their users start them."""
+"""A PostgreSQL instance managed by Patroni, configured as a user would do it."""
 
 from __future__ import annotations
 
@@ -24,9 +24,9 @@ SCOPE = "rows"
 
 
 def how_to_find(addresses: list[str]) -> str:
-    """Give the part of Patroni's configuration that the manual tells, with these addresses."""
+    """Return the manual's Patroni configuration, with these store addresses filled in."""
     told = re.search(r"^# patroni.yml\n(.*?)^```", MANUAL.read_text(), re.DOTALL | re.MULTILINE)
-    assert told, "the manual does not tell how Patroni finds anchor"
+    assert told, "the manual has no patroni.yml example"
     part = told[1]
     for number, address in enumerate(addresses, 1):
         assert f"node{number}:8001" in part
@@ -35,7 +35,7 @@ def how_to_find(addresses: list[str]) -> str:
 
 
 class Database:
-    """A PostgreSQL and its Patroni. ``ttl`` is Patroni's, in seconds: 20 at least."""
+    """PostgreSQL and its Patroni. ``ttl`` is Patroni's leader TTL in seconds, at least 20."""
 
     def __init__(self, name: str, directory: Path, programs: Programs, ttl: int) -> None:
         self.name = name
@@ -47,17 +47,17 @@ class Database:
         self._patroni: subprocess.Popen[bytes] | None = None
 
     def configure(self, addresses: list[str]) -> None:
-        """Write down what Patroni is told; the store is at these addresses."""
+        """Write Patroni's configuration for a store at these addresses."""
         configuration = self._directory / "configuration"
         configuration.mkdir(parents=True)
-        (configuration / "patroni.yml").write_text(json.dumps(self._settings()))  # which is YAML
+        (configuration / "patroni.yml").write_text(json.dumps(self._settings()))  # JSON is YAML
         (configuration / "store.yml").write_text(how_to_find(addresses))
         if not os.geteuid():
             os.chown(self._directory, int(NOBODY), int(NOBODY))
 
     def _settings(self) -> dict[str, object]:
         address, rest_address = f"127.0.0.1:{self.port}", f"127.0.0.1:{self.rest_port}"
-        # No power is cut here, so nothing has to be on the disk.
+        # No power loss is simulated, so fsync is unnecessary.
         parameters = {"fsync": "off", "jit": "off", "unix_socket_directories": ""}
         return {
             "scope": SCOPE,
@@ -68,7 +68,7 @@ class Database:
                     "ttl": self._ttl,
                     "loop_wait": 2,
                     "retry_timeout": self._ttl // 3,
-                    "synchronous_mode": True,  # what was acknowledged is never lost
+                    "synchronous_mode": True,  # acknowledged writes survive a failover
                     "postgresql": {"use_pg_rewind": True, "parameters": parameters},
                 },
                 "initdb": ["no-sync", "data-checksums", {"encoding": "UTF8"}, {"locale": "C"}],
@@ -101,10 +101,10 @@ class Database:
             )
 
     def kill(self) -> None:
-        """Kill -9 both, as the power would."""
+        """Kill both with SIGKILL."""
         if self._patroni is None:
             return
-        while processes := self._processes():  # some may have started others meanwhile
+        while processes := self._processes():  # they may have forked meanwhile
             for process_id in processes:
                 with suppress(ProcessLookupError):
                     os.kill(process_id, signal.SIGKILL)
@@ -112,7 +112,7 @@ class Database:
         self._patroni = None
 
     def _processes(self) -> list[int]:
-        """Patroni, and all that it has started: they work in this directory (Linux)."""
+        """Return Patroni and its descendants, found by their working directory (Linux only)."""
         found = []
         for process in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):
@@ -121,14 +121,14 @@ class Database:
         return found
 
     def log(self) -> str:
-        """The end of what both printed, for a failed test to show."""
+        """Return the end of their combined log."""
         printed = self._log_path.read_text(errors="replace") if self._log_path.exists() else ""
         return printed[-8000:]
 
-    # ----------------------------------------------------------------- what Patroni answers
+    # --- Patroni's REST API ---
 
     def ask(self, method: str, path: str, body: dict[str, str] | None = None) -> tuple[int, str]:
-        """Ask its REST API; 0 where nobody answers."""
+        """Send a request. The status is 0 if Patroni is unreachable."""
         connection = http.client.HTTPConnection("127.0.0.1", self.rest_port, timeout=60)
         try:
             connection.request(method, path, json.dumps(body) if body else None)
@@ -140,17 +140,17 @@ class Database:
             connection.close()
 
     def status(self) -> dict[str, Any]:
-        """Say how it does; empty where nobody answers."""
+        """Return Patroni's status, or an empty dict if it is unreachable."""
         status, answer = self.ask("GET", "/patroni")
         found: dict[str, Any] = json.loads(answer) if status else {}
         return found
 
     @property
     def leads(self) -> bool:
-        """Whether it is the primary, and has the key that says so."""
+        """Whether this is the primary and holds the leader key."""
         return self.ask("GET", "/primary")[0] == 200
 
     @property
     def is_synchronous(self) -> bool:
-        """Whether it has all that the primary acknowledges, and may follow it."""
+        """Whether this is a synchronous standby, and so eligible for failover."""
         return self.ask("GET", "/synchronous")[0] == 200

@@ -1,4 +1,4 @@
-"""Patroni, from PyPI, and PostgreSQL, from Debian: both below ``.cache``."""
+"""Installs Patroni from PyPI and PostgreSQL from Debian under ``.cache``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 POSTGRESQL = (
     "postgresql-15",
     "postgresql-client-15",
-    # What it is linked with, and not every Debian has.
+    # Its shared libraries, which a Debian host may lack.
     "libicu72",
     "libldap-2.5-0",
     "libpq5",
@@ -27,7 +27,7 @@ NOBODY = "65534"
 
 
 class Programs:
-    """Where they are, and how to start them. Raises NotFoundError where there is no Debian."""
+    """Installs and starts the programs. Raises NotFoundError if Debian packages are unavailable."""
 
     def __init__(self) -> None:
         root = unpack_packages("bookworm", *POSTGRESQL)
@@ -52,10 +52,10 @@ class Programs:
         stderr: IO[bytes] | None = None,
         directory: Path | None = None,
     ) -> subprocess.Popen[bytes]:
-        """Start a Python that has Patroni, and PostgreSQL's libraries.
+        """Start a Python that has Patroni and PostgreSQL's libraries.
 
-        PostgreSQL refuses to run as root. Who is nobody here may read what root may all the same,
-        wherever the tests lie.
+        PostgreSQL does not run as root, so root switches to ``nobody``. That process keeps
+        ``CAP_DAC_OVERRIDE`` so that it can read the checkout wherever it is.
         """
         become: list[str] = []
         if not os.geteuid():
@@ -71,7 +71,7 @@ class Programs:
         )
 
     def query(self, port: int, statement: str) -> list[str]:
-        """Ask a database; give the rows."""
+        """Run a statement and return its rows."""
         address = ["--host=127.0.0.1", f"--port={port}", "--username=postgres", "postgres"]
         answer = subprocess.run(
             [self.postgresql / "psql", "--no-align", "--tuples-only", "-c", statement, *address],

@@ -1,4 +1,4 @@
-"""What happens to two databases and the three nodes that they agree by, while rows are written."""
+"""The failover scenario: two databases and a three-node store, under continuous writes."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ if TYPE_CHECKING:
     from tests.etcd.patroni.programs import Programs
 
 PATIENCE_SECONDS = 120.0
-POLL_SECONDS = 0.5  # each look costs a Patroni and its database something
+POLL_SECONDS = 0.5  # polling loads Patroni and its database
 
 
 class Round(NamedTuple):
-    """For how long no row was acknowledged, in seconds."""
+    """The write downtime of each kind of failover, in seconds."""
 
     primary_killed: float
     leader_killed: float
@@ -36,7 +36,7 @@ def _await(what: str, look: Callable[[], object]) -> None:
 
 
 class Databases:
-    """Two of them, and whoever writes to them."""
+    """Two databases and their writers."""
 
     def __init__(self, directory: Path, programs: Programs, store: Store, ttl: int) -> None:
         self._programs = programs
@@ -46,7 +46,7 @@ class Databases:
         self.writers: list[Writer] = []
 
     def start(self) -> None:
-        """Start both, and write from now on."""
+        """Start both databases and their writers."""
         addresses = [url.removeprefix("http://") for url in self._store.urls()]
         first, second = self.both
         for database in self.both:
@@ -60,14 +60,14 @@ class Databases:
         _await("rows are written", self.writers[0].read)
 
     def stop(self) -> None:
-        """End all of it."""
+        """Stop the writers and kill the databases."""
         for writer in self.writers:
             writer.stop()
         for database in self.both:
             database.kill()
 
     def wait_until_whole(self) -> None:
-        """One leads, and the other has all that is acknowledged."""
+        """Wait for a primary and a synchronous standby."""
         _await(
             "one leads and the other follows",
             lambda: (
@@ -77,11 +77,11 @@ class Databases:
         )
 
     def primary(self) -> Database:
-        """Say who leads."""
+        """Return the current primary."""
         return next(each for each in self.both if each.leads)
 
     def _gap_since(self, began: float) -> float:
-        """Wait for a row; give the longest time without any since then."""
+        """Wait for a new row, and return the longest gap between rows since ``started_at``."""
 
         def ended() -> list[float]:
             rows = [row for writer in self.writers for row in writer.read()[-5000:]]
@@ -91,10 +91,10 @@ class Databases:
         _await("rows are written", lambda: [at for at in ended() if at > now])
         return max(after - before for before, after in pairwise([began, *ended()]))
 
-    # ----------------------------------------------------------------- what happens
+    # --- Failovers ---
 
     def kill_primary(self) -> float:
-        """Have the other take its place; then it comes back."""
+        """Kill the primary, wait for the failover, and restart it. Return the downtime."""
         primary, began = self.primary(), time.monotonic()
         primary.kill()
         gap = self._gap_since(began)
@@ -103,7 +103,7 @@ class Databases:
         return gap
 
     def disturb_store(self, *, kills: bool) -> float:
-        """End the leader of the store, which comes back; the primary stays what it is."""
+        """Stop and restart the store's leader, which must not cause a PostgreSQL failover."""
         primary, began = self.primary(), time.monotonic()
         if kills:
             self._store.kill_leader()
@@ -112,19 +112,19 @@ class Databases:
         self._wait_for_news()
         self._store.restart_stopped()
         self._wait_for_news()
-        assert primary.leads, "another one leads, without need"
+        assert primary.leads, "PostgreSQL failed over unnecessarily"
         return self._gap_since(began)
 
     def _wait_for_news(self) -> None:
-        """Wait until each Patroni has heard of the store since."""
+        """Wait until both Patronis have reached the store again."""
         now = time.time()
         _await(
-            "both hear of the store",
+            "both reach the store",
             lambda: all(each.status().get("dcs_last_seen", 0) > now for each in self.both),
         )
 
     def switch_over(self) -> float:
-        """Have the other lead, as before maintenance."""
+        """Perform a planned switchover. Return the downtime."""
         self.wait_until_whole()
         primary, began = self.primary(), time.monotonic()
         (other,) = (each for each in self.both if each is not primary)
@@ -137,7 +137,7 @@ class Databases:
         return gap
 
     def go_round(self) -> Round:
-        """Do all of it once."""
+        """Run each kind of failover once."""
         return Round(
             self.kill_primary(),
             self.disturb_store(kills=True),
@@ -146,7 +146,7 @@ class Databases:
         )
 
     def faults(self, rounds: int) -> list[str]:
-        """Say what is wrong in the end, after so many rounds."""
+        """Return the violations found after this many rounds."""
         for writer in self.writers:
             writer.stop()
         rows = [row for writer in self.writers for row in writer.read()]

@@ -1,4 +1,4 @@
-"""The rows that were written, and what has to be true of them."""
+"""The acknowledged rows, and the invariants that they must satisfy."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ TABLE = "CREATE TABLE rows (writer text, number int, PRIMARY KEY (writer, number
 
 
 class Row(NamedTuple):
-    """One that was acknowledged: from when to when it took, and on which timeline."""
+    """An acknowledged insert, with its start and end time and its PostgreSQL timeline."""
 
     began: float
     ended: float
@@ -26,7 +26,7 @@ class Row(NamedTuple):
 
 
 class Writer:
-    """Writes to one database while that takes any."""
+    """A process that inserts rows into one database whenever that is the primary."""
 
     def __init__(self, database: Database, directory: Path, programs: Programs) -> None:
         self.database = database
@@ -40,7 +40,7 @@ class Writer:
         self._told, self._offset = told, 0
 
     def read(self) -> list[Row]:
-        """Give all that were acknowledged until now."""
+        """Return all rows acknowledged so far."""
         with self._told.open("rb") as told:
             told.seek(self._offset)
             for line in told:
@@ -52,16 +52,16 @@ class Writer:
         return self.rows
 
     def stop(self) -> None:
-        """Write no more."""
+        """Kill the process."""
         self._process.kill()
         self._process.wait()
 
 
 def faults_of(rows: Iterable[Row], found: set[tuple[str, int]]) -> list[str]:
-    """Say what is wrong with acknowledged rows; ``found`` are those that there are in the end.
+    """Return the violations, given the acknowledged rows and those ``found`` at the end.
 
-    Each primary has a timeline of its own: no write may begin on one after another was acknowledged
-    on a later one.
+    Each primary has its own timeline. No write may start on a timeline after a write on a later one
+    was acknowledged.
     """
     faults = []
     timelines: dict[int, list[Row]] = {}

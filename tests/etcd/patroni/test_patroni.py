@@ -1,4 +1,4 @@
-"""A round of what ``python -m tests.etcd.patroni`` does."""
+"""One round of ``python -m tests.etcd.patroni``."""
 
 from __future__ import annotations
 
@@ -20,18 +20,16 @@ TTL = 20
 
 @pytest.mark.long
 def test_postgresql_has_one_primary_whoever_is_killed(tmp_path: Path) -> None:
-    """Another one leads soon after it died, and for no other reason; no row is lost."""
     require_packages("bookworm", *POSTGRESQL)
     store = Anchor(tmp_path / "store")
     with running_databases(tmp_path, Programs(), store, TTL) as databases:
-        assert databases.kill_primary() < 2 * TTL  # Patroni's time, on a busy machine
+        assert databases.kill_primary() < 2 * TTL  # Patroni's TTL, doubled for a busy machine
         databases.disturb_store(kills=True)
         databases.switch_over()
         assert not databases.faults(rounds=1)
 
 
 def test_two_primaries_would_be_noticed() -> None:
-    """And so would rows that are lost."""
     rows = [Row(1, 2, 1, "a", 1), Row(3, 4, 2, "b", 1), Row(5, 6, 1, "a", 2)]
     there = {("a", 1), ("b", 1), ("a", 2)}
     assert not faults_of(rows[:2], there)

@@ -1,7 +1,7 @@
-"""Writes one row after the other to one database, whenever that takes any.
+"""Inserts rows into one database whenever that is the primary.
 
-It runs in the environment that has Patroni, and prints a line for each row that was acknowledged:
-when the write began and ended, the timeline it is on, and its number.
+It runs in Patroni's environment. For each acknowledged row it prints the start and end time, the
+timeline and the row's number.
 """
 
 import itertools
@@ -11,14 +11,14 @@ import time
 import psycopg
 
 REST_SECONDS = 0.05  # between writes
-REPLICA_SECONDS = 0.2  # before it looks again whether the database takes any
+REPLICA_SECONDS = 0.2  # between checks whether the database is the primary
 
 INSERT = """INSERT INTO rows (writer, number) VALUES (%s, %s)
 RETURNING left(pg_walfile_name(pg_current_wal_lsn()), 8)"""
 
 
 def main(writer: str, port: str) -> None:
-    """Write for ever."""
+    """Write until killed."""
     numbers = itertools.count(1)
     address = f"host=127.0.0.1 port={port} user=postgres dbname=postgres connect_timeout=2"
     while True:
