@@ -548,7 +548,9 @@ def test_a_call_that_was_cancelled_hears_nothing_more() -> None:
 
     def talk(call: ServerCall) -> None:
         call.send_response_headers()
-        call._unsent = 3 * with_prefix(b"x")  # several messages in one frame, as other servers may send
+        call._unsent = 3 * with_prefix(
+            b"x"
+        )  # several messages in one frame, as other servers may send
         call._send_buffered()
 
     heard: list[bytes] = []

@@ -7,7 +7,7 @@ import (
 	"go.etcd.io/etcd/etcdserver/api/v3rpc/rpctypes"
 )
 
-// keys are written, read as they were, changed together, deleted and forgotten.
+// keys tests puts, historical reads, transactions, deletes and compaction.
 func keys(ctx context.Context, client *clientv3.Client, _ []string) {
 	below := clientv3.WithPrefix()
 	first := must(client.Put(ctx, "app/1", "one")).Header.Revision

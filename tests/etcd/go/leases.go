@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/etcdserver/api/v3rpc/rpctypes"
 )
 
-// lease holds keys, and takes them along when it is revoked.
+// lease tests that revoking a lease deletes its keys.
 func lease(ctx context.Context, client *clientv3.Client, _ []string) {
 	granted := must(client.Grant(ctx, 600))
 	same(granted.TTL, int64(600))
@@ -33,7 +33,7 @@ func lease(ctx context.Context, client *clientv3.Client, _ []string) {
 	same(err, rpctypes.ErrLeaseNotFound)
 }
 
-// session keeps a key for longer than its time, and no longer than somebody keeps it alive.
+// session tests that a key outlives its TTL while it is kept alive, and expires afterwards.
 func session(ctx context.Context, client *clientv3.Client, _ []string) {
 	const seconds = 3
 	ours := must(concurrency.NewSession(client, concurrency.WithTTL(seconds)))

@@ -8,7 +8,7 @@ import (
 	"go.etcd.io/etcd/clientv3/concurrency"
 )
 
-// count adds 1 to the key NAME for so many TIMES, each time under the lock of that name.
+// count increments the key NAME, TIMES times, each time under the lock of that name.
 func count(ctx context.Context, client *clientv3.Client, arguments []string) {
 	name, times := arguments[0], must(strconv.Atoi(arguments[1]))
 	session := must(concurrency.NewSession(client))
@@ -23,7 +23,7 @@ func count(ctx context.Context, client *clientv3.Client, arguments []string) {
 	}
 }
 
-// elect has two campaign for the same office, one after the other.
+// elect has two candidates win the same election, one after the other.
 func elect(ctx context.Context, client *clientv3.Client, _ []string) {
 	ann := concurrency.NewElection(must(concurrency.NewSession(client)), "office")
 	bob := concurrency.NewElection(must(concurrency.NewSession(client)), "office")

@@ -1,8 +1,8 @@
-// Stories of programs that use etcd's Go client. Each ends well if it got what etcd promises.
+// Scenarios that use etcd's Go client. Each exits with 0 if etcd's guarantees held.
 //
 //	stories STORY ENDPOINT,... [ARGUMENT...]
 //
-// Some tell on standard output how far they are, and go on until standard input ends.
+// Some print their progress and run until standard input is closed.
 package main
 
 import (
@@ -47,7 +47,7 @@ func connect(endpoints []string, options ...grpc.DialOption) *clientv3.Client {
 	return must(clientv3.New(clientv3.Config{Endpoints: endpoints, DialOptions: options}))
 }
 
-// must gives what a call returned, unless it failed.
+// must returns the result of a call, and exits if the call failed.
 func must[T any](value T, err error) T {
 	check(err)
 	return value
@@ -59,14 +59,14 @@ func check(err error) {
 	}
 }
 
-// same ends the program, and says where, if it got something else.
+// same exits with the caller's position if the values differ.
 func same(got, want any) {
 	if !reflect.DeepEqual(got, want) {
 		log.Panicf("got %v, not %v", got, want)
 	}
 }
 
-// texts writes keys and values as KEY=VALUE.
+// texts formats keys and values as KEY=VALUE.
 func texts(found []*mvccpb.KeyValue) []string {
 	var written []string
 	for _, each := range found {

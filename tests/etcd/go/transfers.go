@@ -15,7 +15,7 @@ func account(number int) string {
 	return fmt.Sprint("account/", number%accounts)
 }
 
-// transfer moves money between accounts from several sides at once. What there is stays the same.
+// transfer moves money between accounts concurrently and checks that the total is constant.
 func transfer(ctx context.Context, client *clientv3.Client, _ []string) {
 	for number := 0; number < accounts; number++ {
 		must(client.Put(ctx, account(number), "100"))

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// watch follows keys from a revision of the past on, and misses nothing when its connection breaks.
+// watch starts at a past revision and checks that a broken connection loses no events.
 func watch(ctx context.Context, writer *clientv3.Client, _ []string) {
 	connections := make(chan net.Conn, 100)
 	dial := func(ctx context.Context, address string) (net.Conn, error) {
@@ -55,7 +55,7 @@ func watch(ctx context.Context, writer *clientv3.Client, _ []string) {
 	check(ctx.Err())
 }
 
-// noLeader asks for what only a cluster with a leader can give, until there is none.
+// noLeader uses WithRequireLeader until the cluster has lost its leader.
 func noLeader(ctx context.Context, client *clientv3.Client, _ []string) {
 	ctx = clientv3.WithRequireLeader(ctx)
 	watching := client.Watch(ctx, "quiet", clientv3.WithCreatedNotify())

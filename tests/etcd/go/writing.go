@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/etcd/clientv3/concurrency"
 )
 
-// write writes one key after the other until standard input ends, and tells of each that is there.
-// Whatever becomes of the nodes, it keeps its lock, and a watch sees all keys.
+// write puts keys until standard input is closed, and prints the number of each acknowledged one.
+// Despite node failures it must keep its lock, and a watch must see all keys.
 func write(ctx context.Context, client *clientv3.Client, _ []string) {
 	session := must(concurrency.NewSession(client, concurrency.WithTTL(15)))
 	mutex := concurrency.NewMutex(session, "writer")
@@ -30,7 +30,7 @@ func write(ctx context.Context, client *clientv3.Client, _ []string) {
 		_, err := client.Txn(ctx).If(mutex.IsOwner()).Then(clientv3.OpPut(key, "")).Commit()
 		if err != nil {
 			check(ctx.Err())
-			log.Print(err) // nobody knows whether it is there: the same again does no harm
+			log.Print(err) // the outcome is unknown, and repeating the put is harmless
 			continue
 		}
 		written++
