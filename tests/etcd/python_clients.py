@@ -73,7 +73,7 @@ def test_keys(etcd: etcd3.Etcd3Client) -> None:
 
 
 def test_transactions(etcd: etcd3.Etcd3Client) -> None:
-    do = etcd.transaction_ratio
+    do = etcd.transactions
     etcd.put("t/a", "1")
     _, about = etcd.get("t/a")
     compare = [
