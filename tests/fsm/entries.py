@@ -1,4 +1,4 @@
-"""Short ways to write log entries."""
+"""Builders for log entries."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 BY_CLOCK = 2000
-"""Where revisions begin in a state that is not new."""
+"""The first revision of a store that is not new."""
 
 Operation = tuple[bytes, bytes | None]
 
@@ -46,7 +46,7 @@ def payload(operations: Sequence[Operation], *, origin: int = 7, number: int = 1
 
 
 def command(index: int, *operations: Operation, origin: int = 7, number: int = 0) -> Entry:
-    """Make a command entry of term 1; its batch's number is its index unless given."""
+    """Make a command entry of term 1. The batch number defaults to the index."""
     encoded = payload(operations, origin=origin, number=number or index)
     return Entry(index, 1, LogEntryKind.COMMAND, encoded)
 
@@ -65,7 +65,7 @@ def entry_of(
     term: int = 1,
     has_revisions: bool = False,
 ) -> Entry:
-    """Make an entry of commands of any kind, with the time its leader put into it."""
+    """Make an entry with commands of any type and the leader's timestamp."""
     encoded = [encode_command(each) for each in commands]
     content = encode_batch(origin, number, encoded) + (clock_suffix(clock_ms) if clock_ms else b"")
     content += revisions_suffix(BY_CLOCK) if has_revisions else b""
@@ -73,5 +73,5 @@ def entry_of(
 
 
 def held(value: bytes, create_index: int, mod_index: int, version: int) -> KeyValue:
-    """Give what a key has that was written before there were revisions."""
+    """Return the KeyValue of a key that was written before revisions were enabled."""
     return KeyValue(value, create_index, mod_index, version, create_index, mod_index)

@@ -1,4 +1,4 @@
-"""A log that is written and applied as one goes."""
+"""A test driver that appends commands to a log and applies them immediately."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ TTL_MS = 10_000
 
 
 class History:
-    """One member that applies each entry as it comes."""
+    """One member that applies each entry as soon as it is appended."""
 
     def __init__(self, *, has_revisions: bool = False) -> None:
         self.has_revisions = has_revisions
@@ -42,7 +42,7 @@ class History:
         self.term = 1
 
     def do(self, *commands: Command) -> list[Result | SessionResult]:
-        """One entry."""
+        """Apply the commands as one entry and return their results."""
         entry = entry_of(
             len(self.log) + 1,
             *commands,
@@ -56,7 +56,7 @@ class History:
         return outcome.results
 
     def open(self, *, ttl_ms: int = TTL_MS, max_sessions: int = 100) -> int:
-        """Open a session; give its number."""
+        """Open a session and return its number."""
         (result,) = self.do(OpenSession(ttl_ms, TOKEN, max_sessions))
         assert isinstance(result, SessionResult)
         assert result.status is Status.DONE
@@ -87,22 +87,22 @@ class History:
         return self.write_once(Write(key, value, None, once, ends))
 
     def write_once(self, write: Write) -> Result:
-        """One write, one entry."""
+        """Apply one write as one entry."""
         (result,) = self.do(write)
         assert isinstance(result, Result)
         return result
 
     def pass_time(self, ms: int) -> None:
-        """Let the leader's clock go on, and say so in an entry of its own."""
+        """Advance the leader's clock and apply an empty entry with the new time."""
         self.clock_ms += ms
         self.do()
 
     def version(self, key: bytes = b"k") -> int:
-        """How often a key was written; 0 where it is not there."""
+        """Return a key's version, or 0 if it does not exist."""
         found = self.machine.get(key)
         return 0 if found is None else found.version
 
     def unchanged_but_for_progress(self, before: dict[bytes, bytes]) -> bool:
-        """Whether nothing but the applied record differs from before."""
+        """Return whether only the applied record differs from ``before``."""
         now = dict(self.store.records)
         return {**now, b"mapplied": b""} == {**before, b"mapplied": b""}

@@ -1,4 +1,4 @@
-"""Revisions, transactions and the past the simple way: with a copy of everything."""
+"""A naive reference model of revisions, transactions and history that copies the whole state."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 @dataclass
 class Model:
-    """Every state that there was, by its revision."""
+    """Keeps the full state at every revision."""
 
     keys: dict[bytes, KeyValue] = field(default_factory=dict)
     states: dict[int, dict[bytes, KeyValue]] = field(default_factory=dict)
@@ -43,15 +43,15 @@ class Model:
     revision: int = 0
     compacted: int = 0
     index: int = 0
-    is_written: bool = False  # perhaps there is no key any more
+    is_written: bool = False  # true even if all keys were deleted since
     clock_ms: int = 0
-    ended: set[int] = field(default_factory=set)  # the revisions in which keys did
-    sessions: dict[int, bytes] = field(default_factory=dict)  # their ids, by their numbers
+    ended: set[int] = field(default_factory=set)  # the revisions at which keys expired
+    sessions: dict[int, bytes] = field(default_factory=dict)  # session IDs by number
     access: dict[bytes, bytes] = field(default_factory=dict)
     access_version: int = 0
 
     def begin(self, by_clock: int) -> None:
-        """There are revisions from now on."""
+        """Enable revisions."""
         if not self.revision:
             self.go_on_unseen(self.index, by_clock)
             if not self.keys and not self.is_written:
@@ -60,15 +60,15 @@ class Model:
             self.summary()
 
     def go_on_unseen(self, known: int, by_clock: int) -> None:
-        """Skip all revisions that somebody may have seen."""
+        """Jump to an unused revision."""
         self.revision = by_clock if by_clock > known else known + 1_000_000_000
 
     def summary(self) -> None:
-        """Remember what the keys are at this revision."""
+        """Record the keys at the current revision."""
         self.states[self.revision] = dict(self.keys)
 
     def end(self, keys: Iterable[bytes]) -> None:
-        """Let these end, in one revision."""
+        """Expire these keys at one revision."""
         self.revision += 1
         self.ended.add(self.revision)
         for key in sorted(keys):
@@ -76,7 +76,7 @@ class Model:
         self.summary()
 
     def ending(self, ends: Lifetime, before: KeyValue | None) -> Expiry:
-        """Say when a key ends; its place in line stays, unless it would be too late."""
+        """Return a key's expiry. Its queue position stays unless that would be too late."""
         if ends.session:
             number = int.from_bytes(ends.session[:8], "big")
             return Expiry(session=self.sessions.get(number, ends.session))
@@ -87,7 +87,7 @@ class Model:
     def put(
         self, key: bytes, value: bytes | None, revision: int, ends: Lifetime | None = None
     ) -> int:
-        """Write a key, or delete it; its version."""
+        """Put or delete a key and return its version."""
         before = self.keys.get(key)
         if value is None:
             after = None
@@ -103,14 +103,14 @@ class Model:
         return after.version if after else 0
 
     def write_uncounted(self, commands: Iterable[Command]) -> None:
-        """Write before there are revisions; keys get their indexes for them."""
+        """Write before revisions are enabled, using log indexes as revisions."""
         for command in commands:
             if isinstance(command, Write):
                 self.put(command.key, command.value, self.index)
         self.changes.clear()
 
     def within(self, key: bytes, range_end: bytes) -> list[bytes]:
-        """Give the keys there are in a range."""
+        """Return the existing keys in a range."""
         if not range_end:
             return [key] if key in self.keys else []
         return sorted(
@@ -118,7 +118,7 @@ class Model:
         )
 
     def do(self, command: Command) -> Result | None:
-        """Do one command, and give what it says; None of what is not looked at here."""
+        """Execute a command. Return its result, or None if the model does not predict one."""
         if isinstance(command, Write):
             return self.write(command)
         if isinstance(command, Transaction):
@@ -134,7 +134,7 @@ class Model:
         return None
 
     def set_access(self, command: SetAccess) -> Result:
-        """Set access records, if it knows the newest."""
+        """Update the access records if the command has the current version."""
         if command.version != self.access_version:
             status, index = Status.CONDITION_FAILED, 0
         else:
@@ -164,7 +164,7 @@ class Model:
         return Result(existed, create_index, self.index, version, revision=self.revision)
 
     def transact(self, transaction: Transaction) -> Result:
-        """Do a transaction, on a copy that takes the place of all once it is done."""
+        """Execute a transaction atomically."""
         steps: list[bool | Operation] = []
         holds = self.choose(transaction, steps)
         for step in sorted(steps, key=lambda step: isinstance(step, Range)):
@@ -186,7 +186,7 @@ class Model:
         return result._replace(counts=b"".join(count.to_bytes(8, "big") for count in counts))
 
     def choose(self, transaction: Transaction, steps: list[bool | Operation]) -> bool:
-        """Find out which way it goes, before anything is done."""
+        """Select the branches before any operation runs."""
         holds = all(map(self.holds, transaction.comparisons))
         for operation in transaction.success if holds else transaction.failure:
             if isinstance(operation, Transaction):
@@ -198,7 +198,7 @@ class Model:
         return holds
 
     def holds(self, comparison: Comparison) -> bool:
-        """Whether all keys are so."""
+        """Return whether the comparison holds for all keys in its range."""
         relation = {
             Relation.EQUAL: operator.eq,
             Relation.GREATER: operator.gt,
@@ -225,7 +225,7 @@ class Model:
         return True
 
     def why_not(self, step: bool | Operation) -> AbortReason | None:  # noqa: FBT001 - a step
-        """Say why it cannot be done."""
+        """Return why the step aborts the transaction, or None."""
         if isinstance(step, Put) and step.value is None and step.key not in self.keys:
             return AbortReason.NO_VALUE
         if isinstance(step, Range) and step.revision > self.revision:
@@ -235,7 +235,7 @@ class Model:
         return None
 
     def do_step(self, step: bool | Operation, revision: int) -> int:  # noqa: FBT001 - a step
-        """Do it; what it counts."""
+        """Execute a step and return its count."""
         if isinstance(step, Put):
             value = self.keys[step.key].value if step.value is None else step.value
             return self.put(step.key, value, revision, step.lifetime)

@@ -1,4 +1,4 @@
-"""What must hold between the records of keys that end, whatever happened."""
+"""Checks that the expiry index records are consistent with the keys."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def check_places(records: Mapping[bytes, bytes]) -> None:
-    """Each key that ends has one place, in line or with its session, and nobody else has one."""
+    """Check that exactly the expiring keys are indexed, and that sessions' totals are right."""
     places: set[bytes] = set()
     held: dict[bytes, AttachedKeys] = defaultdict(lambda: NO_KEYS)
     for stored_key, record in records.items():

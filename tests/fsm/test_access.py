@@ -1,4 +1,4 @@
-"""Access records: kept together under one version, and as durable as all else."""
+"""Access records are updated atomically under one version and are as durable as keys."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.fsm.test_history import Member
 
 
 def test_records_are_set_together_by_who_knows_the_newest() -> None:
-    """Who does not is told the version there is, and nothing has happened."""
+    """A stale update changes nothing and returns the current version."""
     member = Member()
     first, late, second = member.do(
         SetAccess(0, ((b"a", b"1"), (b"b", b"2"))),
@@ -37,7 +37,6 @@ def test_records_are_set_together_by_who_knows_the_newest() -> None:
 
 
 def test_they_are_no_keys_and_have_no_revisions() -> None:
-    """Whoever lists or watches keys sees nothing of them."""
     member = Member()
     member.do(Write(b"a", b"value"))
     revision = member.machine.revision
@@ -49,7 +48,6 @@ def test_they_are_no_keys_and_have_no_revisions() -> None:
 
 
 def test_they_are_there_after_a_restart_and_in_a_backup() -> None:
-    """With their version, or two could change them at once."""
     member = Member()
     member.do(SetAccess(0, ((b"a", b"1"),)))
     restored = DictStore(dict(records_without_history(member.store)))
@@ -58,7 +56,7 @@ def test_they_are_there_after_a_restart_and_in_a_backup() -> None:
 
 
 def test_what_logins_are_signed_with_is_in_no_backup() -> None:
-    """Whoever reads one could log in as anybody."""
+    """Otherwise anyone with a backup could log in as any user."""
     member = Member()
     member.do(SetAccess(0, ((b"a", b"1"), (b"~logins", b"2"))))
     restored = StateMachine(DictStore(dict(records_without_history(member.store))))
@@ -66,7 +64,6 @@ def test_what_logins_are_signed_with_is_in_no_backup() -> None:
 
 
 def test_members_with_other_records_have_other_digests() -> None:
-    """The state is not the same: the one that differs has to be found."""
     members = Member(), Member()
     members[1].machine.load(DictStore({b"maccess": b"\x01" + bytes(7) + b"\x05"}))
     for member in members:
@@ -75,12 +72,10 @@ def test_members_with_other_records_have_other_digests() -> None:
 
 
 def test_a_right_can_be_taken_back_while_a_disk_is_full() -> None:
-    """It is no value that takes space."""
     assert not batch_takes_space(entry_of(1, SetAccess(0, ((b"a", b"1"),))).payload)
 
 
 def test_records_of_a_newer_version_are_no_guess() -> None:
-    """Nor is what is damaged."""
     with pytest.raises(MalformedStateError, match="format 2"):
         StateMachine(DictStore({b"aname": b"\x02..."})).access()
     with pytest.raises(MalformedStateError, match="version of the access records"):

@@ -1,4 +1,4 @@
-"""What lies ahead of whoever goes through the past in order."""
+"""The read-ahead buffer for sequential history replay."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def store_of(*entries: list[tuple[int, bytes]]) -> DictStore:
-    """Make one that has these entries: revisions, and the keys that changed with them."""
+    """Return a store with these history entries, each a list of (revision, changed key)."""
     store = DictStore()
     for entry in entries:
         happened = [(revision, key, b"new", b"%d" % revision) for revision, key in entry]
@@ -25,13 +25,13 @@ def store_of(*entries: list[tuple[int, bytes]]) -> DictStore:
 
 
 def revision_after(there: ReadAhead, key: bytes, revision: int) -> int | None:
-    """Give that of the next change of a key; None if it is far away."""
+    """Return the revision of a key's next change, or None if it is too far ahead."""
     found = there.next_change(key, revision)
     return None if found is None else found.revision
 
 
 def test_the_next_change_of_a_key_is_found_behind_others(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In the same entry, and in later ones; and what lies behind is not found again."""
+    """Entries that the reader has passed are evicted."""
     monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)  # an entry at a time
     store = store_of([(2, b"a"), (3, b"b"), (4, b"a")], [(5, b"b")], [(6, b"a")])
     there = ReadAhead(store.iterate, 1)
@@ -43,7 +43,6 @@ def test_the_next_change_of_a_key_is_found_behind_others(monkeypatch: pytest.Mon
 
 
 def test_what_comes_later_is_read_when_it_is_there() -> None:
-    """History goes on while somebody reads it."""
     store = store_of([(2, b"a")])
     there = ReadAhead(store.iterate, 1)
     assert revision_after(there, b"a", 2) is None
@@ -52,7 +51,7 @@ def test_what_comes_later_is_read_when_it_is_there() -> None:
 
 
 def test_no_more_lies_ahead_than_fits(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What is further away is looked for in another way, until there is room."""
+    """A more distant change is not found until earlier entries have been evicted."""
     monkeypatch.setattr(read_ahead, "FIRST_READ_CHANGES", 1)
     monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1000)  # two entries
     store = store_of(*([(revision, b"%d" % revision)] for revision in range(2, 20)))
@@ -64,7 +63,6 @@ def test_no_more_lies_ahead_than_fits(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_each_change_is_read_once_however_often_it_is_passed_over() -> None:
-    """To look for each anew took a millisecond where a thousand keys change in turn."""
     store = store_of(*([(revision, b"%d" % (revision % 40))] for revision in range(2, 200)))
     given: list[bytes] = []
 

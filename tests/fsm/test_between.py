@@ -1,4 +1,4 @@
-"""Ranges as of any revision in one go, and what a revision has replaced."""
+"""Range reads at recent revisions, and the records that a revision replaced."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def _operation(chance: random.Random, key: bytes) -> Put | DeleteRange:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_a_range_is_told_as_it_was_at_any_revision(seed: int) -> None:
-    """So is what each change has replaced, from memory or from the store."""
+    """They are read from memory or from the store."""
     chance, member, state = random.Random(seed), Member(), dict[bytes, bytes]()
     machine = member.machine
     machine.recent = RecentChanges(0, max_changes=20)
@@ -62,7 +62,6 @@ def test_a_range_is_told_as_it_was_at_any_revision(seed: int) -> None:
 
 
 def test_nothing_is_replaced_where_nothing_changed() -> None:
-    """Neither now nor before: a revision that there is not has no changes."""
     member = Member()
     member.put(b"a")
     assert member.machine.replaced_at(3) == []
@@ -71,7 +70,6 @@ def test_nothing_is_replaced_where_nothing_changed() -> None:
 
 
 def test_what_takes_long_is_not_told_in_one_go() -> None:
-    """Whether there are many keys or large ones."""
     member = Member()
     member.do(*(Write(b"%d" % number, b"") for number in range(MAX_RANGE_KEYS + 1)))
     member.do(Write(b"large", bytes(MAX_RANGE_BYTES)))
@@ -82,7 +80,7 @@ def test_what_takes_long_is_not_told_in_one_go() -> None:
 
 
 def test_a_transaction_tells_which_keys_it_may_write() -> None:
-    """In either branch, however deep; None for any, where a range is deleted."""
+    """It is None if a range is deleted."""
     inner = Transaction((), (Put(b"a", b""), Range(b"r")), (DeleteRange(b"b"),))
     assert written_keys(Transaction((), (inner,), (Put(b"c", b""),))) == frozenset(
         (b"a", b"b", b"c")

@@ -1,4 +1,4 @@
-"""Records of changes, and the newest of them in memory."""
+"""History records, and the in-memory cache of recent changes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ CHANGES: list[Change] = [
 
 
 def test_a_record_of_changes_is_read_as_it_was_written() -> None:
-    """But for what they made of the keys: that stands elsewhere."""
     record = encode_changes(5, 1000, CHANGES)
     assert decode_history_header(record) == (5, 1000, 7)
     assert decode_changes(record) == [
@@ -31,7 +30,7 @@ def test_a_record_of_changes_is_read_as_it_was_written() -> None:
 
 
 def test_a_damaged_record_of_changes_is_not_read() -> None:
-    """Cut anywhere, with something behind it, or of a format that is not known."""
+    """It may be truncated, have trailing bytes or have an unknown format."""
     record = encode_changes(5, 1000, CHANGES)
     cut = [record[:size_bytes] for size_bytes in range(len(record))]
     for damaged in (*cut, record + b"x", b"\x02" + record[1:]):
@@ -40,32 +39,31 @@ def test_a_damaged_record_of_changes_is_not_read() -> None:
 
 
 def entry(revision: int, size_bytes: int = 1) -> tuple[list[Change], int]:
-    """Give the changes of an entry that made one, and what they take."""
+    """Return an entry with one change, and its size."""
     return [(revision, b"k", b"v", None)], size_bytes
 
 
 def test_old_changes_make_room_for_new_ones() -> None:
-    """By number and by size; what is known is known whole."""
     newest = RecentChanges(10, max_changes=3)
     newest.add([entry(11), entry(12), entry(13)])
     assert newest.since == 10
     assert [changes[0][0] for changes in newest.after(11)] == [13, 12]
     newest.delivered_revision = 10
     newest.add([entry(14)])
-    assert newest.since == 10  # somebody may follow who has not heard of it
+    assert newest.since == 10  # a watcher has not received revision 11 yet
     newest.delivered_revision = 14
     newest.add([entry(15)])
     assert newest.since == 12
     newest.delivered_revision = 0
     newest.add([entry(16, recent_changes.MAX_UNDELIVERED_BYTES)])
-    assert newest.since == 15  # the newest one is always there
+    assert newest.since == 15  # the newest entry is always kept
     newest.add([entry(17)])
     assert newest.since == 16
     assert list(newest.after(17)) == []
 
 
 def test_little_is_remembered_where_nobody_follows() -> None:
-    """Unless it is nowhere else."""
+    """Changes that the store has no history of are an exception."""
     newest = RecentChanges(10)
     newest.add([entry(11, recent_changes.MAX_UNWATCHED_BYTES)], memory_only=True)
     newest.delivered_revision = 11

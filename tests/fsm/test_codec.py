@@ -1,4 +1,4 @@
-"""Commands and batches as bytes."""
+"""The encoding of commands and batches."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ COMMANDS = (
 
 
 def read(encoded: bytes) -> tuple[int, int, int, list[AnyCommand]]:
-    """Read a batch: its origin, its number, its time, its commands."""
+    """Decode a batch into its origin, number, clock and commands."""
     origin, number, clock_ms, writes, others, *_ = decode_batch(encoded)
     return origin, number, clock_ms, [*map(write_from_fields, writes), *others]
 
@@ -106,7 +106,6 @@ def read(encoded: bytes) -> tuple[int, int, int, list[AnyCommand]]:
 def test_a_batch_is_read_as_it_was_written(
     origin: int, number: int, operations: list[tuple[bytes, bytes | None]]
 ) -> None:
-    """What goes in comes out, whatever the bytes."""
     encoded = payload(operations, origin=origin, number=number)
     assert read(encoded) == (origin, number, 0, [Write(*each) for each in operations])
 
@@ -115,7 +114,6 @@ def test_a_batch_is_read_as_it_was_written(
 def test_a_batch_is_what_protobuf_would_write(
     origin: int, number: int, operations: list[tuple[bytes, bytes | None]]
 ) -> None:
-    """The batch put together by hand is byte for byte protobuf's own."""
     encoded = payload(operations, origin=origin, number=number)
     assert Batch.FromString(encoded).SerializeToString() == encoded
 
@@ -139,7 +137,7 @@ LONGER_WRITES = st.builds(
 
 
 def judge(encoded: bytes) -> tuple[object, ...]:
-    """Say what is in a batch, or what is wrong with it; and what its leader thinks of it."""
+    """Return the result or error text of decoding a batch, and of checking it."""
     judgements: list[object] = []
     for judge_by in (read, check_batch):
         try:
@@ -158,7 +156,7 @@ def judge(encoded: bytes) -> tuple[object, ...]:
 def test_usual_writes_are_read_as_protobuf_reads_them(
     commands: list[AnyCommand], at: int, instead_of: int, noise: bytes
 ) -> None:
-    """Damaged or whole: the same commands, or refused in the same words."""
+    """Intact or corrupt input gives the same commands or the same error."""
     whole = entry_of(1, *commands, origin=5, number=6).payload
     encoded = whole[:at] + noise + whole[at + instead_of :]
     by_hand = judge(encoded)
@@ -184,22 +182,20 @@ BY_KEY = IdempotencyKey(bytes(16), 5)
         pytest.param(Write(b"k", b"v" * 1024, None, IN_SESSION), id="longer, in a session"),
         pytest.param(Write(b"k", b"v" * 1024, None, BY_KEY), id="longer, by key"),
         pytest.param(Write(b"k" * 127, b"v" * 16_247), id="as long as can be"),
-        pytest.param(Write(b"k", b"v", lifetime=Lifetime(15_000)), id="of a key that ends"),
-        pytest.param(Write(b"k", b"v", lifetime=Lifetime(0, b"s" * 16)), id="ends with a session"),
+        pytest.param(Write(b"k", b"v", lifetime=Lifetime(15_000)), id="with a TTL"),
         pytest.param(
-            Write(b"k", b"v" * 999, lifetime=Lifetime(15_000)), id="longer, of one that ends"
+            Write(b"k", b"v", lifetime=Lifetime(0, b"s" * 16)), id="attached to a session"
         ),
+        pytest.param(Write(b"k", b"v" * 999, lifetime=Lifetime(15_000)), id="longer, with a TTL"),
     ],
 )
 def test_usual_writes_need_no_protobuf(write: Write) -> None:
-    """They are most of all that is ever read."""
     encoded = encode_batch(0, 0, [encode_write(write)])
     writes, end = read_writes(encoded * 3)
     assert ([*map(write_from_fields, writes)], end) == ([write] * 3, 3 * len(encoded))
 
 
 def test_only_so_many_layouts_are_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those of longer writes are as many as there are sizes."""
     monkeypatch.setattr(fast_path, "_longer_layouts", {})
     monkeypatch.setattr(fast_path, "_MAX_LONGER_LAYOUTS", 2)
     batches = [encode_batch(0, 0, [encode_put(b"k", bytes(size))]) for size in (200, 201, 202)]
@@ -209,7 +205,7 @@ def test_only_so_many_layouts_are_remembered(monkeypatch: pytest.MonkeyPatch) ->
 
 @pytest.mark.parametrize("value", [b"value", b"v" * 200], ids=["short", "longer"])
 def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
-    """Wherever the cut is; the whole one before it is read."""
+    """The complete write before it is still decoded."""
     whole = encode_batch(0, 0, [encode_write(Write(b"key", value, None, IN_SESSION))])
     for size in range(len(whole)):
         assert len(read_writes(whole + whole[:size])[0]) == 1
@@ -225,7 +221,7 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
         pytest.param(encode_write(Write(b"k" * 200, None)), id="a deletion of a long key"),
         pytest.param(
             encode_write(Write(b"k", b"v" * 127)).replace(b"\x0a\x84", b"\x0a\x85") + b"v",
-            id="a size that is no value's",
+            id="an impossible value size",
         ),
         pytest.param(
             encode_write(Write(b"k", b"v" * 200, None, IdempotencyKey(bytes(15), 1))),
@@ -251,7 +247,7 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
             for once, known, other, what in (
                 (IN_SESSION, b"\x12\x01v", b"\x12\x02v", "size of the value, in a session"),
                 (BY_KEY, b"\x12\x01v", b"\x12\x02v", "size of the value, by key"),
-                (IN_SESSION, b"\x3a", b"\x4a", "field than the place in a session"),
+                (IN_SESSION, b"\x3a", b"\x4a", "field than the session sequence"),
                 (BY_KEY, b"\x42", b"\x4a", "field than the key"),
                 (BY_KEY, b"\x11", b"\x19", "field than the fingerprint"),
             )
@@ -259,7 +255,7 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
         *(
             pytest.param(
                 encode_write(Write(b"k", b"v", lifetime=ends)).replace(known, other),
-                id=f"ends {how}",
+                id=f"expires {how}",
             )
             for ends, known, other, how in (
                 (Lifetime(5), b"\x12\x01v", b"\x12\x02v", "with another size of the value"),
@@ -272,7 +268,6 @@ def test_a_write_that_was_cut_off_is_left_to_protobuf(value: bytes) -> None:
     ],
 )
 def test_whatever_else_there_is_is_left_to_protobuf(odd: bytes) -> None:
-    """With all that follows it."""
     usual = encode_batch(0, 0, [encode_put(b"k", b"v")])
     batch = usual + encode_batch(1, 1, [odd, encode_put(b"k", b"v")])
     assert read_writes(batch) == ([(b"k", b"v", None, None)], len(usual))
@@ -280,7 +275,6 @@ def test_whatever_else_there_is_is_left_to_protobuf(odd: bytes) -> None:
 
 @given(st.binary(max_size=80))
 def test_bytes_of_any_kind_are_a_batch_or_malformed(noise: bytes) -> None:
-    """No payload does anything but decode or raise MalformedPayloadError."""
     try:
         batch = decode_batch(noise)
     except MalformedPayloadError:
@@ -289,8 +283,7 @@ def test_bytes_of_any_kind_are_a_batch_or_malformed(noise: bytes) -> None:
 
 
 def test_an_operation_of_a_newer_version_is_refused() -> None:
-    """A command without an operation this version knows is not passed over."""
-    unknown = b"\x62\x03\x0a\x01k"  # field 12, some day
+    unknown = b"\x62\x03\x0a\x01k"  # field 12, as a future version might add
     for command in (unknown, b""):
         with pytest.raises(MalformedPayloadError, match="does not know"):
             check_batch(encode_batch(1, 1, [encode_put(b"k", b"v"), command]))
@@ -306,21 +299,19 @@ def test_an_operation_of_a_newer_version_is_refused() -> None:
     ],
 )
 def test_a_field_of_a_newer_version_is_refused(addition: object) -> None:
-    """Ignoring a field could make another state than a member that knows it."""
+    """Ignoring it could give a different state than on a member that knows it."""
     assert callable(addition)
     with pytest.raises(MalformedPayloadError, match="fields this version does not know"):
         check_batch(addition(encode_batch(1, 1, [encode_delete(b"k")])))
 
 
 def test_a_good_batch_passes_the_check() -> None:
-    """What the encoders write may be proposed."""
     check_batch(payload([(b"k", b"v"), (b"l", None)]))
     assert Command.FromString(encode_put(b"k", b"v")).put.value == b"v"
 
 
 @pytest.mark.parametrize("key", [b"", b"k", b"\x12" * 200])
 def test_a_deletion_is_told_from_a_write_by_its_first_byte(key: bytes) -> None:
-    """Whatever the key."""
     assert not takes_space(encode_delete(key))
     assert takes_space(encode_put(key, b"value"))
 
@@ -329,28 +320,25 @@ def test_a_deletion_is_told_from_a_write_by_its_first_byte(key: bytes) -> None:
 def test_commands_of_all_kinds_are_read_as_they_were_written(
     commands: list[AnyCommand], origin: int, number: int, clock_ms: int
 ) -> None:
-    """With their conditions, and the time that a leader puts behind them."""
     entry = entry_of(1, *commands, origin=origin, number=number, clock_ms=clock_ms)
     assert read(entry.payload) == (origin, number, clock_ms, commands)
     assert Batch.FromString(entry.payload).SerializeToString() == entry.payload
 
 
 def test_nobody_but_its_leader_puts_a_time_into_a_batch() -> None:
-    """What another node forwards may not say what time it is."""
-    with pytest.raises(MalformedPayloadError, match="time"):
+    with pytest.raises(MalformedPayloadError, match="only the leader"):
         check_batch(payload([(b"k", b"v")]) + clock_suffix(5))
 
 
 def test_a_time_that_no_clock_gets_to_is_refused() -> None:
-    """What ends some time after it could not be written down."""
+    """Expiry times derived from it would overflow."""
     batch = payload([(b"k", b"v")])
     assert decode_batch(batch + clock_suffix(MAX_CLOCK_MS)).clock_ms == MAX_CLOCK_MS
-    with pytest.raises(MalformedPayloadError, match="no clock gets to"):
+    with pytest.raises(MalformedPayloadError, match="out of range"):
         decode_batch(batch + clock_suffix(MAX_CLOCK_MS + 1))
 
 
 def test_a_command_about_a_session_has_no_conditions() -> None:
-    """It would be passed over."""
     odd = Command(in_session=bytes(29))
     odd.keep_alive.session = 1
     with pytest.raises(MalformedPayloadError, match="conditions"):
@@ -358,7 +346,6 @@ def test_a_command_about_a_session_has_no_conditions() -> None:
 
 
 def test_a_place_in_a_session_of_another_length_is_refused() -> None:
-    """It is four fields."""
     odd = Command(in_session=bytes(28))
     odd.put.key = b"k"
     with pytest.raises(MalformedPayloadError, match="28 bytes"):
@@ -367,7 +354,6 @@ def test_a_place_in_a_session_of_another_length_is_refused() -> None:
 
 @pytest.mark.parametrize("digests", [(bytes(15), 1), (bytes(16), 1, bytes(15))])
 def test_a_digest_of_another_length_is_refused(digests: tuple[bytes, int]) -> None:
-    """Records are found by it."""
     with pytest.raises(MalformedPayloadError, match="15 bytes"):
         check_batch(entry_of(1, Write(b"k", b"v", None, IdempotencyKey(*digests))).payload)
 
@@ -375,17 +361,17 @@ def test_a_digest_of_another_length_is_refused(digests: tuple[bytes, int]) -> No
 @pytest.mark.parametrize(
     "command",
     [
-        pytest.param(OpenSession(0, 1, 1), id="ended at once"),
-        pytest.param(OpenSession(MAX_TTL_MS + 1, 1, 1), id="for ever"),
-        pytest.param(OpenSession(1, 1, 0), id="one of none"),
-        pytest.param(OpenSession(1, 1, MAX_SESSIONS + 1), id="one of too many"),
-        pytest.param(OpenSession(1, ANY_TOKEN, 1), id="one that goes by its number"),
-        pytest.param(OpenSession(1, 1, 1, 0, b"o" * 256), id="of a name that nobody has"),
+        pytest.param(OpenSession(0, 1, 1), id="zero TTL"),
+        pytest.param(OpenSession(MAX_TTL_MS + 1, 1, 1), id="TTL too long"),
+        pytest.param(OpenSession(1, 1, 0), id="zero session limit"),
+        pytest.param(OpenSession(1, 1, MAX_SESSIONS + 1), id="session limit too high"),
+        pytest.param(OpenSession(1, ANY_TOKEN, 1), id="wildcard token"),
+        pytest.param(OpenSession(1, 1, 1, 0, b"o" * 256), id="owner too long"),
     ],
 )
 def test_a_session_that_no_node_would_open_is_refused(command: OpenSession) -> None:
-    """What is forwarded could hold everybody up otherwise."""
-    with pytest.raises(MalformedPayloadError, match="cannot be"):
+    """Otherwise a forwarded command could stall every member."""
+    with pytest.raises(MalformedPayloadError, match="invalid session"):
         check_batch(entry_of(1, command).payload)
     check_batch(entry_of(1, OpenSession(MAX_TTL_MS, 1, MAX_SESSIONS)).payload)
 
@@ -395,7 +381,6 @@ def test_a_session_that_no_node_would_open_is_refused(command: OpenSession) -> N
     "more", [(None, None, None), (Condition((5,)), BY_KEY, None), (None, IN_SESSION, None)]
 )
 def test_what_a_write_says_besides_can_be_told(value: bytes | None, more: WriteOptions) -> None:
-    """However long the rest is; and written as it was."""
     command = encode_write(Write(b"key", value, *more))
     begins = write_options_offset(command)
     assert command[:begins] == encode_write(Write(b"key", value))
@@ -405,34 +390,32 @@ def test_what_a_write_says_besides_can_be_told(value: bytes | None, more: WriteO
 
 
 def test_the_keys_of_writes_can_be_told() -> None:
-    """Short ones, and such as are left to protobuf; but of nothing else."""
     writes = [Write(b"a", b"1"), Write(b"b", None), Write(b"c", b"2", Condition((5,)))]
     assert keys_written([encode_write(each) for each in writes]) == [b"a", b"b", b"c"]
-    with pytest.raises(MalformedPayloadError, match="no write"):
+    with pytest.raises(MalformedPayloadError, match="not a put or delete"):
         keys_written([encode_command(KeepAlive(1, 1))])
     assert decode_command(encode_command(KeepAlive(1, 1))) == KeepAlive(1, 1)
 
 
 def test_a_batch_has_no_more_commands_than_places(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two sessions would get one number."""
+    """Otherwise two sessions could get the same number."""
     monkeypatch.setattr(codec, "MAX_BATCH_COMMANDS", 2)
     check_batch(payload([(b"a", b"v"), (b"b", b"v")]))
-    with pytest.raises(MalformedPayloadError, match="3 commands"):
+    with pytest.raises(MalformedPayloadError, match="commands in a batch: 3"):
         check_batch(payload([(b"a", b"v"), (b"b", b"v"), (b"c", b"v")]))
 
 
 def test_a_batch_is_written_in_one_way_only() -> None:
-    """A shorter one leaves room for what this version does not know."""
+    """A shorter encoding could hide unknown fields."""
     unpacked = b"\x32\x02\x08\x05"  # one byte less than a packed list of one
     commands = [encode_put(key, b"v") + unpacked for key in (b"a", b"b")]
     unknown = b"\x78\x01"
-    with pytest.raises(MalformedPayloadError, match="not written as batches are"):
+    with pytest.raises(MalformedPayloadError, match="not canonically encoded"):
         check_batch(encode_batch(1, 1, commands) + unknown)
 
 
 @pytest.mark.parametrize("before", [[], [KeepAlive(1, 1)]])
 def test_a_batch_takes_space_if_one_of_its_commands_does(before: list[AnyCommand]) -> None:
-    """Wherever it stands, also behind what is no write."""
     deletion, value = Write(b"k", None), Write(b"k", b"v")
     assert not batch_takes_space(entry_of(1, *before, deletion).payload)
     assert batch_takes_space(entry_of(1, *before, deletion, value).payload)
@@ -440,7 +423,6 @@ def test_a_batch_takes_space_if_one_of_its_commands_does(before: list[AnyCommand
 
 
 def test_values_may_wait_unless_a_session_would_wait_with_them() -> None:
-    """In the same entry or another one; and what stores nothing has no reason to wait."""
     value, deletion, kept = (
         entry_of(1, command).payload
         for command in (Write(b"k", b"v"), Write(b"k", None), KeepAlive(1, 2))
@@ -451,7 +433,6 @@ def test_values_may_wait_unless_a_session_would_wait_with_them() -> None:
 
 
 def test_a_transaction_takes_space_if_it_may_store_a_value() -> None:
-    """Whichever way it goes, and however deep it is."""
     look = Transaction((), (Range(b"k"), DeleteRange(b"k")))
     inner = Transaction((), (look,), (Put(b"k", b"v"),))
     assert not takes_space(encode_command(look))
@@ -463,7 +444,7 @@ def test_a_transaction_takes_space_if_it_may_store_a_value() -> None:
     "command", [BumpRevision(1), Transaction((), (Put(b"k", b"v"), Put(b"k", b"w")))]
 )
 def test_what_no_node_would_gather_is_refused(command: AnyCommand) -> None:
-    """Revisions would be left out, or a key written twice at once."""
+    """They would skip revisions or write a key twice."""
     with pytest.raises(MalformedPayloadError):
         check_batch(entry_of(1, command).payload)
 
@@ -471,12 +452,11 @@ def test_what_no_node_would_gather_is_refused(command: AnyCommand) -> None:
 @pytest.mark.parametrize(
     "odd",
     [
-        pytest.param({"comparisons": [{"target": 6}]}, id="compares what is not known"),
-        pytest.param({"success": [{}]}, id="does what is not known"),
+        pytest.param({"comparisons": [{"target": 6}]}, id="unknown target"),
+        pytest.param({"success": [{}]}, id="unknown operation"),
     ],
 )
 def test_a_transaction_of_a_newer_version_is_refused(odd: dict[str, object]) -> None:
-    """To pass over a part of it would make another state."""
     command = Command(transaction=odd)
     with pytest.raises(MalformedPayloadError, match="this version does not know"):
         decode_batch(encode_batch(1, 1, [command.SerializeToString()]))

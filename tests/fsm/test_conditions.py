@@ -1,4 +1,4 @@
-"""Only if nothing changed: what a condition decides, when it is applied."""
+"""Conditional writes (compare-and-swap), which are evaluated at apply time."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def test_a_write_happens_only_if_its_condition_holds(
     holds_when_not: bool,  # noqa: FBT001
     there: bool,  # noqa: FBT001
 ) -> None:
-    """Otherwise the answer says how the key is, and it stays so."""
+    """Otherwise the key is unchanged, and the result describes it."""
     history = History()
     history.do(*([Write(b"k", b"old")] if there else []))
     before = history.machine.get(b"k")
@@ -47,7 +47,6 @@ def test_a_write_happens_only_if_its_condition_holds(
 
 
 def test_a_condition_sees_what_came_before_it_in_the_same_call() -> None:
-    """Of two that expect the same version, one wins."""
     history = History()
     history.do(Write(b"k", b"v"))
     only_if = Condition(mod_indexes=(1,))

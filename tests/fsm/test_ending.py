@@ -1,4 +1,4 @@
-"""Keys that end, claim by claim: by themselves, and with a session."""
+"""Expiry of keys that have a TTL or are attached to a session."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from tests.fsm.places import check_places
 
 
 def history_of(*writes: Write) -> History:
-    """One in which changes have revisions, and these writes are done."""
+    """Return a driver with revisions enabled and these writes applied."""
     history = History(has_revisions=True)
     for write in writes:
         assert history.write_once(write).status is Status.DONE
@@ -49,7 +49,7 @@ def history_of(*writes: Write) -> History:
 
 
 def ended(history: History) -> list[tuple[int, bytes]]:
-    """All keys that have ended, and with which revision: what a watch tells."""
+    """Return the revision and key of every expiry, as a watch would report them."""
     return [
         (revision, stored_key[1:])
         for changes in reversed(list(history.machine.recent.after(history.machine.recent.since)))
@@ -59,12 +59,11 @@ def ended(history: History) -> list[tuple[int, bytes]]:
 
 
 def by(session: int, token: int = TOKEN) -> Lifetime:
-    """With this session."""
+    """Return the lifetime that attaches a key to this session."""
     return Lifetime(session=session_id(session, token))
 
 
 def test_a_key_ends_when_its_time_is_up() -> None:
-    """Not a moment before, and at the latest a second of the clock after."""
     history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
     history.pass_time(TTL_MS - 1)
     assert history.machine.get(b"k") is not None
@@ -75,7 +74,6 @@ def test_a_key_ends_when_its_time_is_up() -> None:
 
 
 def test_each_write_starts_the_time_anew_and_costs_one_record() -> None:
-    """Its place in line stays as it is until its time comes."""
     history = history_of(Write(b"k", b"1", lifetime=Lifetime(TTL_MS)))
     places = [key for key in history.store.records if key.startswith(b"t")]
     for number in range(2, 9):
@@ -92,7 +90,6 @@ def test_each_write_starts_the_time_anew_and_costs_one_record() -> None:
 
 @pytest.mark.parametrize("shorter_ms", [1000, 5000])
 def test_a_shorter_time_holds_at_once(shorter_ms: int) -> None:
-    """Though its place was a later one."""
     history = history_of(
         Write(b"k", b"v", lifetime=Lifetime(TTL_MS)),
         Write(b"k", b"v", lifetime=Lifetime(shorter_ms)),
@@ -103,7 +100,6 @@ def test_a_shorter_time_holds_at_once(shorter_ms: int) -> None:
 
 
 def test_a_write_that_says_nothing_makes_a_key_that_stays() -> None:
-    """And a deletion leaves nothing behind."""
     history = history_of(
         Write(b"stays", b"v", lifetime=Lifetime(TTL_MS)),
         Write(b"stays", b"v"),
@@ -120,7 +116,6 @@ def test_a_write_that_says_nothing_makes_a_key_that_stays() -> None:
 
 
 def test_a_new_leader_gives_each_key_its_whole_time_again() -> None:
-    """While nobody led, nobody could write it."""
     history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
     history.pass_time(TTL_MS - 1000)
     history.term = 2
@@ -134,7 +129,6 @@ def test_a_new_leader_gives_each_key_its_whole_time_again() -> None:
 
 
 def test_the_keys_of_a_session_end_with_it_in_one_revision() -> None:
-    """When its time is up, and when it is closed."""
     history = history_of()
     sessions = history.open(), history.open()
     for session in sessions:
@@ -158,7 +152,6 @@ def test_the_keys_of_a_session_end_with_it_in_one_revision() -> None:
 
 
 def test_a_session_may_end_in_the_entry_that_gives_it_keys() -> None:
-    """Or one after it that the store gets with it."""
     for entries_a_write in (1, 9):
         history = history_of()
         history.machine = StateMachine(history.store, entries_a_write)
@@ -172,7 +165,6 @@ def test_a_session_may_end_in_the_entry_that_gives_it_keys() -> None:
 
 
 def test_a_key_goes_from_one_session_to_another_and_away() -> None:
-    """It ends with the last that wrote it."""
     history = history_of()
     first, second = history.open(ttl_ms=1000), history.open()
     for ends in (by(first), by(second)):
@@ -190,7 +182,7 @@ def test_a_key_goes_from_one_session_to_another_and_away() -> None:
 
 @pytest.mark.parametrize("once", ["in a session", "by key", "not"])
 def test_nothing_is_written_with_a_session_that_has_ended(once: str) -> None:
-    """Nor with one that never was; and who sends it again gets the same answer."""
+    """A retry gets the same result."""
     history = history_of()
     session = history.open()
     place = {
@@ -209,7 +201,7 @@ def test_nothing_is_written_with_a_session_that_has_ended(once: str) -> None:
 
 
 def test_a_renewal_is_the_same_whoever_reads_it(monkeypatch: pytest.MonkeyPatch) -> None:
-    """By hand or by protobuf: which of the two depends on what a member has read before."""
+    """Which decoder a member uses depends on its layout cache."""
     found = []
     for _ in range(2):
         history = history_of()
@@ -223,7 +215,6 @@ def test_a_renewal_is_the_same_whoever_reads_it(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_a_condition_holds_for_a_key_that_ends_too() -> None:
-    """If it fails, the key ends as it did."""
     history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
     failed = history.write_once(Write(b"k", b"w", Condition(absent=True), None, Lifetime(1)))
     assert (failed.status, failed.existed) == (Status.CONDITION_FAILED, True)
@@ -234,14 +225,14 @@ def test_a_condition_holds_for_a_key_that_ends_too() -> None:
 
 
 def test_before_there_are_revisions_no_key_ends() -> None:
-    """A released version may read that log."""
+    """Members of the first release may read such a log."""
     history = History()
     result = history.write_once(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
     assert result.status is Status.ABORTED
 
 
 def test_a_session_holds_so_much_and_no_more(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In keys and in bytes; what it holds may be written again, and makes room when deleted."""
+    """An attached key may be rewritten, and deleting it frees its share."""
     monkeypatch.setattr(expiry, "MAX_ATTACHED", AttachedKeys(2, 1000))
     history = history_of()
     session = history.open()
@@ -266,14 +257,13 @@ def test_a_session_holds_so_much_and_no_more(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def result_of(history: History, transaction: Transaction) -> Result:
-    """Do it."""
+    """Apply a transaction and return its result."""
     (result,) = history.do(transaction)
     assert isinstance(result, Result)
     return result
 
 
 def test_a_transaction_keeps_or_changes_what_keys_end_by() -> None:
-    """With the value or without it."""
     history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)), Write(b"stays", b"v"))
     session = history.open()
 
@@ -298,7 +288,7 @@ def test_a_transaction_keeps_or_changes_what_keys_end_by() -> None:
 
 
 def test_what_is_due_ends_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """With the next entries, whoever writes them; a session ends as a whole."""
+    """A session's keys still expire together."""
     monkeypatch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", AttachedKeys(3, 1 << 20))
     history = history_of()
     sessions = [history.open(ttl_ms=1000) for _ in range(2)]
@@ -317,7 +307,7 @@ def test_what_is_due_ends_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_large_values_end_fewer_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """What they were is kept for the past, and has to be written."""
+    """Their old records have to be written to the history."""
     monkeypatch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", AttachedKeys(100, 1500))
     history = history_of(
         *(Write(key, bytes(1000), lifetime=Lifetime(1000)) for key in (b"a", b"b", b"c"))
@@ -327,7 +317,7 @@ def test_large_values_end_fewer_at_a_time(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_no_session_with_keys_makes_room() -> None:
-    """And where all hold some, there is no room for one more."""
+    """If all sessions have keys, a new one is rejected."""
     history = history_of()
     holding, free = history.open(max_sessions=2), history.open(max_sessions=2)
     history.write_once(Write(b"k", b"v", lifetime=by(holding)))
@@ -338,14 +328,13 @@ def test_no_session_with_keys_makes_room() -> None:
     assert history.do(OpenSession(TTL_MS, TOKEN, 2)) == refused
     history.machine = StateMachine(history.store)
     assert history.do(OpenSession(TTL_MS, TOKEN, 2)) == refused
-    history.write_once(Write(b"k", None))  # so it holds none, and was unused for longest
+    history.write_once(Write(b"k", None))  # now it has no keys and is the least recently used
     history.open(max_sessions=2)
     assert history.do(KeepAlive(holding, TOKEN)) == [SessionResult(holding, 0, Status.NO_SESSION)]
     check_places(history.store.records)
 
 
 def test_what_was_undone_ends_when_it_would_have() -> None:
-    """Whatever was worked out ahead, by a clock further on, in another term."""
     history = history_of()
     session = history.open()
     history.write_once(Write(b"k", b"v", lifetime=by(session)))
@@ -362,7 +351,6 @@ def test_what_was_undone_ends_when_it_would_have() -> None:
 
 
 def test_sessions_that_come_and_go_leave_nothing_in_memory() -> None:
-    """Each is known by when it ends, and that may be long after it was closed."""
     history = history_of()
     for _ in range(300):
         history.do(CloseSession(history.open(), TOKEN))
@@ -370,7 +358,6 @@ def test_sessions_that_come_and_go_leave_nothing_in_memory() -> None:
 
 
 def test_the_past_shows_when_a_key_was_to_end() -> None:
-    """At each revision, also once it has ended."""
     history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)), Write(b"k", b"w"))
     history.write_once(Write(b"k", b"x", lifetime=Lifetime(1000)))
     history.pass_time(2000)
@@ -384,37 +371,37 @@ def test_the_past_shows_when_a_key_was_to_end() -> None:
 
 
 def test_a_restart_finds_what_ends_next() -> None:
-    """Without a look at all there is."""
     history = history_of(Write(b"k", b"v", lifetime=Lifetime(TTL_MS)))
     assert StateMachine(history.store).earliest_expiry_ms == 1 + TTL_MS
 
 
 def test_a_damaged_record_of_a_key_that_ends_is_not_passed_over() -> None:
-    """It could be taken for one that stays."""
+    """It could otherwise be mistaken for a permanent key."""
     history = history_of(Write(b"k", b"", lifetime=Lifetime(TTL_MS)))
     for damaged in (history.store.records[b"kk"][:-1], b"\x05" + bytes(80)):
         history.store.records[b"kk"] = damaged
-        with pytest.raises(MalformedStateError, match="a value's record"):
+        with pytest.raises(MalformedStateError, match="a value record"):
             StateMachine(history.store).get(b"k")
 
 
 @pytest.mark.parametrize(
     "command",
     [
-        pytest.param(Write(b"k", b"", lifetime=Lifetime(2**62)), id="never"),
-        pytest.param(Write(b"k", b"v", lifetime=Lifetime(0, b"short")), id="with no session's id"),
+        pytest.param(Write(b"k", b"", lifetime=Lifetime(2**62)), id="TTL too long"),
+        pytest.param(Write(b"k", b"v", lifetime=Lifetime(0, b"short")), id="invalid session ID"),
         pytest.param(Write(b"k", None, lifetime=Lifetime(1)), id="deleted"),
-        pytest.param(Transaction((), (Put(b"k", b"v", Lifetime(1, bytes(16))),)), id="by both"),
+        pytest.param(
+            Transaction((), (Put(b"k", b"v", Lifetime(1, bytes(16))),)), id="TTL and session"
+        ),
     ],
 )
 def test_what_makes_no_sense_is_refused_before_it_is_proposed(command: Write) -> None:
-    """Once committed it would stop every member."""
-    with pytest.raises(MalformedPayloadError, match="ends"):
+    """Once committed, it would stop every member."""
+    with pytest.raises(MalformedPayloadError, match="TTL"):
         check_batch(encode_batch(0, 0, [encode_command(command)]))
 
 
 def test_a_transaction_is_read_as_it_was_written() -> None:
-    """With all that its keys may end by."""
     stores = (
         Put(b"a", b"v", Lifetime(5)),
         Put(b"b", None, Lifetime(0, bytes(16))),
@@ -424,20 +411,18 @@ def test_a_transaction_is_read_as_it_was_written() -> None:
 
 
 def test_what_ends_is_not_exported() -> None:
-    """Whoever wrote it somewhere else would make it stay."""
+    """An import would make them permanent."""
     history = history_of(Write(b"ends", b"v", lifetime=Lifetime(1000)), Write(b"stays", b"v"))
     assert list(export_entries(history.store, b"")) == [(b"stays", b"v")]
 
 
 def test_a_closed_session_is_nothing_to_wait_for() -> None:
-    """The leader looks for the next end among those there are."""
     history = history_of()
     history.do(CloseSession(history.open(), TOKEN))
     assert history.machine.earliest_expiry_ms > 10**15
 
 
 def test_who_asked_for_many_writes_learns_which_could_not_be_done() -> None:
-    """The first of them, and what its key was to end by."""
     history = history_of()
     writes = [Write(b"a", b"v"), Write(b"b", b"v", lifetime=by(1)), Write(b"c", b"v")]
     commands = [encode_command(write) for write in writes]
@@ -452,5 +437,4 @@ def test_who_asked_for_many_writes_learns_which_could_not_be_done() -> None:
 
 
 def test_the_bounds_are_those_of_one_command() -> None:
-    """The keys of a session end at once: as many as a transaction may delete."""
     assert MAX_ATTACHED == (10_000, 16 << 20)

@@ -1,4 +1,4 @@
-"""Keys that end against a model that looks at all there is, again and again."""
+"""Compares key expiry with a reference model that scans all keys on every entry."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ TTLS_MS = st.sampled_from([1, 1000, 2500, 10_000, 60_000])
 
 
 class ModelSession(NamedTuple):
-    """One that may hold keys."""
+    """A session in the model."""
 
     ttl_ms: int
     used_ms: int
@@ -51,7 +51,7 @@ class ModelSession(NamedTuple):
 
 
 class ModelKey(NamedTuple):
-    """One that may end."""
+    """A key in the model, with its optional lifetime."""
 
     value: bytes
     written_ms: int
@@ -60,11 +60,11 @@ class ModelKey(NamedTuple):
 
 @dataclass
 class Model:
-    """What the manual says, with nothing clever about it."""
+    """A naive implementation of the documented behaviour."""
 
     keys: dict[bytes, ModelKey] = field(default_factory=dict)
     sessions: dict[bytes, ModelSession] = field(default_factory=dict)
-    ended: list[set[bytes]] = field(default_factory=list)  # in a revision each
+    ended: list[set[bytes]] = field(default_factory=list)  # the keys of each expiry revision
     revision: int = 1
     clock_ms: int = 0
     grace_ms: int = 0
@@ -81,7 +81,7 @@ class Model:
         return [self.execute(place, command) for place, command in enumerate(commands)]
 
     def end(self, due_ms: int) -> None:
-        """End what ends by then."""
+        """Expire everything that is due by ``due_ms``."""
         for called, session in sorted(self.sessions.items()):
             if max(session.used_ms, self.grace_ms) + session.ttl_ms <= due_ms:
                 self.end_session(called)
@@ -91,12 +91,12 @@ class Model:
                 self.end_keys({key})
 
     def end_session(self, called: bytes) -> None:
-        """And its keys, all at once."""
+        """Remove a session and its keys."""
         del self.sessions[called]
         self.end_keys({key for key, each in self.keys.items() if ends_with(each, called)})
 
     def end_keys(self, keys: set[bytes]) -> None:
-        """In one revision."""
+        """Delete keys at one revision."""
         for key in keys:
             del self.keys[key]
         if keys:
@@ -104,13 +104,13 @@ class Model:
             self.ended.append(keys)
 
     def find(self, called: bytes) -> bytes:
-        """Give the whole id of a session that is named by its number alone."""
+        """Return the full ID of a session that may be named by its number alone."""
         if called[8:] != bytes(8):
             return called
         return next((each for each in self.sessions if each[:8] == called[:8]), called)
 
     def execute(self, place: int, command: Command) -> object:
-        """Do one command; what it says, or a part of that."""
+        """Execute a command and return its status or abort reason."""
         if isinstance(command, OpenSession):
             return self.open(place, command)
         if isinstance(command, KeepAlive | CloseSession):
@@ -129,7 +129,7 @@ class Model:
         return self.store(list(command.success))
 
     def open(self, place: int, command: OpenSession) -> Status:
-        """Drop only those that hold nothing; no two have the same number."""
+        """Open a session with a unique number, evicting only sessions without keys."""
         if command.number and self.contains(command.number):
             return Status.REUSED
         holding = {each.lifetime.session for each in self.keys.values() if each.lifetime} - {b""}
@@ -146,11 +146,11 @@ class Model:
         return Status.DONE
 
     def contains(self, number: int) -> bool:
-        """Whether a session has it."""
+        """Return whether a session has this number."""
         return session_id(number, TOKEN) in self.sessions
 
     def store(self, steps: list[object]) -> Status | AbortReason:
-        """Do all, in one revision, or nothing."""
+        """Apply the steps atomically, at one revision."""
         known = {key: each.lifetime for key, each in self.keys.items()}
         after = dict(self.keys)
         for step in steps:
@@ -174,12 +174,12 @@ class Model:
 
 
 def ends_with(key: ModelKey, called: bytes) -> bool:
-    """Whether this session holds it."""
+    """Return whether the key is attached to this session."""
     return key.lifetime is not None and key.lifetime.session == called
 
 
 def said(result: Result | SessionResult) -> object:
-    """What the model says of it too."""
+    """Return the part of a result that the model predicts."""
     if isinstance(result, Result) and result.status is Status.ABORTED:
         return AbortReason(result.version)
     return result.status
@@ -187,12 +187,12 @@ def said(result: Result | SessionResult) -> object:
 
 @st.composite
 def commands(draw: st.DrawFn, model: Model) -> list[Command]:
-    """Draw a batch; no key twice in it."""
+    """Draw a batch in which no key occurs twice."""
     drawn: list[Command] = []
     free = list(KEYS)
     whole = [*model.sessions, session_id(1, TOKEN)]
     sessions = st.sampled_from(whole + [each[:8] + bytes(8) for each in whole])
-    # Where the next sessions would be in the log, and what they get then.
+    # The numbers that the next sessions would derive from their log position.
     taken = [(model.index + 1 << 20) + place for place in range(3)]
     chosen = st.sampled_from([0, 0, 0, 1, 2**63, *taken])
     ends = (
@@ -227,16 +227,16 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
 def test_keys_end_as_the_model_says_however_the_log_is_cut(
     most: AttachedKeys, data: st.DataObject
 ) -> None:
-    """At the same time, in as many revisions; with a restart anywhere, or what was prepared undone.
+    """Keys expire at the same times and revisions, despite restarts and discarded entries.
 
-    Where less ends with an entry than is due, all has ended some entries later.
+    With a low limit per entry, everything that is due expires a few entries later.
     """
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(expiry, "MAX_EXPIRED_PER_ENTRY", most)
         model, store = Model(), DictStore()
         log: list[Entry] = []
         machine = StateMachine(
-            store, entries_per_write=data.draw(st.integers(1, 4), label="a write")
+            store, entries_per_write=data.draw(st.integers(1, 4), label="buffered")
         )
         term = clock_ms = 1
         for _ in range(data.draw(st.integers(1, 14), label="entries")):
@@ -275,7 +275,7 @@ def test_keys_end_as_the_model_says_however_the_log_is_cut(
 
 
 def check_against(machine: StateMachine, model: Model) -> None:
-    """The same keys, the same sessions, and the same that have ended, each at once."""
+    """Check that the keys, sessions and expiry revisions equal the model's."""
     found = {key: machine.get(key) for key in KEYS}
     assert {key: each.value for key, each in found.items() if each is not None} == {
         key: each.value for key, each in model.keys.items()

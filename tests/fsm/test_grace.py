@@ -110,5 +110,5 @@ def test_a_ttl_that_was_restarted_before_protocol_5_is_not_shortened() -> None:
 
 def test_only_the_leader_may_limit_the_grace_period() -> None:
     """A forwarded batch with the mark is rejected."""
-    with pytest.raises(MalformedPayloadError, match="its leader did not put there"):
+    with pytest.raises(MalformedPayloadError, match="only the leader may set"):
         check_batch(encode_batch(1, 1, []) + LIMITS_GRACE_SUFFIX)

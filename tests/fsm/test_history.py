@@ -1,4 +1,4 @@
-"""The past, step by step; ``test_history_model.py`` takes any steps there are."""
+"""Examples of MVCC history and compaction. ``test_history_model.py`` tests random logs."""
 
 from __future__ import annotations
 
@@ -48,31 +48,31 @@ if TYPE_CHECKING:
 
 
 class Member:
-    """One that counts changes from its first entry on, and applies each as it comes."""
+    """A member with revisions enabled that applies each entry immediately."""
 
     def __init__(self, store: DictStore | None = None) -> None:
         self.store = store or DictStore()
         self.machine = StateMachine(self.store)
 
     def do(self, *commands: Command, has_revisions: bool = True) -> list[Result | SessionResult]:
-        """One entry."""
+        """Apply the commands as one entry and return their results."""
         index = self.machine.applied_index + 1
         (outcome,) = self.machine.apply([entry_of(index, *commands, has_revisions=has_revisions)])
         assert outcome is not None
         return outcome.results
 
     def put(self, *keys: bytes) -> None:
-        """Write these keys, in an entry each."""
+        """Put each key in an entry of its own."""
         for key in keys:
             self.do(Write(key, b"%d" % self.machine.applied_index))
 
     def records_of_changes(self) -> int:
-        """How many the store has."""
+        """Return the number of history records in the store."""
         return sum(key.startswith(b"h") for key in self.store.records)
 
 
 def test_changes_have_revisions_once_a_leader_says_so() -> None:
-    """What was written before keeps the indexes of its entries, and revisions begin far higher."""
+    """Older keys keep their log indexes as revisions, and new revisions start far higher."""
     member = Member()
     member.do(BumpRevision(5000), Write(b"old", b"1"), has_revisions=False)
     assert member.machine.revision == 0
@@ -85,7 +85,6 @@ def test_changes_have_revisions_once_a_leader_says_so() -> None:
 
 
 def test_what_is_forgotten_goes_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It cannot be read any more at once; no command takes long."""
     monkeypatch.setattr(history, "MAX_TRIMMED_RECORDS", 4)
     member = Member()
     member.put(*[b"k"] * 10)
@@ -96,14 +95,13 @@ def test_what_is_forgotten_goes_a_part_at_a_time(monkeypatch: pytest.MonkeyPatch
         member.do(forget)
         assert member.machine.compacted == member.machine.revision
         left.append(member.records_of_changes())
-    assert left == [7, 3, 1]  # what was changed at the oldest revision can still be told
+    assert left == [7, 3, 1]  # the changes at the compaction revision stay
     member.put(b"k")
     member.do(Compact(kept_bytes=1))
-    assert member.records_of_changes() == 1  # nor do the newest changes ever go
+    assert member.records_of_changes() == 1  # the newest changes are never removed
 
 
 def test_where_nothing_is_kept_the_last_of_the_past_goes_too() -> None:
-    """A full disk has no room for it; and then there is nothing more to forget."""
     member = Member()
     member.put(b"k")
     entry = entry_of(member.machine.applied_index + 1, Write(b"k", b"v"))
@@ -115,7 +113,7 @@ def test_where_nothing_is_kept_the_last_of_the_past_goes_too() -> None:
 
 
 def test_who_had_a_restart_reads_changes_from_the_store() -> None:
-    """The same as from memory, also from the midst of an entry, and only what is wanted."""
+    """This includes reads that start inside an entry and reads filtered by key."""
     member = Member()
     member.put(b"a", b"b")
     member.do(Write(b"a", b"x"), Write(b"b", None), Transaction((), (Put(b"b", b"y"),)))
@@ -135,16 +133,14 @@ def test_who_had_a_restart_reads_changes_from_the_store() -> None:
 
 
 def test_a_key_is_found_from_both_sides() -> None:
-    """Back along its own changes, and forward through those of all."""
     member = Member()
     member.put(b"a", b"b", b"b", b"b", b"a", b"a", b"a", b"a")
-    for machine in (member.machine, StateMachine(member.store)):  # which has nothing in memory
+    for machine in (member.machine, StateMachine(member.store)):  # with an empty cache
         found = [machine.get_as_of(b"a", revision) for revision in range(2, 10)]
         assert [each and each.version for each in found] == [1, 1, 1, 1, 2, 3, 4, 5]
 
 
 def test_what_has_just_happened_is_remembered_though_it_is_forgotten() -> None:
-    """By who has seen it happen, and until the next start."""
     member = Member()
     member.put(b"a", b"a", b"a")
     member.do(Compact(4))
@@ -157,7 +153,6 @@ def test_what_has_just_happened_is_remembered_though_it_is_forgotten() -> None:
 
 
 def test_it_is_known_when_a_key_was_deleted() -> None:
-    """The last time up to a revision; and what there is instead."""
     member = Member()
     member.put(b"a", b"ab")
     member.do(Write(b"a", None))
@@ -171,7 +166,6 @@ def test_it_is_known_when_a_key_was_deleted() -> None:
 
 
 def test_a_key_that_is_gone_is_listed_where_it_was() -> None:
-    """Before others, between them and behind them."""
     member = Member()
     member.put(b"a", b"b", b"c", b"d", b"e")
     revision = member.machine.revision
@@ -185,7 +179,7 @@ def test_a_key_that_is_gone_is_listed_where_it_was() -> None:
 def test_who_lists_what_was_reads_the_changes_since_in_one_go(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """To look each of them up took minutes where there were a million."""
+    """A lookup per change would take minutes for a million changes."""
     member = Member()
     member.put(b"a", b"b", b"c", b"d")
     keys = KeysAtRevision(member.store, HistoryReader(member.store), 2, b"k")
@@ -201,7 +195,6 @@ def test_who_lists_what_was_reads_the_changes_since_in_one_go(
 
 @pytest.mark.parametrize("changes", [1, 100])
 def test_what_is_known_of_the_past_takes_no_more_memory_than_it_may(changes: int) -> None:
-    """However small the changes are."""
     happened = [(number, b"key %d" % number, b"v", b"old value") for number in range(changes)]
     record = encode_changes(0, 0, happened)
     tracemalloc.start()
@@ -215,17 +208,15 @@ def test_what_is_known_of_the_past_takes_no_more_memory_than_it_may(changes: int
 
 @pytest.mark.parametrize("lost", [b"h", b"h" + (4).to_bytes(8, "big")])
 def test_a_change_that_is_missing_is_not_guessed_at(lost: bytes) -> None:
-    """The store is damaged."""
     member = Member()
     member.put(b"a", b"b", b"a", b"c")
     for key in [key for key in member.store.records if key.startswith(lost)]:
         del member.store.records[key]
     with pytest.raises(MalformedStateError, match="is missing"):
-        StateMachine(member.store).get_as_of(b"a", 2)  # which has nothing in memory
+        StateMachine(member.store).get_as_of(b"a", 2)  # with an empty cache
 
 
 def test_a_backup_has_no_past() -> None:
-    """And says so: whoever starts from it knows what cannot be read."""
     member = Member()
     member.put(b"a", b"b", b"a")
     member.do(Write(b"b", None))
@@ -238,7 +229,7 @@ def test_a_backup_has_no_past() -> None:
 
 
 def test_a_transaction_of_a_session_is_done_once() -> None:
-    """The second copy gets the first one's answer, with what each operation did."""
+    """The retry gets the cached result, including the per-operation counts."""
     member = Member()
     (opened,) = member.do(OpenSession(1000, 7, 10))
     assert isinstance(opened, SessionResult)
@@ -254,7 +245,6 @@ def test_a_transaction_of_a_session_is_done_once() -> None:
 
 
 def test_a_transaction_that_cannot_be_done_whole_does_nothing() -> None:
-    """Whatever stands before what is impossible, and however deep that is."""
     member = Member()
     for impossible, why in (
         (Range(b"a", b"", 99), AbortReason.FUTURE_REVISION),
@@ -268,7 +258,6 @@ def test_a_transaction_that_cannot_be_done_whole_does_nothing() -> None:
 
 
 def test_no_transaction_looks_at_too_much(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is refused whole, unless it says that it takes a part."""
     member = Member()
     member.do(*(Write(b"%05d" % number, b"") for number in range(MAX_SCANNED_KEYS + 1)))
     all_of_them = DeleteRange(b"", FROM_KEY)
@@ -287,7 +276,6 @@ def test_no_transaction_looks_at_too_much(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_each_key_is_deleted_once_however_many_ranges_have_it() -> None:
-    """The second range finds what the first has left."""
     member = Member()
     member.put(b"a", b"b", b"c")
     (result,) = member.do(
@@ -303,14 +291,13 @@ def test_each_key_is_deleted_once_however_many_ranges_have_it() -> None:
 def test_what_a_change_made_is_found_however_far_the_next_one_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Beside the next change, in what the key is now, or beside one that is far away."""
     monkeypatch.setattr(read_ahead, "MAX_BUFFER_BYTES", 1)  # an entry
     monkeypatch.setattr(reader, "MAX_CACHE_BYTES", 2000)  # two or three entries
     member = Member()
     member.do(Write(b"a", b"1"), Write(b"a", b"2"), Write(b"gone", b"1"), Write(b"b", b"1"))
     member.put(b"c", b"d", b"a", b"e", b"f", b"a", b"b")
     member.do(Write(b"gone", None))
-    restarted = StateMachine(member.store)  # which has nothing in memory
+    restarted = StateMachine(member.store)  # with an empty cache
     found = [
         (change, revision)
         for revision, changes in restarted.changes_after(1, lambda _: True)
@@ -324,7 +311,6 @@ def test_what_a_change_made_is_found_however_far_the_next_one_is(
 
 
 def test_an_entry_that_is_known_is_found_by_each_of_its_revisions() -> None:
-    """Whichever was asked for first."""
     member = Member()
     member.do(*(Write(b"%d" % number, b"v") for number in range(5)))
     looked_at = HistoryReader(member.store)
@@ -333,7 +319,7 @@ def test_an_entry_that_is_known_is_found_by_each_of_its_revisions() -> None:
 
 
 def test_a_batch_says_the_revision_of_its_last_write() -> None:
-    """Which is that of none where changes are not counted."""
+    """It is 0 for a batch without writes."""
     machine = StateMachine(DictStore())
     for index, has_revisions, revision in ((1, True, 3), (2, False, 5)):
         writes = [Write(b"a", b"v"), Write(b"b", b"v")]
@@ -346,7 +332,7 @@ def test_a_batch_says_the_revision_of_its_last_write() -> None:
 
 
 def test_what_is_removed_of_the_past_is_known_by_size_and_place() -> None:
-    """So that its space can be given back."""
+    """The caller uses them to reclaim disk space."""
     member = Member()
     member.put(b"a", b"a", b"a", b"a")
     assert member.machine.trimmed_history()[0] == 0
@@ -358,7 +344,6 @@ def test_what_is_removed_of_the_past_is_known_by_size_and_place() -> None:
 
 
 def test_a_key_that_came_later_is_not_listed() -> None:
-    """Nor is one that is there now and was another then as it is now."""
     member = Member()
     member.put(b"b", b"d")
     revision = member.machine.revision
@@ -371,7 +356,6 @@ def test_a_key_that_came_later_is_not_listed() -> None:
 
 
 def test_the_last_key_of_all_is_listed_though_it_is_gone() -> None:
-    """Where no other key follows it; and what has another prefix is left out."""
     member = Member()
     member.put(b"a", b"b", b"x")
     revision = member.machine.revision
@@ -385,7 +369,6 @@ def test_the_last_key_of_all_is_listed_though_it_is_gone() -> None:
 
 
 def test_a_cluster_that_went_back_in_time_names_nothing_twice() -> None:
-    """It goes on far beyond, and finds nothing that was before."""
     member = Member()
     member.put(b"a", b"b")
     member.do(BumpRevision(1003))
@@ -398,7 +381,7 @@ def test_a_cluster_that_went_back_in_time_names_nothing_twice() -> None:
 
 
 def test_what_is_known_of_a_deletion_goes_with_it() -> None:
-    """Else the store would grow with each key that ever was."""
+    """Otherwise the store would grow with every key ever deleted."""
     member = Member()
     member.put(b"a")
     member.do(Write(b"a", None))
@@ -409,12 +392,12 @@ def test_what_is_known_of_a_deletion_goes_with_it() -> None:
 
 
 def test_those_who_begin_with_the_oldest_revision_are_told_its_changes() -> None:
-    """Unless those had to make room."""
+    """They are not if a size limit removed them."""
     member = Member()
     member.put(b"a", b"b")
     member.do(Write(b"a", None), Write(b"b", b"v"))
     member.put(b"c")
-    for compacted in (4, 5):  # one is in the midst of an entry
+    for compacted in (4, 5):  # one of them is inside an entry
         member.do(Compact(compacted))
         restarted = StateMachine(member.store)
         told = [
@@ -437,7 +420,7 @@ def test_those_who_begin_with_the_oldest_revision_are_told_its_changes() -> None
 
 
 def _upgraded() -> DictStore:
-    """Give a state that was written to before changes were counted."""
+    """Return a store that was written to before revisions were enabled."""
     member = Member()
     member.do(Write(b"a", b"v"), has_revisions=False)
     member.do()
@@ -445,7 +428,7 @@ def _upgraded() -> DictStore:
 
 
 def _restored(*, has_past: bool) -> DictStore:
-    """Give one that goes on from a backup, or from what one member had."""
+    """Return a store that was restored from a backup or recovered from one member."""
     member = Member()
     member.put(b"a", b"b")
     restored = Member(
@@ -456,7 +439,7 @@ def _restored(*, has_past: bool) -> DictStore:
 
 
 def _thrifty() -> DictStore:
-    """Give one that has room for nothing."""
+    """Return a store whose history was compacted to a size limit of one byte."""
     member = Member()
     member.put(b"a", b"b")
     member.do(Compact(kept_bytes=1))
@@ -471,13 +454,13 @@ def _thrifty() -> DictStore:
         (_restored(has_past=True), []),
         (_thrifty(), [b"kb"]),
     ],
-    ids=["upgraded", "restored", "recovered", "thrifty"],
+    ids=["upgraded", "restored", "recovered", "compacted"],
 )
 def test_whoever_asks_how_all_is_may_be_told_of_changes_from_that_revision_on(
     store: DictStore, changed: list[bytes]
 ) -> None:
-    """As etcd's clients do, also where nothing else is known of the past, and later."""
-    member = Member(store)  # which has nothing in memory
+    """etcd clients do this after a range read, possibly after further changes."""
+    member = Member(store)  # with an empty cache
     now = member.machine.revision
     for keys in ([], [b"c"], [b"d"]):
         member.put(*keys)
@@ -492,12 +475,11 @@ def test_whoever_asks_how_all_is_may_be_told_of_changes_from_that_revision_on(
 
 
 def test_two_may_read_on_from_places_far_apart(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each finds what changes made of keys, though all of them change in turn."""
     monkeypatch.setattr(read_ahead, "READ_CHANGES", 1)
     member = Member()
     for _ in range(5):
         member.put(*(b"%d" % number for number in range(5)))
-    restarted = StateMachine(member.store)  # which has nothing in memory
+    restarted = StateMachine(member.store)  # with an empty cache
     known = [
         change for changes in reversed(list(member.machine.recent.after(1))) for change in changes
     ]
@@ -508,7 +490,7 @@ def test_two_may_read_on_from_places_far_apart(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_key_that_was_deleted_twice_is_found_before_both() -> None:
-    """Back from what it is now, by way of what is known of its deletions."""
+    """The backward search follows the tombstones."""
     member = Member()
     member.put(b"a", b"b")
     for _ in range(2):
@@ -526,7 +508,6 @@ def test_a_key_that_was_deleted_twice_is_found_before_both() -> None:
 
 
 def test_there_is_nothing_to_forget_where_nothing_has_changed() -> None:
-    """As in a new store."""
     member = Member()
     member.do()
     assert not member.machine.would_compact(Compact(revision=9))

@@ -1,4 +1,4 @@
-"""Revisions, transactions and the past against a model that keeps a copy of everything."""
+"""Compares revisions, transactions and history with a model that copies the whole state."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ COMPARISONS = st.builds(
 
 @st.composite
 def transactions(draw: st.DrawFn, depth: int = 2) -> Transaction:
-    """Draw one in which nothing is written twice."""
+    """Draw a transaction that writes no key twice."""
 
     def operations(free: list[bytes]) -> tuple[Operation, ...]:
         drawn: list[Operation] = []
@@ -107,9 +107,9 @@ COMMANDS: st.SearchStrategy[Command] = st.one_of(
 
 @given(st.data())
 def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> None:
-    """At each revision that is not forgotten: keys, listings, changes. And all members agree."""
+    """Keys, listings and changes match at every uncompacted revision, and members agree."""
     model, store, log = Model(), DictStore(), []
-    machine = StateMachine(store, entries_per_write=data.draw(st.integers(1, 4), label="a write"))
+    machine = StateMachine(store, entries_per_write=data.draw(st.integers(1, 4), label="buffered"))
     begins_at = data.draw(st.integers(1, 4), label="there are revisions from")
     for index in range(1, data.draw(st.integers(1, 12), label="entries") + 1):
         model.index = index
@@ -122,7 +122,7 @@ def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> No
             model.begin(BY_CLOCK)
         known = len(model.changes)
         expected = [model.do(command) if has_revisions else None for command in commands]
-        if has_revisions and data.draw(st.integers(0, 5), label="keeps no past") == 5:
+        if has_revisions and data.draw(st.integers(0, 5), label="no history") == 5:
             log[-1] = replace(log[-1], payload=log[-1].payload + no_history_suffix())
             if len(model.changes) > known:
                 model.compacted = model.revision
@@ -150,7 +150,7 @@ def test_the_past_is_as_it_was_however_the_log_is_cut(data: st.DataObject) -> No
 
 
 def check_recent(machine: StateMachine, model: Model) -> None:
-    """What is in memory is what happened last."""
+    """Check that the cached recent changes equal the model's."""
     recent = [
         (
             revision,
@@ -165,7 +165,7 @@ def check_recent(machine: StateMachine, model: Model) -> None:
 
 
 def check_past(machine: StateMachine, store: DictStore, model: Model) -> None:
-    """Look at all there was from the store, which a member may just have got."""
+    """Check every uncompacted revision using only the store, as after a snapshot."""
     past = HistoryReader(store)
     for revision in [r for r in model.states if r >= model.compacted]:
         state = model.states[revision]
@@ -189,7 +189,6 @@ def check_past(machine: StateMachine, store: DictStore, model: Model) -> None:
 
 
 def test_what_is_beyond_the_limits_is_forgotten_and_removed() -> None:
-    """By age and number, by size, and what was forgotten already; a part at a time."""
     store = DictStore()
     machine = StateMachine(store)
     for index in range(1, 101):
@@ -214,12 +213,12 @@ def test_what_is_beyond_the_limits_is_forgotten_and_removed() -> None:
     assert forget(Compact(kept_bytes=20 * KIB)) > 80
     for limits in (Compact(revision=1000), Compact(kept_bytes=1)):
         assert forget(limits) == machine.revision == 101
-        # What was changed then can still be told to those who begin there.
+        # The changes at the compaction revision stay, for watches that start there.
         assert len([key for key in store.records if key.startswith((b"h", b"d"))]) == 1
 
 
 def test_without_room_for_the_past_changes_are_told_and_not_kept() -> None:
-    """Deletions that shall make room cannot keep what they delete."""
+    """Otherwise deletes could not free disk space."""
     store = DictStore()
     machine = StateMachine(store)
     machine.apply([entry_of(1, Write(b"k", bytes(KIB)), has_revisions=True)])
@@ -233,7 +232,6 @@ def test_without_room_for_the_past_changes_are_told_and_not_kept() -> None:
 
 
 def test_a_transaction_is_done_once_and_its_answer_kept() -> None:
-    """With an idempotency key: a second copy changes nothing and says the same."""
     machine = StateMachine(DictStore())
     once = IdempotencyKey(b"x" * 16, 1)
     transaction = Transaction((), (Put(b"a", b"1"), DeleteRange(b"b")), (), once)

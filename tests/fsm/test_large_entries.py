@@ -79,7 +79,7 @@ def test_a_large_deletion_is_invisible_until_its_last_call(
 
 
 def test_a_revocation_finishes_although_each_pause_discards_its_work() -> None:
-    """Reading a lease discards a draft that changes leases."""
+    """Reading a lease discards staged entries that change leases."""
     entries = [entry_of(2, REVOKE)]
     at_once, expected = filled(WITH_LEASE, may_pause=False)
     at_once.apply(entries)

@@ -1,4 +1,4 @@
-"""Sessions that are known by their numbers alone, as etcd knows leases: claim by claim."""
+"""Sessions that are identified by number alone, like etcd's leases."""
 
 from __future__ import annotations
 
@@ -30,24 +30,23 @@ from tests.fsm.history import TOKEN, TTL_MS, History
 from tests.fsm.places import check_places
 
 CHOSEN = 2**64 - 7
-"""As int64, in which etcd's clients have it, it is -7."""
+"""This is -7 as the int64 that etcd clients use."""
 
 
 def open_as(number: int, *, max_sessions: int = 100) -> OpenSession:
-    """Ask for a session with this number."""
+    """Return the command that opens a session with this number."""
     return OpenSession(TTL_MS, TOKEN, max_sessions, number)
 
 
-@pytest.fixture(name="history")
+@pytest.fixture(name="driver")
 def with_a_lease() -> History:
-    """One with a session whose number a client has chosen."""
+    """Return a driver with one session whose number the client chose."""
     history = History(has_revisions=True)
     assert history.do(open_as(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
     return history
 
 
 def test_a_number_will_do_to_keep_a_session_and_to_end_it(history: History) -> None:
-    """Whether a client chose it or not."""
     for number in (CHOSEN, history.open()):
         history.pass_time(1000)
         assert history.do(KeepAlive(number)) == [SessionResult(number, TTL_MS)]
@@ -61,7 +60,7 @@ def test_a_number_will_do_to_keep_a_session_and_to_end_it(history: History) -> N
 
 
 def test_a_number_will_do_to_have_keys_end_with_a_session(history: History) -> None:
-    """By a write and by a transaction; who reads them learns the session's own id."""
+    """The stored record has the full session ID."""
     by_number = Lifetime(session=session_id(CHOSEN))
     history.write_once(Write(b"b", b"v", lifetime=by_number))
     history.do(Transaction((), (Put(b"a", b"v", by_number),)))
@@ -80,13 +79,13 @@ def test_a_number_will_do_to_have_keys_end_with_a_session(history: History) -> N
 
 
 def test_a_number_will_not_do_to_write_in_a_session(history: History) -> None:
-    """It is no secret, and the next write of the session is its owner's."""
+    """The number is not secret, and the next sequence number belongs to the owner."""
     once = SessionSequence(session_id(CHOSEN), 1, 1, 5)
     assert history.write_once(Write(b"k", b"v", None, once)).status is Status.NO_SESSION
 
 
 def test_no_two_sessions_have_the_same_number(history: History) -> None:
-    """Who asks for one that is taken gets none, and nobody has to make room for that."""
+    """A request for a number in use fails without evicting another session."""
     refused = [SessionResult(CHOSEN, 0, Status.REUSED)]
     assert history.do(open_as(CHOSEN, max_sessions=1)) == refused
     place = (len(history.log) + 2) << BATCH_POSITION_BITS
@@ -101,7 +100,6 @@ def test_no_two_sessions_have_the_same_number(history: History) -> None:
 
 
 def test_a_number_is_free_again_once_its_session_has_ended(history: History) -> None:
-    """Closed, or when its time was up."""
     history.do(CloseSession(CHOSEN))
     assert history.do(open_as(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
     history.pass_time(TTL_MS + 1000)
@@ -109,14 +107,12 @@ def test_a_number_is_free_again_once_its_session_has_ended(history: History) -> 
 
 
 def test_numbers_are_known_after_a_restart(history: History) -> None:
-    """And to whoever gets the state as a snapshot."""
     history.machine = StateMachine(history.store)
     assert history.do(open_as(CHOSEN)) == [SessionResult(CHOSEN, 0, Status.REUSED)]
     assert history.do(KeepAlive(CHOSEN)) == [SessionResult(CHOSEN, TTL_MS)]
 
 
 def test_what_was_prepared_and_undone_leaves_the_numbers_as_they_were(history: History) -> None:
-    """Nor does anybody see of it who asks which sessions there are."""
     index = len(history.log) + 1
     known = history.machine.sessions()
     history.machine.prepare([entry_of(index, CloseSession(CHOSEN), open_as(5), clock_ms=1)])
@@ -129,7 +125,6 @@ def test_what_was_prepared_and_undone_leaves_the_numbers_as_they_were(history: H
 
 
 def test_sessions_are_listed_as_they_end(history: History) -> None:
-    """Those that end first before others."""
     history.pass_time(500)
     history.do(open_as(9), OpenSession(1000, TOKEN, 100, 10))
     assert [each.id for each in history.machine.sessions()] == [
@@ -138,7 +133,7 @@ def test_sessions_are_listed_as_they_end(history: History) -> None:
 
 
 def test_before_there_are_revisions_a_number_names_no_session() -> None:
-    """The released version, which reads the same log, finds none either."""
+    """The first release, which may apply the same log, finds none either."""
     history = History()
     number = history.open()
     for command in (KeepAlive(number), CloseSession(number)):
@@ -161,7 +156,7 @@ def test_before_there_are_revisions_a_number_names_no_session() -> None:
 def test_the_lease_of_a_key_can_be_compared(
     history: History, key: bytes, relation: Relation, lease: int, *, holds: bool
 ) -> None:
-    """It is 0 for a key that stays, or is not there."""
+    """It is 0 for a key without a session and for an absent key."""
     history.do(
         Write(b"k", b"v", lifetime=Lifetime(session=session_id(CHOSEN))),
         Write(b"timed", b"v", lifetime=Lifetime(TTL_MS)),

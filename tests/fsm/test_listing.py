@@ -1,4 +1,4 @@
-"""Looking through keys in order: below a prefix, behind a key, up to a delimiter."""
+"""Key listings with a prefix, a start key and a delimiter."""
 
 from __future__ import annotations
 
@@ -19,19 +19,18 @@ KEYS = st.text("ab/\xff", min_size=1, max_size=4).map(lambda text: text.encode("
 
 
 def store_of(keys: Iterable[bytes]) -> DictStore:
-    """Make a state that has these keys, and records that are no keys."""
+    """Return a store with these keys, as well as internal records."""
     store = DictStore()
     StateMachine(store).apply([command(1, *(put(key, b"value") for key in keys))])
     return store
 
 
 def names(store: DictStore, asked: ListQuery) -> list[bytes]:
-    """List the names alone."""
+    """Return only the names in a listing."""
     return [each.name for each in list_keys(store, asked)]
 
 
 def test_a_key_comes_with_what_is_known_of_it() -> None:
-    """Its last index, its version, the size of its value; not the value."""
     store = store_of([b"a", b"b"])
     StateMachine(store).apply([command(2, put(b"b", b""))])
     assert list(list_keys(store, ListQuery())) == [
@@ -41,7 +40,7 @@ def test_a_key_comes_with_what_is_known_of_it() -> None:
 
 
 def test_keys_are_below_a_prefix_and_behind_a_key() -> None:
-    """Also where that one is not there, or not below the prefix."""
+    """The start key need not exist or have the prefix."""
     store = store_of([b"a", b"a/1", b"a/2", b"a0", b"b"])
     assert names(store, ListQuery(b"a/")) == [b"a/1", b"a/2"]
     assert names(store, ListQuery(b"a/", b"a/1")) == [b"a/2"]
@@ -51,14 +50,12 @@ def test_keys_are_below_a_prefix_and_behind_a_key() -> None:
 
 
 def test_a_listing_goes_on_behind_a_common_prefix() -> None:
-    """Though it was asked to begin in the midst of what that stands for."""
     store = store_of([b"a/1", b"a/2", b"a/3", b"b"])
     assert names(store, ListQuery(b"", b"a/2", b"/")) == [b"b"]
     assert names(store, ListQuery(b"", b"a/2")) == [b"a/3", b"b"]
 
 
 def test_all_below_a_prefix_come_with_their_values() -> None:
-    """In order, and nothing that is no key."""
     store = store_of([b"b/2", b"a", b"b/1"])
     assert list(export_entries(store, b"b/")) == [(b"b/1", b"value"), (b"b/2", b"value")]
     assert len(list(export_entries(store, b""))) == 3
@@ -68,7 +65,6 @@ def test_all_below_a_prefix_come_with_their_values() -> None:
 def test_a_delimiter_makes_one_of_all_that_begin_alike(
     keys: set[bytes], prefix: bytes, after: bytes
 ) -> None:
-    """The same as looking at each key; whatever is listed comes behind what was asked for."""
     expected = set()
     for key in keys:
         if key.startswith(prefix):
@@ -82,7 +78,6 @@ def test_a_delimiter_makes_one_of_all_that_begin_alike(
 
 
 def test_what_a_common_prefix_stands_for_is_passed_over() -> None:
-    """One look for each, not one for each key."""
 
     class Counting(DictStore):
         looks = 0

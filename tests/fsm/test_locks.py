@@ -1,4 +1,4 @@
-"""What it costs to find the locks."""
+"""The cost of listing locks."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from tests.fsm.history import TOKEN, History
 
 
 def test_one_look_at_each_session_finds_all_locks() -> None:
-    """However many keys it holds, and however many there are that end with none.
+    """Other keys, attached or not, cost nothing.
 
-    Clients of etcd write a session's number without zeros before it.
+    etcd clients write the session number without leading zeros.
     """
     history = History(has_revisions=True)
     numbers = [history.open() for _ in range(3)]
@@ -23,4 +23,4 @@ def test_one_look_at_each_session_finds_all_locks() -> None:
     found = list(list_locks(history.store, ListQuery()))
     (lock,) = filter(None, found)
     assert (lock.name, len(lock.queue)) == (b"nightly", 2)
-    assert len(found) == 3 + 2 + 1  # sessions, places, locks
+    assert len(found) == 3 + 2 + 1  # sessions, queue entries, locks

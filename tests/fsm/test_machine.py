@@ -1,4 +1,4 @@
-"""What entries do to the keys."""
+"""The state machine's core behaviour: writes, ordering, atomicity and digests."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ from tests.fsm.stores import DictStore
 
 @pytest.fixture
 def store() -> DictStore:
-    """Give an empty store."""
+    """Return an empty store."""
     return DictStore()
 
 
 @pytest.fixture
 def machine(store: DictStore) -> StateMachine:
-    """Give a state machine on the store."""
+    """Return a state machine on the store."""
     return StateMachine(store)
 
 
@@ -59,13 +59,11 @@ def test_an_empty_state_has_applied_nothing(machine: StateMachine) -> None:
 
 
 def test_a_key_knows_when_it_was_created_and_changed_and_how_often(machine: StateMachine) -> None:
-    """create_index stays, mod_index and version follow each write."""
     machine.apply([command(1, put(b"k", b"a")), command(2, put(b"k", b"b"))])
     assert machine.get(b"k") == held(b"b", 1, 2, 2)
 
 
 def test_many_keys_are_read_at_once(machine: StateMachine) -> None:
-    """As records, in the order in which they were asked for."""
     machine.apply([command(1, put(b"a", b"1")), command(2, put(b"b", b"2"))])
     found = machine.get_records([b"b", b"none", b"a"])
     assert [record and decode_value(record) for record in found] == [
@@ -90,7 +88,6 @@ def test_a_deleted_key_starts_over(machine: StateMachine) -> None:
 
 
 def test_deleting_what_is_not_there_says_so(machine: StateMachine, store: DictStore) -> None:
-    """It is no error, and writes nothing under the key."""
     (outcome,) = machine.apply([command(1, delete(b"k"))])
     assert outcome is not None
     assert outcome.results == [Result(existed=False, create_index=0, mod_index=1, version=0)]
@@ -98,7 +95,6 @@ def test_deleting_what_is_not_there_says_so(machine: StateMachine, store: DictSt
 
 
 def test_commands_of_one_batch_see_each_other(machine: StateMachine) -> None:
-    """A later command finds what an earlier one of the same batch left."""
     machine.apply([command(1, put(b"k", b"a"), delete(b"k"), put(b"k", b"b"), put(b"k", b"c"))])
     assert machine.get(b"k") == held(b"c", 1, 1, 2)
 
@@ -130,7 +126,7 @@ def test_entries_given_together_are_one_write(machine: StateMachine, store: Dict
 
 
 def test_only_command_entries_have_outcomes(machine: StateMachine) -> None:
-    """Outcomes stand at their entries' places."""
+    """Each outcome is at its entry's position."""
     outcomes = machine.apply([entry(1, EntryKind.NOOP), command(2, put(b"k", b"v"), origin=5)])
     assert outcomes[0] is None
     assert outcomes[1] is not None
@@ -138,7 +134,7 @@ def test_only_command_entries_have_outcomes(machine: StateMachine) -> None:
 
 
 def test_a_batch_that_comes_twice_is_applied_once(machine: StateMachine) -> None:
-    """Trap 13: the second copy does nothing and says so, also after a restart."""
+    """Pitfall 13: the second copy has no effect and is marked as replayed."""
     first, copy = command(1, put(b"k", b"v"), number=9), command(2, put(b"k", b"v"), number=9)
     (_, outcome) = machine.apply([first, copy])
     assert outcome is not None
@@ -150,7 +146,6 @@ def test_a_batch_that_comes_twice_is_applied_once(machine: StateMachine) -> None
 def test_batches_seen_are_remembered_through_a_restart(
     machine: StateMachine, store: DictStore
 ) -> None:
-    """What was applied before a restart is not applied again after it."""
     machine.apply([command(1, put(b"k", b"v"), number=9)])
     again = StateMachine(store)
     (old, new) = again.apply(
@@ -164,10 +159,9 @@ def test_batches_seen_are_remembered_through_a_restart(
 def test_the_origin_not_heard_of_for_longest_is_forgotten(
     machine: StateMachine, store: DictStore
 ) -> None:
-    """Of more origins than are kept, the one with the oldest last batch goes."""
     for index in range(1, MAX_ORIGINS + 1):
         machine.apply([command(index, origin=index)])
-    machine.apply([command(MAX_ORIGINS + 1, origin=1)])  # heard of again
+    machine.apply([command(MAX_ORIGINS + 1, origin=1)])  # origin 1 is now the most recent
     again = StateMachine(store)  # the order survives
     again.apply([command(MAX_ORIGINS + 2, origin=9999)])
     origins = [key for key in store.records if key.startswith(b"o")]
@@ -193,7 +187,6 @@ def test_the_newest_configuration_is_kept_with_its_index(machine: StateMachine) 
 
 
 def test_a_store_says_how_far_it_is(store: DictStore, machine: StateMachine) -> None:
-    """Without all that a state machine reads of it."""
     assert read_position(store) == (0, 0, None, 0)
     machine.apply([entry(1, EntryKind.CONFIGURATION, b"a"), command(2, put(b"k", b"v"))])
     assert read_position(store) == (2, machine.applied_term, b"a", 1)
@@ -201,27 +194,23 @@ def test_a_store_says_how_far_it_is(store: DictStore, machine: StateMachine) -> 
 
 @pytest.mark.parametrize("index", [0, 1, 2, 4, 100])
 def test_an_entry_out_of_order_is_refused(machine: StateMachine, index: int) -> None:
-    """Nothing is applied twice, and nothing is left out."""
     machine.apply([entry(1, EntryKind.NOOP), entry(2, EntryKind.NOOP)])
     with pytest.raises(OutOfOrderError, match=f"entry {index} cannot"):
         machine.apply([entry(index, EntryKind.NOOP)])
 
 
 def test_a_term_that_falls_is_refused(machine: StateMachine) -> None:
-    """Terms never fall along a log."""
     machine.apply([entry(1, EntryKind.NOOP, term=3)])
     with pytest.raises(OutOfOrderError, match="of term 2"):
         machine.apply([entry(2, EntryKind.NOOP, term=2)])
 
 
 def test_a_malformed_payload_is_refused_and_named(machine: StateMachine) -> None:
-    """The message says which entry it was."""
     with pytest.raises(MalformedPayloadError, match=r"^entry 1: "):
         machine.apply([entry(1, EntryKind.COMMAND, b"\xff")])
 
 
 def test_a_kind_of_a_newer_version_is_refused(machine: StateMachine) -> None:
-    """An entry of unknown kind is not passed over."""
 
     class NewerEntry:
         index, term, kind, payload = 1, 1, 9, b""
@@ -233,7 +222,7 @@ def test_a_kind_of_a_newer_version_is_refused(machine: StateMachine) -> None:
 def test_what_cannot_be_applied_whole_changes_nothing(
     machine: StateMachine, store: DictStore
 ) -> None:
-    """Neither the good entries before a bad one, nor what a full disk did not take."""
+    """This covers both a bad entry after good ones and a full disk."""
     machine.apply([command(1, put(b"k", b"v"))])
     before = (dict(store.records), machine.digest, machine.applied_index)
     good = [command(2, put(b"k", b"w"), origin=1), entry(3, EntryKind.CONFIGURATION, b"c")]
@@ -253,7 +242,7 @@ def test_what_cannot_be_applied_whole_changes_nothing(
 def test_what_is_prepared_shows_only_once_it_is_applied(
     machine: StateMachine, store: DictStore
 ) -> None:
-    """Not to readers, not in the store, and not as an error; it may never be committed."""
+    """They affect neither reads nor the store and raise nothing, as they may never commit."""
     machine.apply([command(1, put(b"k", b"v"))])
     before = (dict(store.records), machine.digest, machine.applied_index)
     opened = encode_command(OpenSession(1000, 5, 10))
@@ -277,7 +266,6 @@ def test_what_is_prepared_shows_only_once_it_is_applied(
 
 
 def test_what_was_prepared_is_not_worked_out_again(machine: StateMachine, store: DictStore) -> None:
-    """Or there would be no use in it."""
     entries = [command(index, put(b"k%d" % index, b"v")) for index in (1, 2, 3)]
     machine.prepare(entries[:2])
     looked_up: list[bytes] = []
@@ -287,7 +275,7 @@ def test_what_was_prepared_is_not_worked_out_again(machine: StateMachine, store:
 
 
 def test_only_what_comes_next_is_prepared_and_once(store: DictStore) -> None:
-    """What waits for the store goes there first if there would soon be too much of it."""
+    """Preparing flushes a write buffer that would soon be full."""
     machine = StateMachine(store, entries_per_write=4)
     entries = [command(index, put(b"k", b"%d" % index)) for index in (1, 2, 3)]
     machine.prepare(entries[1:])
@@ -301,7 +289,6 @@ def test_only_what_comes_next_is_prepared_and_once(store: DictStore) -> None:
 
 
 def test_the_digest_tells_any_difference_of_the_log() -> None:
-    """Term, kind and payload all go into it."""
     digests = {StateMachine(DictStore()).digest}
     for first in (
         entry(1, EntryKind.NOOP),
@@ -322,7 +309,6 @@ def test_the_digest_tells_any_difference_of_the_log() -> None:
 
 @pytest.mark.parametrize("operation", [put(b"k", b"v"), delete(b"k")])
 def test_the_digest_tells_what_an_entry_found(operation: Operation) -> None:
-    """The same log on a state that differs gives another digest, once it touches the difference."""
     digests = set()
     for record in (None, bytes([1]) + bytes(24), bytes([1]) + bytes(23) + b"\x05"):
         machine = StateMachine(DictStore({} if record is None else {b"kk": record}))
@@ -333,7 +319,7 @@ def test_the_digest_tells_what_an_entry_found(operation: Operation) -> None:
 
 @pytest.mark.parametrize("size", [1, 2000, 2047, 5000, 100_000])
 def test_the_digest_is_one_of_all_there_is(machine: StateMachine, size: int) -> None:
-    """Members of all versions compare it: its definition stays."""
+    """Members of all versions compare digests."""
     batch = command(1, put(b"k", b"v" * size))
     machine.apply([batch])
     header = b"\x01" + 3 * (1).to_bytes(8, "big")
@@ -342,7 +328,7 @@ def test_the_digest_is_one_of_all_there_is(machine: StateMachine, size: int) -> 
 
 
 def test_digests_of_the_last_entries_are_known(machine: StateMachine, store: DictStore) -> None:
-    """The newest few thousand by index; after a restart the newest."""
+    """Only the newest survives a restart."""
     digests = [machine.digest]
     count = MAX_DIGESTS + 5
     for index in range(1, count + 1):
@@ -368,14 +354,12 @@ def test_digests_of_the_last_entries_are_known(machine: StateMachine, store: Dic
     ],
 )
 def test_records_of_another_format_stop_the_start(key: bytes, record: bytes) -> None:
-    """A state that is damaged, or a newer version's, is not guessed at."""
     with pytest.raises(MalformedStateError):
         StateMachine(DictStore({key: record}))
 
 
 @pytest.mark.parametrize("record", [b"", b"\x02" + bytes(30), b"\x03" + bytes(60)])
 def test_a_value_of_another_format_is_not_served(record: bytes) -> None:
-    """Nor written over."""
     machine = StateMachine(DictStore({b"kk": record}))
     with pytest.raises(MalformedStateError):
         machine.get(b"k")
@@ -384,7 +368,6 @@ def test_a_value_of_another_format_is_not_served(record: bytes) -> None:
 
 
 def test_a_machine_that_loads_another_store_is_as_if_it_had_always_had_it() -> None:
-    """Nothing of the state that a snapshot replaced is left in it."""
     machine = StateMachine(DictStore())
     machine.apply([command(1, put(b"old", b"v"), origin=5)])
     store = DictStore()
@@ -400,7 +383,6 @@ def test_a_machine_that_loads_another_store_is_as_if_it_had_always_had_it() -> N
 
 
 def test_the_last_batch_of_an_origin_is_known() -> None:
-    """Also after a restart: whoever gathered it may ask."""
     store = DictStore()
     machine = StateMachine(store)
     machine.apply([command(1, put(b"k", b"v"), origin=7, number=3)])
@@ -409,7 +391,6 @@ def test_the_last_batch_of_an_origin_is_known() -> None:
 
 
 def test_many_writes_do_what_each_does_by_itself(monkeypatch: pytest.MonkeyPatch) -> None:
-    """New keys, known ones, such as are written before, deletions, conditions: to the byte."""
     rng = random.Random(5)
     writes = [
         Write(

@@ -1,4 +1,4 @@
-"""The state machine against a dict that does the same the simple way."""
+"""Compares the state machine with a naive model built on a dict."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OPERATIONS: st.SearchStrategy[Operation] = st.tuples(KEYS, st.none() | st.binary
 
 @dataclass
 class Model:
-    """What the manual says, with nothing clever about it."""
+    """A naive implementation of the documented behaviour."""
 
     keys: dict[bytes, tuple[bytes, int, int, int]] = field(default_factory=dict)
     numbers: dict[int, int] = field(default_factory=dict)
@@ -42,7 +42,7 @@ class Model:
 
 @st.composite
 def logs(draw: st.DrawFn) -> tuple[list[Entry], Model]:
-    """Draw a log, some of its batches sent twice, and what it amounts to."""
+    """Draw a log with some duplicate batches, and the model's state after it."""
     model = Model()
     log: list[Entry] = []
     for index in range(1, draw(st.integers(1, 12)) + 1):
@@ -61,10 +61,7 @@ def logs(draw: st.DrawFn) -> tuple[list[Entry], Model]:
 def test_the_split_into_calls_and_restarts_changes_nothing(
     drawn: tuple[list[Entry], Model], data: st.DataObject
 ) -> None:
-    """However a log is cut into calls of apply, the state is the same to the byte.
-
-    And the keys are the model's.
-    """
+    """However the log is split into calls, the store is identical and matches the model."""
     log, model = drawn
     whole, pieces = DictStore(), DictStore()
     at_once = StateMachine(whole)
@@ -89,7 +86,7 @@ def test_the_split_into_calls_and_restarts_changes_nothing(
 def test_no_entry_is_applied_a_second_time(
     drawn: tuple[list[Entry], Model], data: st.DataObject
 ) -> None:
-    """A replay from any earlier applied index is refused, and changes nothing."""
+    """A replay from any earlier index is rejected and changes nothing."""
     log, _ = drawn
     store = DictStore()
     StateMachine(store).apply(log)

@@ -1,4 +1,4 @@
-"""Sessions, keys and conditions against a model that does the same the simple way."""
+"""Compares sessions, idempotency keys and conditions with a naive model."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ CONDITIONS = st.none() | st.builds(
     st.booleans(),
     st.booleans(),
 )
-# Long enough to let sessions and keys end, in few steps.
+# Long enough for sessions and keys to expire in a few steps.
 STEPS_MS = st.sampled_from([0, 0, 1, 400, 1000, 5000, IDEMPOTENCY_TTL_MS - 1, IDEMPOTENCY_TTL_MS])
 TTLS_MS = st.sampled_from([1000, 5000, 2 * IDEMPOTENCY_TTL_MS])
 
 
 @dataclass
 class ModelSession:
-    """What one remembers."""
+    """A session in the model, with its cached results."""
 
     ttl_ms: int
     used_ms: int
@@ -57,7 +57,7 @@ class ModelSession:
 
 @dataclass
 class Model:
-    """What the manual says, with nothing clever about it."""
+    """A naive implementation of the documented behaviour."""
 
     keys: dict[bytes, Result] = field(default_factory=dict)
     sessions: dict[int, ModelSession] = field(default_factory=dict)
@@ -78,11 +78,11 @@ class Model:
         return [self.run(position, command) for position, command in enumerate(commands)]
 
     def is_closed(self, session: ModelSession) -> bool:
-        """Whether its time is up."""
+        """Return whether the session has expired."""
         return max(session.used_ms, self.grace_ms) + session.ttl_ms <= self.clock_ms
 
     def run(self, position: int, command: Command) -> object:
-        """Do one command."""
+        """Execute one command."""
         if isinstance(command, Write):
             return self.write(command)
         if isinstance(command, OpenSession):
@@ -104,7 +104,7 @@ class Model:
         return SessionResult(command.session, session.ttl_ms)
 
     def write(self, write: Write) -> Result:
-        """Write once, if that is asked."""
+        """Execute a write, deduplicating it if requested."""
         if write.dedup is None:
             return self.write_if(write)
         if isinstance(write.dedup, IdempotencyKey):
@@ -127,7 +127,7 @@ class Model:
         return result
 
     def write_by_key(self, write: Write, once: IdempotencyKey) -> Result:
-        """Write once for each key."""
+        """Execute a write once per idempotency key."""
         if once.digest in self.remembered:
             expires_ms, fingerprint, first = self.remembered[once.digest]
             if expires_ms > self.clock_ms:
@@ -169,24 +169,24 @@ class Model:
 
 
 def number_of(once: SessionSequence) -> int:
-    """Give the number of the session that is written in."""
+    """Return the number of the write's session."""
     return int.from_bytes(once.session[:8], "big")
 
 
 def refused(status: Status) -> Result:
-    """Nothing happened."""
+    """Return the result of a rejected write."""
     return Result(existed=False, create_index=0, mod_index=0, version=0, status=status)
 
 
 def first_answer(session: ModelSession, once: SessionSequence) -> Result:
-    """What a session says to a write that it has seen, or forgotten."""
+    """Return the result for a sequence number that the session has already applied."""
     if once.sequence not in session.answers:
         return refused(Status.SEQUENCE_TOO_OLD)
     return answer(once.fingerprint, *session.answers[once.sequence])
 
 
 def answer(fingerprint: int, remembered: int, first: Result) -> Result:
-    """The first answer, if it is this request's."""
+    """Return the cached result if the fingerprints match, otherwise REUSED."""
     if fingerprint != remembered:
         return refused(Status.REUSED)
     return first._replace(replayed=True)
@@ -194,7 +194,7 @@ def answer(fingerprint: int, remembered: int, first: Result) -> Result:
 
 @st.composite
 def commands(draw: st.DrawFn, model: Model) -> list[Command]:
-    """Draw a batch that makes sense often enough; no key twice in it."""
+    """Draw a batch that is often valid, in which no key occurs twice."""
     drawn: list[Command] = []
     free = [b"a", b"b"]
     numbers = st.sampled_from([*model.sessions, 1 << 20])
@@ -225,13 +225,13 @@ def commands(draw: st.DrawFn, model: Model) -> list[Command]:
 
 @given(st.data())
 def test_machine_and_model_agree_however_the_log_is_cut(data: st.DataObject) -> None:
-    """Each command has the model's result, whatever was prepared before: that, other things, more.
+    """Results match the model regardless of which entries were prepared.
 
-    And a member that gets the log in pieces, and starts over between them, has the same records.
+    A member that applies the log in pieces, restarting between them, has the same records.
     """
     model, store = Model(), DictStore()
     log: list[Entry] = []
-    machine = StateMachine(store, entries_per_write=data.draw(st.integers(1, 6), label="a write"))
+    machine = StateMachine(store, entries_per_write=data.draw(st.integers(1, 6), label="buffered"))
     term = clock_ms = 1
     for index in range(1, data.draw(st.integers(1, 12), label="entries") + 1):
         term += data.draw(st.sampled_from([0, 0, 0, 1]), label="terms")
@@ -249,7 +249,7 @@ def test_machine_and_model_agree_however_the_log_is_cut(data: st.DataObject) -> 
             machine.prepare(
                 {"it": log[-1:], "another": [overruled], "more": [log[-1], next_one]}[prepare]
             )
-        if data.draw(st.sampled_from([False, False, False, True]), label="written out"):
+        if data.draw(st.sampled_from([False, False, False, True]), label="flushed"):
             machine.flush()
         expected = model.apply(term, max(0, said_ms), batch)
         (outcome,) = machine.apply(log[-1:])

@@ -1,4 +1,4 @@
-"""Idempotency keys: once for each, for ten minutes of the state machine's time."""
+"""Idempotency keys deduplicate writes for ten minutes of the state machine's clock."""
 
 from __future__ import annotations
 
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
 
 
 def test_a_request_sent_again_gets_its_first_answer_and_changes_nothing() -> None:
-    """The same key and the same request."""
     history = History()
     first = history.write_by_key(b"once")
     before = dict(history.store.records)
@@ -34,7 +33,6 @@ def test_a_request_sent_again_gets_its_first_answer_and_changes_nothing() -> Non
 
 
 def test_a_key_is_not_taken_for_another_request() -> None:
-    """It is refused, and nothing changes."""
     history = History()
     history.write_by_key(b"once")
     before = dict(history.store.records)
@@ -43,7 +41,6 @@ def test_a_key_is_not_taken_for_another_request() -> None:
 
 
 def test_a_key_is_forgotten_when_its_time_is_up() -> None:
-    """Not before; and nothing of it stays."""
     history = History()
     history.write_by_key(b"once")
     history.pass_time(IDEMPOTENCY_TTL_MS - 1)
@@ -56,7 +53,7 @@ def test_a_key_is_forgotten_when_its_time_is_up() -> None:
 
 
 def test_a_key_is_forgotten_to_the_moment_though_its_record_is_still_there() -> None:
-    """Records go once a second; what they say ends when it ends. The second life is a whole one."""
+    """Records are deleted once a second. A reused key gets a full new TTL."""
     history = History()
     history.clock_ms = 100
     history.write_by_key(b"once")
@@ -71,7 +68,6 @@ def test_a_key_is_forgotten_to_the_moment_though_its_record_is_still_there() -> 
 
 
 def test_a_key_is_known_after_a_restart_too() -> None:
-    """For as long as if there had been none, and so are those that come later."""
     history = History()
     history.write_by_key(b"once")
     history.machine = StateMachine(history.store)
@@ -85,7 +81,6 @@ def test_a_key_is_known_after_a_restart_too() -> None:
 
 
 def test_a_key_is_known_whatever_a_leader_prepared_that_was_never_committed() -> None:
-    """Its clock may have been ahead: what came by then must not seem to be long ago."""
     history = History()
     history.write_by_key(b"once")
     retry = Write(b"k", b"v", None, IdempotencyKey(b"once".rjust(16), 1))
@@ -95,7 +90,7 @@ def test_a_key_is_known_whatever_a_leader_prepared_that_was_never_committed() ->
 
 
 def test_a_request_may_be_remembered_by_another_digest_that_it_had() -> None:
-    """The same request alone, for as long as by its own; what is done anew has its own again."""
+    """Only for the same request and within the TTL. A new write is cached under its own."""
 
     def again(value: bytes) -> Result:
         digests = b"own".rjust(16), b"once".rjust(16)
@@ -106,7 +101,7 @@ def test_a_request_may_be_remembered_by_another_digest_that_it_had() -> None:
     history = History()
     first = history.write_once(Write(b"k", b"v", None, IdempotencyKey(b"once".rjust(16), b"v"[0])))
     assert again(b"v") == first._replace(replayed=True)
-    assert not again(b"w").replayed  # that was somebody else's
+    assert not again(b"w").replayed  # the other digest belongs to a different request
     assert again(b"w").replayed
     assert again(b"v").status is Status.REUSED
     history = History()
@@ -118,7 +113,7 @@ def test_a_request_may_be_remembered_by_another_digest_that_it_had() -> None:
 
 
 def test_no_more_are_remembered_than_there_is_room_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    """One too many is refused, not done without being remembered; also after a restart."""
+    """It is not applied without deduplication, even after a restart."""
     monkeypatch.setattr(module, "MAX_IDEMPOTENCY_KEYS", 2)
     history = History()
     history.write_by_key(b"a")
@@ -132,7 +127,6 @@ def test_no_more_are_remembered_than_there_is_room_for(monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize("cut", [0, 6, 9])
 def test_keys_end_at_the_same_entry_however_the_log_is_cut(cut: int) -> None:
-    """All in one call, or one by one: the same records, the same digest."""
     history = History()
     for number in range(6):
         history.write_by_key(b"%d" % number)
@@ -145,7 +139,6 @@ def test_keys_end_at_the_same_entry_however_the_log_is_cut(cut: int) -> None:
 
 
 def test_each_key_ends_in_its_own_second() -> None:
-    """Having looked for those that are due, it misses none of those that come next."""
     history = History()
     for number in range(4):
         history.write_by_key(b"%d" % number)
@@ -159,7 +152,7 @@ def test_each_key_ends_in_its_own_second() -> None:
 
 
 def test_keys_are_counted_before_there_is_a_clock() -> None:
-    """A leader says nothing of the time until it has applied an entry of its own."""
+    """A leader adds no timestamp until it has applied an entry of its own term."""
     history = History()
     history.clock_ms = 0
     history.write_by_key(b"once")
@@ -168,7 +161,7 @@ def test_keys_are_counted_before_there_is_a_clock() -> None:
 
 @pytest.mark.parametrize("damage", [lambda r: r[:-1], lambda r: r[:8], lambda r: r + b"x"])
 def test_a_damaged_record_is_not_passed_over(damage: Callable[[bytes], bytes]) -> None:
-    """It could hold the answer that keeps a write from happening twice."""
+    """Ignoring it could apply a write twice."""
     history = History()
     history.write_by_key(b"once")
     key = b"i" + b"once".rjust(16)
@@ -178,7 +171,6 @@ def test_a_damaged_record_is_not_passed_over(damage: Callable[[bytes], bytes]) -
 
 
 def test_keys_that_differ_have_digests_that_differ() -> None:
-    """Sixteen bytes each."""
     digests = {idempotency_digest(b"%d" % number) for number in range(100)}
     assert len(digests) == 100
     assert {len(digest) for digest in digests} == {16}

@@ -1,4 +1,4 @@
-"""Exactly once: what a session promises, claim by claim (thesis §6.3)."""
+"""Sessions: exactly-once writes, expiry and eviction (thesis §6.3)."""
 
 from __future__ import annotations
 
@@ -30,7 +30,6 @@ from tests.fsm.history import TOKEN, TTL_MS, History
 
 
 def test_a_write_sent_again_gets_its_first_answer_and_changes_nothing() -> None:
-    """The same sequence number is the same write, however often it comes."""
     history = History()
     session = history.open()
     first = history.write(session, 1)
@@ -42,7 +41,7 @@ def test_a_write_sent_again_gets_its_first_answer_and_changes_nothing() -> None:
 
 
 def test_a_failed_condition_is_an_answer_like_any_other() -> None:
-    """Sent again it fails again, though it would hold by now."""
+    """The retry fails too, although the condition would now hold."""
     history = History()
     session = history.open()
     failed = history.write(session, 1, condition=Condition(present=True))
@@ -54,7 +53,6 @@ def test_a_failed_condition_is_an_answer_like_any_other() -> None:
 
 
 def test_a_deletion_is_remembered_too() -> None:
-    """Sent again after somebody else wrote the key, it does not delete that."""
     history = History()
     session, other = history.open(), history.open()
     history.write(other, 1)
@@ -76,7 +74,6 @@ def test_a_deletion_is_remembered_too() -> None:
     ],
 )
 def test_a_sequence_number_out_of_place_changes_nothing(sequence: int, status: Status) -> None:
-    """No key, no session, no consumed number."""
     history = History()
     session = history.open()
     history.write(session, 1)
@@ -89,7 +86,6 @@ def test_a_sequence_number_out_of_place_changes_nothing(sequence: int, status: S
 
 
 def test_the_newest_answers_are_kept_though_nobody_acknowledges_any() -> None:
-    """And no more than that: a client that never acknowledges costs no more memory than others."""
     history = History()
     session = history.open()
     for sequence in range(1, MAX_CACHED_RESULTS + 6):
@@ -101,20 +97,19 @@ def test_the_newest_answers_are_kept_though_nobody_acknowledges_any() -> None:
 
 
 def test_the_collector_passes_over_what_sessions_remember() -> None:
-    """Python's, which holds up everything: there may be ten thousand sessions with 32 answers."""
+    """Scanning ten thousand sessions with 32 results each would pause the node."""
     history = History()
     session = history.open()
     for sequence in range(1, 4):
         history.write(session, sequence)
-    for _ in range(2):  # it finds out from the inside
+    for _ in range(2):  # nested tuples are untracked from the inside out
         gc.collect()
     (known,) = history.machine._sessions._by_id.values()
-    assert len(known[-1]) == 2 * CACHED_RESULT_FIELDS  # and the last one
+    assert len(known[-1]) == 2 * CACHED_RESULT_FIELDS  # the last result is stored separately
     assert not gc.is_tracked(known)
 
 
 def test_what_was_not_done_cannot_be_acknowledged() -> None:
-    """Acknowledging ahead forgets no answer that is yet to come."""
     history = History()
     session = history.open()
     history.write(session, 1, acknowledged=99)
@@ -124,7 +119,7 @@ def test_what_was_not_done_cannot_be_acknowledged() -> None:
 
 
 def test_requests_that_differ_have_fingerprints_that_differ() -> None:
-    """Whatever is put, put is not delete; and a condition is part of the request."""
+    """The operation and the condition are part of the request."""
     conditions = (None, Condition(), Condition(absent=True), Condition(mod_indexes=(1,)))
     requests = [
         (key, value, condition)
@@ -160,7 +155,6 @@ def test_a_session_is_not_found_by_its_number_alone(token: int) -> None:
 
 
 def test_a_session_ends_when_it_is_closed() -> None:
-    """Its writes are refused, not applied; closing it once more finds nothing."""
     history = History()
     session = history.open()
     history.write(session, 1)
@@ -173,7 +167,6 @@ def test_a_session_ends_when_it_is_closed() -> None:
 
 
 def test_a_session_ends_when_its_time_is_up() -> None:
-    """Not a moment before, and at the latest a second of the clock after."""
     history = History()
     session = history.open()
     history.pass_time(TTL_MS - 1)
@@ -183,9 +176,8 @@ def test_a_session_ends_when_its_time_is_up() -> None:
     assert history.write(session, 1).status is Status.NO_SESSION
 
 
-@pytest.mark.parametrize("used_by", ["a write", "a sign of life"])
+@pytest.mark.parametrize("used_by", ["a write", "a keep-alive"])
 def test_a_session_in_use_does_not_end(used_by: str) -> None:
-    """Each use starts its time anew."""
     history = History()
     session = history.open()
     for sequence in range(1, 6):
@@ -200,7 +192,6 @@ def test_a_session_in_use_does_not_end(used_by: str) -> None:
 
 
 def test_keeping_a_session_alive_forgets_no_answer() -> None:
-    """Its record is written anew, answers and all."""
     history = History()
     session = history.open()
     history.write(session, 1)
@@ -209,7 +200,6 @@ def test_keeping_a_session_alive_forgets_no_answer() -> None:
 
 
 def test_a_new_leader_gives_each_session_its_whole_time_again() -> None:
-    """While nobody led, nobody could use it."""
     history = History()
     session = history.open()
     history.pass_time(TTL_MS - 1000)
@@ -219,7 +209,6 @@ def test_a_new_leader_gives_each_session_its_whole_time_again() -> None:
 
 
 def test_the_clock_never_goes_back() -> None:
-    """Whatever a leader says the time is."""
     history = History()
     session = history.open()
     history.pass_time(5000)
@@ -232,14 +221,14 @@ def test_the_clock_never_goes_back() -> None:
 
 
 def test_the_one_unused_for_longest_makes_room() -> None:
-    """Over the maximum, in an order that a restart does not change."""
+    """A restart does not change the order."""
     history = History()
     first, second, third = (history.open(max_sessions=3) for _ in range(3))
     history.write(first, 1)
     history.do(KeepAlive(third, TOKEN))
     history.machine = StateMachine(history.store)
-    fourth = history.open(max_sessions=3)  # `second` goes
-    fifth = history.open(max_sessions=3)  # then `first`
+    fourth = history.open(max_sessions=3)  # evicts `second`
+    fifth = history.open(max_sessions=3)  # evicts `first`
     statuses = {session: history.write(session, 2).status for session in (first, second, third)}
     assert statuses == {
         first: Status.NO_SESSION,
@@ -250,25 +239,23 @@ def test_the_one_unused_for_longest_makes_room() -> None:
 
 
 def test_who_was_used_since_others_made_room_does_not() -> None:
-    """What was found out about the order then does not hold for ever."""
     history = History()
     sessions = [history.open(max_sessions=4) for _ in range(4)]
-    history.open(max_sessions=4)  # the first goes
+    history.open(max_sessions=4)  # evicts the first
     history.write(sessions[1], 1)
     history.do(CloseSession(sessions[2], TOKEN))
     history.open(max_sessions=4)
-    history.open(max_sessions=4)  # the last one goes
+    history.open(max_sessions=4)  # evicts the last of ``sessions``
     statuses = [history.write(session, 2).status for session in sessions]
     assert statuses == [Status.NO_SESSION, Status.DONE, Status.NO_SESSION, Status.NO_SESSION]
 
 
 def test_the_order_of_use_does_not_depend_on_how_the_log_is_cut() -> None:
-    """Who goes is the same for those who apply many entries at once."""
     history = History()
     first, second = history.open(), history.open()
     for session, sequence in ((first, 1), (second, 1), (first, 2)):
         history.write(session, sequence)
-    history.open(max_sessions=2)  # `second` goes
+    history.open(max_sessions=2)  # evicts `second`
     for cut in (0, 2):
         whole = History()
         whole.machine.apply(history.log[:cut])
@@ -293,7 +280,6 @@ def test_many_sessions_may_be_opened_and_lost_in_one_batch() -> None:
 
 
 def test_a_restart_finds_the_sessions_as_they_are_after_any_entry() -> None:
-    """Whoever was used, opened or ended meanwhile."""
     history = History()
     kept = [history.open() for _ in range(5)]
     for entries in range(100):
@@ -311,7 +297,6 @@ def test_a_restart_finds_the_sessions_as_they_are_after_any_entry() -> None:
 
 @pytest.mark.parametrize("owner", [b"", b"billing", b"o" * 255])
 def test_a_session_has_the_owner_that_opened_it_for_good(owner: bytes) -> None:
-    """Whatever is done in it, with it or without it, and whoever reads the state."""
     history = History(has_revisions=True)
     history.do(OpenSession(TTL_MS, TOKEN, 9, 5, owner))
 
@@ -335,7 +320,7 @@ def test_a_session_has_the_owner_that_opened_it_for_good(owner: bytes) -> None:
 
 
 def test_what_could_not_be_stored_has_not_happened() -> None:
-    """A call that failed may be made again: the sessions are as they were before the first."""
+    """The call may then be retried."""
     history = History()
     used, ended = history.open(), history.open()
     history.write(used, 1)
@@ -360,24 +345,26 @@ def test_what_could_not_be_stored_has_not_happened() -> None:
         pytest.param(lambda record: record[:20], id="cut short"),
         pytest.param(lambda record: b"\x09" + record[1:], id="of a newer format"),
         pytest.param(lambda record: record + record[1:], id="doubled"),
-        pytest.param(lambda record: record[:-35] + b"\x12" + record[-34:], id="an unknown answer"),
+        pytest.param(
+            lambda record: record[:-35] + b"\x12" + record[-34:], id="unknown result flags"
+        ),
     ],
 )
 @pytest.mark.parametrize("owner", [b"", b"billing"])
 def test_a_damaged_session_is_not_passed_over(spoil: object, owner: bytes) -> None:
-    """It could hold the answer that keeps a write from happening twice."""
+    """Ignoring it could apply a write twice."""
     assert callable(spoil)
     history = History(has_revisions=True)
     history.do(OpenSession(TTL_MS, TOKEN, 9, 5, owner))
     history.write(5, 1)
     (key,) = (key for key in history.store.records if key.startswith(b"s"))
     history.store.records[key] = spoil(history.store.records[key])
-    with pytest.raises(MalformedStateError, match=r"session|answer"):
+    with pytest.raises(MalformedStateError, match=r"session|cached result"):
         StateMachine(history.store)
 
 
 def test_nothing_is_due_where_there_is_nothing() -> None:
-    """A leader of an idle cluster has no reason to write entries."""
+    """The leader of an idle cluster then has no reason to append entries."""
     history = History()
     assert history.machine.earliest_expiry_ms > 10**15
     history.open()

@@ -1,4 +1,4 @@
-"""What transactions do, one rule at a time; ``test_history_model.py`` does any of them."""
+"""The rules of transactions, one per test. ``test_history_model.py`` tests random ones."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ EQUAL, GREATER, LESS, NOT_EQUAL = Relation
 
 @pytest.fixture(name="member")
 def three_keys() -> Member:
-    """One with three keys, of revisions 2 to 5; ``a`` was written twice."""
+    """Return a member with three keys at revisions 2 to 5; ``a`` was written twice."""
     member = Member()
     member.do(Write(b"a", b"old"), Write(b"b", b"1"), Write(b"c", b"2"), Write(b"a", b"0"))
     return member
@@ -57,7 +57,7 @@ def three_keys() -> Member:
 def test_a_comparison_holds_for_all_it_names(
     member: Member, comparison: Comparison, *, holds: bool
 ) -> None:
-    """A key that is not there has 0 in all numbers, and matches nothing by value."""
+    """All numbers of an absent key are 0, and no value comparison holds for it."""
     (result,) = member.do(Transaction((comparison,), (Put(b"yes", b""),), (Put(b"no", b""),)))
     assert isinstance(result, Result)
     assert result.existed == holds
@@ -68,7 +68,6 @@ def test_a_comparison_holds_for_all_it_names(
 
 
 def test_a_transaction_sees_what_was_done_just_before(member: Member) -> None:
-    """By another one of the same entry."""
     is_new = Comparison(b"x", Target.VERSION, EQUAL, 0)
     takes = Transaction((is_new,), (Put(b"x", b"mine"),))
     first, second = member.do(takes, takes)
@@ -78,7 +77,6 @@ def test_a_transaction_sees_what_was_done_just_before(member: Member) -> None:
 
 
 def test_a_key_can_be_written_and_keep_its_value(member: Member) -> None:
-    """It has a new revision then."""
     member.do(Transaction((), (Put(b"a", None),)))
     found = member.machine.get(b"a")
     assert found is not None
@@ -86,7 +84,6 @@ def test_a_key_can_be_written_and_keep_its_value(member: Member) -> None:
 
 
 def test_what_is_forgotten_is_not_read(member: Member) -> None:
-    """By no part of a transaction, which does nothing then."""
     member.put(b"d")
     member.do(Compact(6))
     for revision, status in ((5, Status.ABORTED), (6, Status.DONE)):
@@ -98,7 +95,7 @@ def test_what_is_forgotten_is_not_read(member: Member) -> None:
 
 
 def test_an_operation_of_a_newer_version_is_refused() -> None:
-    """Rather than left out: members would disagree."""
+    """Skipping it would make members diverge."""
     with pytest.raises(MalformedPayloadError, match="an operation this version does not know"):
         decode_transaction(TransactionMessage(success=[OperationMessage()]))
     unknown = ComparisonMessage(target=99)  # type: ignore[arg-type]  # it has no name here
@@ -107,7 +104,6 @@ def test_an_operation_of_a_newer_version_is_refused() -> None:
 
 
 def test_each_part_of_a_transaction_is_read_as_it_was_written() -> None:
-    """Also what is empty."""
     looks = Range(b"a", b"b", 7), Range(b"")
     inner = Transaction((Comparison(b"", Target.VERSION, EQUAL, 0),), (Put(b"a", b""),), looks)
     value = Comparison(b"a", Target.VALUE, LESS, b"x", b"b")

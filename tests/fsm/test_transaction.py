@@ -1,4 +1,4 @@
-"""What makes no sense as a transaction, whatever the keys hold."""
+"""Validation of transactions, which does not depend on the stored data."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ A, B = Put(b"a", b"1"), Put(b"b", None)
 
 
 def nested(*operations: Operation) -> Transaction:
-    """Give one that does this either way."""
+    """Return a transaction with these operations in both branches."""
     return Transaction((), operations, operations)
 
 
 @pytest.mark.parametrize(
-    ("operations", "place"),
+    ("operations", "path"),
     [
         ((A, B, A), (2,)),
         ((DeleteRange(b"a"), A), (1,)),
@@ -49,7 +49,7 @@ def nested(*operations: Operation) -> Transaction:
     ],
 )
 def test_no_key_is_written_twice(operations: tuple[Operation, ...], place: tuple[int, ...]) -> None:
-    """Nor stored and deleted; the error leads to the second operation that does."""
+    """A put must not overlap a delete either. The error's path locates the second operation."""
     for name, transaction in (
         ("success", Transaction((), operations)),
         ("failure", Transaction((), (), operations)),
@@ -60,14 +60,14 @@ def test_no_key_is_written_twice(operations: tuple[Operation, ...], place: tuple
 
 
 def test_what_overlaps_without_harm_is_allowed() -> None:
-    """Two deletions, reads, either way of a condition, and what a range ends before."""
+    """These are two deletes, reads, the two branches, and a put at a range's end."""
     deletions = DeleteRange(b"a", b"c"), DeleteRange(b"b"), Range(b"a", b"z"), Put(b"c", b"")
     check_transaction(Transaction((), deletions, (A, B, Transaction((), (), (DeleteRange(b"c"),)))))
     check_transaction(nested(A, Transaction((), (B,), (B,))))
 
 
 def test_there_are_only_so_many_operations() -> None:
-    """A nested transaction has what the longest list around it leaves."""
+    """A nested transaction gets what its parent's longest list leaves over."""
     looks = (Range(b"a"),) * MAX_OPERATIONS
     check_transaction(Transaction((), looks))
     with pytest.raises(InvalidTransactionError) as caught:
@@ -80,7 +80,7 @@ def test_there_are_only_so_many_operations() -> None:
 
 
 def test_what_a_transaction_did_can_be_remembered() -> None:
-    """However it is nested: else it would stop all members."""
+    """Otherwise applying it would stop every member."""
     level: tuple[Operation, ...] = (Range(b"a"),) * 42
     for _ in range(2):
         level = (Transaction((), level),) * 42
@@ -99,7 +99,6 @@ def test_what_a_transaction_did_can_be_remembered() -> None:
 
 
 def test_a_range_may_have_all_keys_with_a_prefix() -> None:
-    """Its end is the first key behind them, if there can be any."""
     assert prefix_end(b"app/") == b"app0"
     assert prefix_end(b"a\xff\xff") == b"b"
     assert prefix_end(b"\xff") == prefix_end(b"") == FROM_KEY
@@ -119,18 +118,17 @@ TOUCHED: list[tuple[Operation, bool, bool]] = [
 def test_what_an_operation_looks_at_and_what_it_writes(
     operation: Operation, *, is_read: bool, is_written: bool
 ) -> None:
-    """What keeps something of a key tells whether that is there."""
+    """A put that keeps the value or lifetime reveals whether the key exists."""
     span = (b"k", b"k\0")
     assert accessed_ranges(Transaction((), (operation,))) == ([span] * is_read, [span] * is_written)
 
 
 def test_it_is_known_of_each_kind_of_operation_what_it_touches() -> None:
-    """Or somebody could do with a new one what he may not."""
+    """Otherwise a new operation could bypass authorization."""
     assert {type(operation) for operation, *_ in TOUCHED} == set(get_args(Operation))
 
 
 def test_all_that_a_transaction_may_touch_can_be_told() -> None:
-    """Whichever way it goes, and however deep: what is compared is looked at too."""
     inner = Transaction((), (Range(b"r", b"s"),), (DeleteRange(b"d", FROM_KEY),))
     compared = Comparison(b"c", Target.VERSION, Relation.EQUAL, 0)
     transaction = Transaction((compared,), (A,), (inner,))

@@ -1,4 +1,4 @@
-"""Where revisions go on that nobody may have seen: by the clock, and without one."""
+"""The revision at which a restored cluster continues, with and without a correct clock."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ RESTORED = datetime(2027, 1, 1, tzinfo=UTC)
 
 
 def at(moment: datetime) -> int:
-    """Give the revision of a moment."""
+    """Return the revision for a wall-clock time."""
     return revision_by_clock(moment.timestamp())
 
 
 def test_each_life_of_a_backup_begins_beyond_those_before_it() -> None:
-    """Whatever they did, at 100,000 changes a second; also if it is of one of them."""
+    """This holds at 100,000 changes per second, also for a backup of a restored cluster."""
     backup, seen = 5000, 0
     for seconds in (0, 1, 2, 60, 3600):
         begin = unused_revision(backup, at(RESTORED + timedelta(seconds=seconds)))
@@ -33,7 +33,7 @@ def test_each_life_of_a_backup_begins_beyond_those_before_it() -> None:
 
 @pytest.mark.parametrize("year", [1970, 2019, 2026, 2200, 9999])
 def test_a_clock_that_must_be_wrong_leaves_a_thousand_million(year: int) -> None:
-    """It says less than the state has, or is of another age."""
+    """The clock is behind the state's revision or absurdly far ahead."""
     known = at(RESTORED)
     assert unused_revision(known, at(RESTORED.replace(year=year))) == known + FALLBACK_BUMP
 
@@ -49,7 +49,7 @@ def test_a_clock_that_must_be_wrong_leaves_a_thousand_million(year: int) -> None
 def test_only_a_new_state_begins_with_1(
     commands: tuple[Write, ...], origin: int, begin: int
 ) -> None:
-    """Of any other an older copy may have been brought back, and others have counted on from it."""
+    """Any other may be an old copy whose later revisions clients have already seen."""
     machine = StateMachine(DictStore())
     machine.apply([entry_of(1, *commands, origin=origin, number=1)])
     machine.apply([entry_of(2, has_revisions=True)])

@@ -1,4 +1,4 @@
-"""Changes that wait for their store: nobody who looks through them can tell."""
+"""The write buffer, which is invisible to reads."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ def test_it_looks_as_if_all_were_written(
     prefix: bytes,
     start: bytes,
 ) -> None:
-    """One record, many, or all in order."""
     store, whole = DictStore(), DictStore()
     for each in (store, whole):
         each.write(written)
@@ -38,7 +37,6 @@ def test_it_looks_as_if_all_were_written(
 
 
 def test_what_waits_is_found_among_what_is_written() -> None:
-    """Before it, in its place, between and behind."""
     store = DictStore(dict.fromkeys((b"b", b"d", b"f"), b"old"))
     unwritten = WriteBuffer(store)
     assert [*unwritten.iterate(b"", b"c")] == [(b"d", b"old"), (b"f", b"old")]
@@ -56,7 +54,6 @@ def test_what_waits_is_found_among_what_is_written() -> None:
 
 
 def test_a_store_gets_what_many_entries_share_once() -> None:
-    """And is whole by itself whenever it gets anything."""
     store = DictStore()
     machine = StateMachine(store, entries_per_write=4)
     for index in range(1, 11):
@@ -71,7 +68,6 @@ def test_a_store_gets_what_many_entries_share_once() -> None:
 
 
 def test_large_values_do_not_wait() -> None:
-    """What waits is held in memory."""
     store = DictStore()
     machine = StateMachine(store, entries_per_write=100)
     machine.apply([command(1, put(b"a", bytes(MAX_BYTES // 2)))])
@@ -81,7 +77,7 @@ def test_large_values_do_not_wait() -> None:
 
 
 def test_a_write_that_fails_loses_nothing_that_waited() -> None:
-    """Neither the keys nor the sessions of the entries before; the last one may be tried again."""
+    """Earlier keys and sessions survive, and the last entry may be retried."""
     history = History()
     history.machine = StateMachine(history.store, entries_per_write=4)
     session = history.open()

@@ -1,1 +1,1 @@
-"""Tests of the consensus core, from the outside: whole clusters, the paper's claims, the traps."""
+"""Black-box tests of the Raft core: the paper's claims, known pitfalls and seeded simulations."""

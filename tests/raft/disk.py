@@ -1,10 +1,9 @@
-"""A simulated disk: it knows what was written and, apart from that, what would survive a crash.
+"""A simulated disk that distinguishes written state from state that survives a crash.
 
-Theory of operation: a disk holds two images of the log. ``durable`` is what a power cut leaves;
-``written`` is ``durable`` plus every write handed over since, in order. ``sync`` moves writes
-from the one to the other, oldest first, each whole or not at all. What the core reads is
-``written`` on an *eager* disk (a page cache) and ``durable`` on a lazy one (writes go through a
-queue of their own): the core has to be right with either.
+The disk holds two images of the log. ``durable`` is what a power failure leaves; ``written`` is
+``durable`` plus all later writes, in order. ``sync`` makes writes durable, oldest first and each
+atomically. The core reads ``written`` on an *eager* disk (like a page cache) and ``durable`` on a
+lazy one (like a separate write queue), and must be correct with both.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Write:
-    """What one Ready asks to persist, together."""
+    """The state that one Ready persists atomically."""
 
     number: int
     hard_state: HardState | None = None
@@ -47,11 +46,11 @@ class Image:
         return self.first_index + len(self.entries) - 1
 
     def copy(self) -> Image:
-        """Give an image that shares nothing mutable with this one."""
+        """Return a copy that shares no mutable state."""
         return replace(self, entries=list(self.entries), configurations=list(self.configurations))
 
     def apply(self, write: Write) -> None:
-        """Do what ``write`` says. A snapshot replaces the whole log."""
+        """Apply a write. A snapshot replaces the whole log."""
         if write.hard_state is not None:
             self.hard_state = write.hard_state
         if write.snapshot is not None:
@@ -64,7 +63,7 @@ class Image:
         self.append(entries)
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Append, dropping first what stands from ``entries[0].index`` on."""
+        """Truncate the log at ``entries[0].index`` and append the entries."""
         if not entries:
             return
         first = entries[0].index
@@ -80,14 +79,14 @@ class Image:
                 self.configurations.append(entry)
 
     def drop_prefix(self, last_index: int) -> None:
-        """Forget the entries up to and including ``last_index``."""
+        """Drop the entries up to and including ``last_index``."""
         if last_index >= self.first_index:
             del self.entries[: last_index - self.first_index + 1]
             self.first_index = last_index + 1
             self.configurations = [e for e in self.configurations if e.index > last_index]
 
     def term(self, index: int) -> int:
-        """Give the term at ``index``, the snapshot's last one and 0 included."""
+        """Return the term at ``index``, which may be 0 or the snapshot's last index."""
         if 0 <= index - self.first_index < len(self.entries):
             return self.entries[index - self.first_index].term
         if self.snapshot is not None and index == self.snapshot.last_included_index:
@@ -104,43 +103,43 @@ class Image:
 
 
 class SimulatedDisk:
-    """The LogStorage of one simulated member, and the shell's side of it."""
+    """The LogStorage of one simulated member, with the methods that write to it."""
 
     def __init__(self, *, eager: bool = True) -> None:
         self.eager = eager
         self.durable = Image()
         self.written = Image()
         self.queue: deque[Write] = deque()
-        self.applied = (0, 0)  # what the state machine last flushed: applied index, digest
+        self.applied = (0, 0)  # the state machine's last flush: applied index, digest
 
-    # What the core reads -----------------------------------------------------------------
+    # LogStorage --------------------------------------------------------------------------
 
     @property
     def _readable(self) -> Image:
         return self.written if self.eager else self.durable
 
     def hard_state(self) -> HardState:
-        """Give the term and the vote."""
+        """Return the term and the vote."""
         return self._readable.hard_state
 
     def snapshot(self) -> SnapshotMetadata | None:
-        """Give the newest snapshot's metadata."""
+        """Return the newest snapshot's metadata."""
         return self._readable.snapshot
 
     def first_index(self) -> int:
-        """Give the index of the first entry there is, or would be."""
+        """Return the index of the first entry, even if the log is empty."""
         return self._readable.first_index
 
     def last_index(self) -> int:
-        """Give the index of the last entry."""
+        """Return the index of the last entry."""
         return self._readable.last_index
 
     def term(self, index: int) -> int:
-        """Give the term at ``index``; raises Compacted or Unavailable."""
+        """Return the term at ``index``. Raises Compacted or Unavailable."""
         return self._readable.term(index)
 
     def entries(self, low: int, high: int, max_bytes: int) -> list[Entry]:
-        """Give [low, high] cut to ``max_bytes``, but at least one entry."""
+        """Return entries ``low`` to ``high``, up to ``max_bytes`` but at least one."""
         image = self._readable
         if low < image.first_index:
             raise Compacted(low)
@@ -155,18 +154,18 @@ class SimulatedDisk:
         return found
 
     def configuration_entries(self) -> list[Entry]:
-        """Give all configuration entries in the log, oldest first."""
+        """Return all configuration entries in the log, oldest first."""
         return list(self._readable.configurations)
 
-    # What the shell does -----------------------------------------------------------------
+    # Writing -----------------------------------------------------------------------------
 
     def write(self, write: Write) -> None:
-        """Hand a write over; it is not durable yet."""
+        """Queue a write. It is not durable yet."""
         self.queue.append(write)
         self.written.apply(write)
 
     def sync(self, count: int | None = None) -> int | None:
-        """Make the oldest ``count`` writes durable (all by default); give the newest's number."""
+        """Make the oldest ``count`` writes (default: all) durable; return the last's number."""
         number = None
         for _ in range(len(self.queue) if count is None else min(count, len(self.queue))):
             write = self.queue.popleft()
@@ -175,13 +174,13 @@ class SimulatedDisk:
         return number
 
     def crash(self, keep: int = 0) -> None:
-        """Lose what is not durable, but for the oldest ``keep`` writes: the disk got to those."""
+        """Lose all unsynced writes except the oldest ``keep``."""
         self.sync(keep)
         self.queue.clear()
         self.written = self.durable.copy()
 
     def compact(self, snapshot: SnapshotMetadata, *, tail: int = 0) -> None:
-        """Take a snapshot, durably, and drop the log it covers less ``tail`` entries."""
+        """Store a snapshot durably and drop the entries it covers, except the last ``tail``."""
         for image in (self.durable, self.written):
             if image.snapshot is not None:
                 old = image.snapshot.last_included_index

@@ -1,9 +1,9 @@
-"""A cluster of real cores in memory, where nothing happens unless a test says so.
+"""An in-memory cluster of real Raft cores that tests drive step by step.
 
-Time passes by :meth:`Cluster.tick`, messages arrive by :meth:`Cluster.deliver`, disks finish by
-:meth:`Server.persist`. Every server is watched by every checker of ``invariants.py`` all the
-time, in scenarios as in simulations. Nothing here is left to chance: election timeouts are at a
-chosen fraction of their range, ``n1``'s the shortest.
+:meth:`Cluster.tick` advances time, :meth:`Cluster.deliver` delivers messages and
+:meth:`Server.persist` completes disk writes. The checkers in ``invariants.py`` observe every server
+at all times. Election timeouts are not random: each is at a fixed fraction of its range, and ``n1``
+has the shortest.
 """
 
 from __future__ import annotations
@@ -38,16 +38,16 @@ def configuration(
     outgoing: Iterable[str] = (),
     learners: Iterable[str] = (),
 ) -> Configuration:
-    """Make a configuration of members that are nothing but their ids."""
+    """Return a configuration whose members have only IDs."""
     sets = frozenset(voters), frozenset(outgoing), frozenset(learners)
     members = {member_id: Member(member_id) for member_id in sorted(frozenset().union(*sets))}
     return Configuration(members, *sets)
 
 
 def log_of(terms: Sequence[int], first: Configuration) -> list[Entry]:
-    """Make a log with these terms; entry 1 is the configuration ``first``.
+    """Return a log with these terms, whose entry 1 is the configuration ``first``.
 
-    What two such logs hold at one index and term is the same, as log matching wants it.
+    Payloads depend only on index and term, so such logs satisfy Log Matching.
     """
     entries = [
         Entry(index, term, EntryKind.COMMAND, b"%d@%d" % (index, term))
@@ -58,7 +58,7 @@ def log_of(terms: Sequence[int], first: Configuration) -> list[Entry]:
 
 
 class Cluster:
-    """Some servers, their network, and what they agreed on."""
+    """A set of servers with a simulated network and invariant checkers."""
 
     def __init__(
         self,
@@ -86,7 +86,7 @@ class Cluster:
             self.add(member_id, log=log, term=(terms or {}).get(member_id, 0))
 
     def add(self, member_id: str, *, log: Sequence[Entry] = (), term: int = 0) -> Server:
-        """Start a server with this log; one without is new and knows nobody."""
+        """Start a server with this log. Without one, it has no configuration."""
         disk = SimulatedDisk(eager=self.eager)
         term = max([term, *(entry.term for entry in log)])
         for image in (disk.durable, disk.written):
@@ -113,26 +113,26 @@ class Cluster:
         return self.servers[member_id]
 
     def up(self) -> list[Server]:
-        """Give the servers that are up."""
+        """Return the running servers."""
         return [server for server in self.servers.values() if server.up]
 
     # Time and messages -------------------------------------------------------------------
 
     def tick(self, ticks: int = 1, *, only: Sequence[str] | None = None) -> None:
-        """Let time pass everywhere, or for some; nothing is delivered."""
+        """Tick all servers, or ``only`` some, without delivering messages."""
         for _ in range(ticks):
             for server in self.up():
                 if only is None or server.id in only:
                     server.tick()
 
     def run(self, ticks: int = 1) -> None:
-        """Let time pass on a network that delivers all at once."""
+        """Tick all servers, delivering all messages after each tick."""
         for _ in range(ticks):
             self.tick()
             self.deliver()
 
     def run_until(self, condition: Callable[[], object], *, ticks_max: int = 200) -> int:
-        """Run until ``condition`` holds; gives the ticks it took."""
+        """Run until ``condition`` holds and return the number of ticks."""
         for ticks in range(ticks_max):
             if condition():
                 return ticks
@@ -140,18 +140,18 @@ class Cluster:
         raise AssertionError(f"not within {ticks_max} ticks: {self.statuses()}")
 
     def deliver(self, which: Callable[[Message], bool] = everything, *, count: int = -1) -> int:
-        """Deliver what matches, and what comes of it, until quiet or ``count`` are delivered."""
+        """Deliver matching messages, including new ones, until none is left or ``count`` is hit."""
         delivered = 0
         while delivered != count and (message := self.network.next(which)) is not None:
             self.hand_over(message)
             delivered += 1
-            assert delivered < 100_000, f"the cluster never falls silent: {message}"
+            assert delivered < 100_000, f"the cluster never becomes idle: {message}"
         return delivered
 
     def hand_over(self, message: Message) -> None:
-        """Let ``message`` arrive. A snapshot's sender hears how its transfer went.
+        """Deliver one message, and report the result of a snapshot transfer to its sender.
 
-        A failure is noticed at once; that all went well, when the receiver's answer comes.
+        A failure is reported immediately, and a success when the response arrives.
         """
         recipient = self.servers.get(message.recipient)
         arrived = recipient is not None and recipient.up
@@ -163,7 +163,7 @@ class Cluster:
             self.report_transfer(message.recipient, message.sender, success=True)
 
     def report_transfer(self, sender: str, recipient: str, *, success: bool) -> None:
-        """Let ``sender`` hear what became of the snapshot it sent."""
+        """Report the result of a snapshot transfer to its sender."""
         server = self.servers.get(sender)
         if server is not None and server.up:
             server.snapshot_sent(recipient, success=success)
@@ -171,7 +171,7 @@ class Cluster:
     # Faults ------------------------------------------------------------------------------
 
     def isolate(self, *ids: str) -> None:
-        """Cut ``ids`` off from all others, both ways; among themselves they stay in touch."""
+        """Partition ``ids`` from all other servers, in both directions."""
         for inside in ids:
             for outside in self.servers:
                 if outside not in ids:
@@ -179,11 +179,11 @@ class Cluster:
                     self.network.cut(outside, inside)
 
     def heal(self) -> None:
-        """End all cuts."""
+        """Restore all links."""
         self.network.heal()
 
     def crash(self, *ids: str) -> None:
-        """Crash servers; what they sent is still under way."""
+        """Crash servers. The messages they sent stay in flight."""
         for member_id in ids:
             self[member_id].crash()
 
@@ -195,18 +195,18 @@ class Cluster:
     # Shorthands --------------------------------------------------------------------------
 
     def leaders(self) -> list[str]:
-        """Give who believes to be leader."""
+        """Return the IDs of the servers that consider themselves leader."""
         return [server.id for server in self.up() if server.is_leader]
 
     def leader(self) -> Server:
-        """Give the leader of the highest term."""
+        """Return the leader with the highest term."""
         return max((self[i] for i in self.leaders()), key=lambda server: server.raft.term)
 
     def elect(self, member_id: str) -> Server:
-        """Make ``member_id`` the leader, the ordinary way: by its election timeout."""
+        """Make ``member_id`` the leader by letting its election timeout expire."""
         server = self[member_id]
         timeout = self.options.election_timeout_ticks
-        for other in self.up():  # they have heard of no leader for long enough to vote
+        for other in self.up():  # let their leader stickiness expire
             if other is not server:
                 self._grow_patient(other, timeout)
         for _ in range(6 * timeout):
@@ -224,7 +224,7 @@ class Cluster:
             self.network.drop(lambda message: message.sender == server.id)
 
     def settle(self) -> None:
-        """Finish all disks, apply everything, deliver everything, until nothing is left."""
+        """Persist, apply and deliver until no work is left."""
         while True:
             for server in self.up():
                 server.persist()
@@ -233,7 +233,7 @@ class Cluster:
                 return
 
     def commit(self, *payloads: bytes) -> int:
-        """Propose to the leader, commit and apply everywhere; gives the last index."""
+        """Propose to the leader, commit and apply everywhere, and return the last index."""
         leader = self.leader()
         proposed = leader.propose(*payloads)
         self.settle()
@@ -242,13 +242,13 @@ class Cluster:
         return int(proposed.last_index)
 
     def statuses(self) -> list[dict[str, object]]:
-        """Say how all are."""
+        """Return the status of every server."""
         return [server.status() for server in self.servers.values()]
 
     def refused(self, action: Callable[[], object]) -> str:
-        """Do ``action``, which the core must refuse; gives the name of the error."""
+        """Run ``action``, which must raise a RaftError, and return the error's class name."""
         try:
             action()
         except RaftError as error:
             return type(error).__name__
-        raise AssertionError("it was not refused")
+        raise AssertionError("the request was not rejected")

@@ -1,11 +1,10 @@
-"""What must hold at every instant of every cluster, each in a small checker of its own.
+"""Raft's safety properties, each checked continuously by a small class.
 
-A checker sees everything: what leaves a server, each Ready, each applied entry, and each server
-whenever it comes to rest. It remembers what it needs and raises :class:`Violation` (an
-AssertionError) with the two facts that do not go together.
+A checker observes every sent message, Ready and applied entry, and each server whenever it becomes
+idle. It raises :class:`Violation` (an AssertionError) with the conflicting facts.
 
-*Committed* means here: some server's ``commit_index`` got there. A client can have been answered
-from then on, so from then on it must never be lost.
+An entry counts as *committed* once any server's ``commit_index`` reaches it. A client may have
+received a response from then on, so the entry must never be lost.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ if TYPE_CHECKING:
     from tests.raft.server import Server
 
 
-class Violation(AssertionError):  # noqa: N818 - what it is
+class Violation(AssertionError):  # noqa: N818 - a failed assertion, not an error
     """A property of Raft does not hold."""
 
 
@@ -47,26 +46,26 @@ def require(holds: object, claim: str, *facts: object) -> None:
 
 
 class Checker:
-    """A checker overrides what it wants to see."""
+    """Base class. A checker overrides the hooks that it needs."""
 
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
-        """``messages`` are about to leave ``server``."""
+        """Called before ``server`` sends ``messages``."""
 
     def ready(self, server: Server, ready: Ready) -> None:
-        """``server`` took ``ready`` and has not acted on it yet."""
+        """Called before ``server`` processes ``ready``."""
 
     def applied(self, server: Server, entry: Entry) -> None:
-        """``server`` applied ``entry``."""
+        """Called after ``server`` has applied ``entry``."""
 
     def changed(self, server: Server) -> None:
-        """``server`` did something, and is at rest again."""
+        """Called when ``server`` has finished its work and is idle."""
 
 
 class NothingOwed(Checker):
-    """A leader at rest has sent each member what it lacks, as far as it may get it now."""
+    """An idle leader has sent each follower everything that flow control allows."""
 
     def changed(self, server: Server) -> None:
-        """Look at all members, as if none had been looked at before."""
+        """Check every follower, without relying on the leader's ``needs_replication`` flag."""
         raft = server.raft
         for member_id, progress in raft.progress.items():
             newest = min(raft.commit_index, progress.next_index - 1)
@@ -78,17 +77,17 @@ class NothingOwed(Checker):
             owes_news = progress.commit_sent < wanted <= newest
             owes_news &= progress.state is ProgressState.REPLICATE
             owes = progress.must_send or owes_entries or owes_news
-            require(not owes, "a leader rests and owes a message", server.id, member_id)
+            require(not owes, "an idle leader has an unsent message", server.id, member_id)
 
 
 class ElectionSafety(Checker):
-    """§5.2: at most one leader can be elected in a given term; not one server twice, either."""
+    """§5.2: at most one leader per term. One server must not win a term twice either."""
 
     def __init__(self) -> None:
         self.leaders: dict[int, tuple[str, int]] = {}
 
     def changed(self, server: Server) -> None:
-        """Compare with who led this term first."""
+        """Compare with the first leader of this term."""
         if server.raft.role is not Role.LEADER:
             return
         me = (server.id, server.lives)
@@ -103,7 +102,7 @@ class LeaderAppendOnly(Checker):
         self._ends: dict[str, tuple[int, int, int, int]] = {}
 
     def changed(self, server: Server) -> None:
-        """Look for what was the leader's last entry before."""
+        """Check that the leader still has its previous last entry."""
         if server.raft.role is not Role.LEADER:
             self._ends.pop(server.id, None)
             return
@@ -117,17 +116,17 @@ class LeaderAppendOnly(Checker):
 
 
 class LogMatching(Checker):
-    """§5.3: logs that agree at an index agree before it.
+    """§5.3: logs that agree at an index agree at all earlier ones.
 
-    Checked by its induction step: an entry's index and term determine the entry and the term of
-    the one before it, over all logs there ever were.
+    This checks the induction step: across all logs, an index and term determine the entry and the
+    term of the previous one.
     """
 
     def __init__(self) -> None:
         self._seen: dict[tuple[int, int], tuple[int, EntryKind, bytes]] = {}
 
     def ready(self, server: Server, ready: Ready) -> None:
-        """Compare each entry on its way to a disk with the first of its index and term."""
+        """Compare each written entry with the first one seen at its index and term."""
         if not ready.entries:
             return
         first = ready.entries[0].index
@@ -140,15 +139,15 @@ class LogMatching(Checker):
             first_fact = self._seen.setdefault((entry.index, entry.term), fact)
             same = first_fact == fact
             require(same, "logs differ at one index and term", server.id, entry, first_fact, fact)
-            require(entry.term >= before, "terms fall in a log", server.id, entry, before)
+            require(entry.term >= before, "terms decrease in a log", server.id, entry, before)
             before = entry.term
 
 
 class CommittedEntries(Checker):
-    """What is committed: agreed by all, held durably by a quorum, in every later leader's log.
+    """Committed entries are unique, durable on a quorum, and in every later leader's log.
 
-    The last is §5.4.3's leader completeness. A leader elected late in an old term by delayed
-    votes need not hold what later terms committed (§5.4.1), so terms are compared.
+    The last is Leader Completeness (§5.4.3). A leader elected in an old term by delayed votes need
+    not have entries committed in later terms (§5.4.1), so terms are compared.
     """
 
     def __init__(self, servers: dict[str, Server]) -> None:
@@ -159,13 +158,13 @@ class CommittedEntries(Checker):
         self._leading: dict[str, tuple[int, int]] = {}
 
     def changed(self, server: Server) -> None:
-        """Follow the commit index, and look at the logs of new leaders."""
+        """Track the commit index, and check the logs of new leaders."""
         self._check_new_leader(server)
         life = (server.id, server.lives)
         before, commit = self._commits.get(life, 0), server.raft.commit_index
         if commit == before:
             return
-        require(commit > before, "the commit index fell", life, before, commit)
+        require(commit > before, "the commit index decreased", life, before, commit)
         self._commits[life] = commit
         written = server.disk.written
         for index in range(max(before + 1, written.first_index), commit + 1):
@@ -178,7 +177,7 @@ class CommittedEntries(Checker):
                 self._check_quorum(server, commit)
 
     def _check_quorum(self, leader: Server, commit: int) -> None:
-        """A committed entry is on the disks of a quorum (§5.3), its leader's or not."""
+        """A committed entry is durable on a quorum, which need not include the leader (§5.3)."""
         term = leader.disk.written.term(commit)
         require(term == leader.raft.term, "committed by counting an old term", leader.id, commit)
         holders = {s.id for s in self._servers.values() if s.disk.durable.holds(commit, term)}
@@ -208,7 +207,7 @@ class StateMachineSafety(Checker):
         self._digests: dict[int, int] = {}
 
     def applied(self, server: Server, entry: Entry) -> None:
-        """Compare the digest with that of whoever applied this index first."""
+        """Compare the digest with that of the first server to apply this index."""
         committed = server.raft.commit_index >= entry.index
         require(committed, "applied before it was committed", server.id, entry)
         digest = self._digests.setdefault(entry.index, server.state.digest)
@@ -217,13 +216,13 @@ class StateMachineSafety(Checker):
 
 
 class NeverBack(Checker):
-    """Figure 2: the durable term never falls, a vote is never changed; commit ≤ last."""
+    """Figure 2: the durable term never decreases, a vote never changes, and commit ≤ last."""
 
     def __init__(self) -> None:
         self._stored: dict[str, HardState] = {}
 
     def changed(self, server: Server) -> None:
-        """Compare the disk with what it held before, and with the core."""
+        """Compare the disk with its earlier state and with the core."""
         stored = server.disk.durable.hard_state
         if stored is not self._stored.get(server.id):
             self._follow(server.id, stored)
@@ -235,12 +234,12 @@ class NeverBack(Checker):
         require(within, "applied ≤ committed ≤ last", server)
 
     def forget(self, server_id: str) -> None:
-        """Its disk is gone, and whoever starts on a new one has promised nothing."""
+        """Reset the recorded state of a server whose disk was replaced."""
         self._stored.pop(server_id, None)
 
     def _follow(self, server_id: str, stored: HardState) -> None:
         before = self._stored.get(server_id, HardState())
-        require(stored.term >= before.term, "the durable term fell", server_id, before, stored)
+        require(stored.term >= before.term, "the durable term decreased", server_id, before, stored)
         if stored.term == before.term:
             kept = before.voted_for in {None, stored.voted_for}
             require(kept, "a vote was changed", server_id, before, stored)
@@ -248,9 +247,9 @@ class NeverBack(Checker):
 
 
 class MatchesAreReal(Checker):
-    """Figure 2: matchIndex is what is *known* to be replicated, so it is on that member's disk.
+    """Figure 2: a follower's disk contains the leader's matchIndex for it.
 
-    Until the member has heard of a later term, whose leader may overrule it.
+    This holds until the follower sees a later term, whose leader may truncate the entry.
     """
 
     def __init__(self, servers: dict[str, Server]) -> None:
@@ -258,7 +257,7 @@ class MatchesAreReal(Checker):
         self._seen: dict[tuple[str, str], tuple[int, int]] = {}
 
     def changed(self, server: Server) -> None:
-        """Look on the disks of the members of which a leader has learned something."""
+        """Check the disks of the followers whose match index has changed."""
         raft = server.raft
         for member_id, progress in raft.progress.items():
             seen = (raft.term, progress.match_index)
@@ -276,15 +275,15 @@ class MatchesAreReal(Checker):
 class PromisesAreDurable(Checker):
     """Figure 2: "updated on stable storage before responding to RPCs".
 
-    Who speaks in a term as candidate or leader must hold it durably as well: else it could
-    forget, and lead the same term a second time.
+    A candidate or leader must also persist its term before sending in it. Otherwise it could crash
+    and lead the same term again.
     """
 
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
-        """Look on the disk for what the messages promise."""
+        """Check that the state which the messages acknowledge is durable."""
         for message in messages:
             kept = self._kept(message, server.disk)
-            require(kept, "promised before durable", server.id, message)
+            require(kept, "sent before durable", server.id, message)
 
     def _kept(self, message: Message, disk: SimulatedDisk) -> bool:
         stored = disk.durable.hard_state
@@ -306,12 +305,12 @@ class PromisesAreDurable(Checker):
     def _holds(
         disk: SimulatedDisk, answer: AppendEntriesResponse | InstallSnapshotResponse
     ) -> bool:
-        """Whether that entry is durable, and not only one whose place it takes."""
+        """Return whether the acknowledged entry is durable, rather than one that it replaces."""
         index, durable, written = answer.match_index, disk.durable, disk.written
         if index > durable.last_index:
             return False
         if written.hard_state.term > answer.term:
-            return True  # another leader may have overruled it since
+            return True  # a later leader may have truncated it
         try:
             return durable.term(index) == written.term(index)
         except Compacted:
@@ -319,7 +318,7 @@ class PromisesAreDurable(Checker):
 
 
 class Reads(Checker):
-    """§8: a confirmed read index covers all that was committed when the read was asked."""
+    """§8: a confirmed read index covers everything committed before the read was requested."""
 
     def __init__(self, committed: CommittedEntries) -> None:
         self._committed = committed
@@ -327,23 +326,23 @@ class Reads(Checker):
         self.confirmed = 0
 
     def asked(self, server: Server, context: Hashable) -> None:
-        """Remember what the answer must cover; called by whoever asks, before asking."""
+        """Record the commit index that a read must cover. Call this before ``read_index``."""
         self._asked[server.id, server.lives, context] = self._committed.last_index
 
     def ready(self, server: Server, ready: Ready) -> None:
-        """Compare answers with what was committed at their asking; none comes twice."""
+        """Check that each confirmed read is fresh and that no read completes twice."""
         for read in ready.reads:
             asked_at = self._asked.pop((server.id, server.lives, read.context), None)
-            require(asked_at is not None, "answered a read nobody asked", server.id, read)
+            require(asked_at is not None, "confirmed an unknown read", server.id, read)
             covers = asked_at is not None and read.index >= asked_at
             require(covers, "a stale read was confirmed", server.id, read, asked_at)
             self.confirmed += 1
         for context in ready.aborted_reads:
             asked_at = self._asked.pop((server.id, server.lives, context), None)
-            require(asked_at is not None, "aborted a read nobody asked", server.id, context)
+            require(asked_at is not None, "aborted an unknown read", server.id, context)
 
     def lease(self, server: Server) -> bool:
-        """Ask for the lease and check it; the caller has ticked the server to the present."""
+        """Return whether the lease is valid, and if so check it. Tick the server first."""
         if not server.raft.lease_valid():
             return False
         fresh = server.raft.commit_index >= self._committed.last_index
@@ -352,7 +351,7 @@ class Reads(Checker):
 
 
 class ConfigurationSafety(Checker):
-    """§6: the newest in the log is in force; committed ones agree; one change at a time."""
+    """§6: the latest configuration applies, committed ones agree, and changes do not overlap."""
 
     def __init__(self) -> None:
         self._committed: dict[int, Configuration] = {}
@@ -360,11 +359,11 @@ class ConfigurationSafety(Checker):
         self._seen: dict[str, tuple[object, ...]] = {}
 
     def changed(self, server: Server) -> None:
-        """Compare the configuration in force with the log, the committed one with others'."""
+        """Compare the active configuration with the log, and the committed one with peers'."""
         raft, written = server.raft, server.disk.written
         newest = written.configurations[-1] if written.configurations else None
         in_force, is_committed = raft.configuration, raft.configuration_index <= raft.commit_index
-        # These decide all of it, and seldom change.
+        # Skip the check unless one of its inputs has changed.
         seen = (newest, written.snapshot, in_force, is_committed, raft.role)
         before = self._seen.get(server.id, ())
         if is_committed and before and all(map(is_, seen, before)):
@@ -376,7 +375,7 @@ class ConfigurationSafety(Checker):
         raft = server.raft
         expected, index = self._newest(server)
         require(raft.configuration == expected, "not the newest configuration", server.id, index)
-        require(raft.configuration_index == index, "wrong place", raft.configuration_index, index)
+        require(raft.configuration_index == index, "wrong index", raft.configuration_index, index)
         if raft.configuration_index <= raft.commit_index and index:
             known = self._committed.setdefault(index, expected)
             require(known == expected, "configurations differ", server.id, index)
@@ -405,7 +404,7 @@ class ConfigurationSafety(Checker):
 
 
 class Invariants(Checker):
-    """All checkers as one watcher."""
+    """Combines all checkers into one observer."""
 
     def __init__(self, servers: dict[str, Server]) -> None:
         self.elections = ElectionSafety()
@@ -425,21 +424,21 @@ class Invariants(Checker):
         ]
 
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
-        """Tell all checkers."""
+        """Forward to all checkers."""
         for checker in self.checkers:
             checker.before_send(server, messages)
 
     def ready(self, server: Server, ready: Ready) -> None:
-        """Tell all checkers."""
+        """Forward to all checkers."""
         for checker in self.checkers:
             checker.ready(server, ready)
 
     def applied(self, server: Server, entry: Entry) -> None:
-        """Tell all checkers."""
+        """Forward to all checkers."""
         for checker in self.checkers:
             checker.applied(server, entry)
 
     def changed(self, server: Server) -> None:
-        """Tell all checkers."""
+        """Forward to all checkers."""
         for checker in self.checkers:
             checker.changed(server)

@@ -1,4 +1,4 @@
-"""A network with a will of its own, for simulations: it loses, delays, reorders and repeats."""
+"""A network for simulations that randomly drops, delays, reorders and duplicates messages."""
 
 from __future__ import annotations
 
@@ -17,19 +17,19 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class Weather:
-    """How bad it is. Probabilities are per message, delays in steps."""
+    """Fault rates. Probabilities are per message, and delays are in steps."""
 
     loss: float = 0.0
     duplication: float = 0.0
     delay_steps_max: int = 0
-    late: float = 0.0  # the chance of a delay far beyond the ordinary one
+    late: float = 0.0  # the probability of a much longer delay
 
 
 CALM = Weather()
 
 
 class LossyNetwork(Network):
-    """Messages are due at a step of their own; what is due is taken in that order."""
+    """Assigns each message a delivery step, and delivers in that order."""
 
     def __init__(self, rng: random.Random) -> None:
         super().__init__()
@@ -40,7 +40,7 @@ class LossyNetwork(Network):
         self._due: list[tuple[int, int, Message]] = []
 
     def _admit(self, message: Message) -> None:
-        self.sent.clear()  # nobody looks back in a simulation
+        self.sent.clear()  # simulations do not inspect sent messages
         weather, rng = self.weather, self._rng
         if self.is_cut(message.sender, message.recipient) or rng.random() < weather.loss:
             self.lost.append(message)
@@ -58,7 +58,7 @@ class LossyNetwork(Network):
         heapq.heappush(self._due, (self.step + delay, self._number, message))
 
     def take_due(self) -> Message | None:
-        """Take the next message that is due, cuts permitting."""
+        """Return the next due message whose link is not cut, or None."""
         while self._due and self._due[0][0] <= self.step:
             message = heapq.heappop(self._due)[2]
             if not self.is_cut(message.sender, message.recipient):
@@ -67,12 +67,12 @@ class LossyNetwork(Network):
         return None
 
     def put_off(self, message: Message, steps: int) -> None:
-        """Let a message that could not be received be due later."""
+        """Delay a message that its recipient could not receive yet."""
         self._number += 1
         heapq.heappush(self._due, (self.step + steps, self._number, message))
 
     def failed_transfers(self) -> list[InstallSnapshot]:
-        """Give the snapshots lost since last asked: their senders notice, unlike with others."""
+        """Return the snapshots lost since the last call, whose senders must be notified."""
         failed = [m for m in self.lost if isinstance(m, InstallSnapshot)]
         self.lost.clear()
         return failed

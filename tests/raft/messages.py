@@ -1,4 +1,4 @@
-"""Messages made by hand, for a member whose peers exist in the test's imagination only."""
+"""Builders for messages, to test one member without running its peers."""
 
 from __future__ import annotations
 
@@ -81,7 +81,7 @@ def request_vote(
 def vote(
     term: int, *, granted: bool = True, sender: str = "n2", recipient: str = "n1", pre: bool = False
 ) -> RequestVoteResponse:
-    """Make the answer to a RequestVote."""
+    """Make a RequestVoteResponse."""
     return RequestVoteResponse(
         term=term, sender=sender, recipient=recipient, vote_granted=granted, pre_vote=pre
     )
@@ -96,7 +96,7 @@ def acknowledgement(
     recipient: str = "n1",
     read_round: int = 0,
 ) -> AppendEntriesResponse:
-    """Make a success answer to AppendEntries."""
+    """Make a successful AppendEntriesResponse."""
     return AppendEntriesResponse(
         term=term,
         sender=sender,
@@ -117,7 +117,7 @@ def timeout_now(term: int, *, sender: str = "n2", recipient: str = "n1") -> Time
 
 
 def answer(server: Server, message: Message, kind: type[M]) -> M:
-    """Let ``server`` receive ``message``; gives its one answer, of type ``kind``."""
+    """Deliver ``message`` to ``server`` and return its only response of type ``kind``."""
     server.network.take_sent()
     server.step(message)
     answers = [m for m in server.network.take_sent() if isinstance(m, kind)]
@@ -127,23 +127,23 @@ def answer(server: Server, message: Message, kind: type[M]) -> M:
 
 
 def asks_vote(server: Server, message: RequestVote) -> RequestVoteResponse:
-    """Let ``server`` receive a RequestVote; gives its answer."""
+    """Deliver a RequestVote and return the response."""
     return answer(server, message, RequestVoteResponse)
 
 
 def appends(server: Server, message: AppendEntries) -> AppendEntriesResponse:
-    """Let ``server`` receive an AppendEntries; gives its answer."""
+    """Deliver an AppendEntries and return the response."""
     return answer(server, message, AppendEntriesResponse)
 
 
 def sent(cluster: Cluster, kind: type[M], *, recipient: str | None = None) -> list[M]:
-    """Give what was sent of ``kind`` since last asked, leaving it in flight."""
+    """Return the messages of ``kind`` sent since the last call. They stay in flight."""
     messages = [m for m in cluster.network.take_sent() if isinstance(m, kind)]
     return [m for m in messages if recipient is None or m.recipient == recipient]
 
 
 def grants(server: Server, message: RequestVote) -> bool:
-    """Let ``server`` receive a RequestVote; whether it says yes. It may also say nothing."""
+    """Deliver a RequestVote and return whether the vote is granted. There may be no response."""
     server.network.take_sent()
     server.step(message)
     return any(

@@ -1,8 +1,8 @@
-"""A simulated network: every message waits until the test says what becomes of it.
+"""A simulated network in which the test decides what happens to every message.
 
-Nothing is delivered by itself. Messages in flight keep the order in which they were sent;
-``held`` ones wait apart until released. A cut is one way: it loses what would cross it, both
-what is sent over it and what was in flight when it was made.
+Nothing is delivered automatically. Messages in flight keep their send order; ``held`` messages wait
+separately until released. A cut is one-way and drops both later messages and those already in
+flight.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def everything(_: Message) -> bool:
 def between(
     sender: str | None = None, recipient: str | None = None, kind: type | None = None
 ) -> Which:
-    """Match messages by who sends them, who gets them, and what they are."""
+    """Match messages by sender, recipient and type."""
 
     def matches(message: Message) -> bool:
         return (
@@ -39,18 +39,18 @@ def between(
 
 
 class Network:
-    """All messages under way, in a test's hands."""
+    """The messages in flight, under the test's control."""
 
     def __init__(self) -> None:
         self.in_flight: list[Message] = []
         self.held: list[Message] = []
-        self.sent: list[Message] = []  # all ever sent, for looking back
+        self.sent: list[Message] = []  # every sent message, for assertions
         self.lost: list[Message] = []
         self._cuts: set[tuple[str, str]] = set()
         self._holds: list[Which] = []
 
     def send(self, messages: Iterable[Message]) -> None:
-        """Take messages from a member; cuts and holds apply."""
+        """Accept messages from a member, subject to cuts and holds."""
         for message in messages:
             self.sent.append(message)
             self._admit(message)
@@ -64,21 +64,21 @@ class Network:
             self.in_flight.append(message)
 
     def next(self, which: Which = everything) -> Message | None:
-        """Take the oldest matching message out of flight, to be delivered."""
+        """Remove and return the oldest matching message in flight."""
         for position, message in enumerate(self.in_flight):
             if which(message):
                 return self.in_flight.pop(position)
         return None
 
     def take_sent(self) -> list[Message]:
-        """Give all that was sent since the last call."""
+        """Return the messages sent since the last call."""
         sent, self.sent = self.sent, []
         return sent
 
     # Faults ------------------------------------------------------------------------------
 
     def drop(self, which: Which = everything) -> list[Message]:
-        """Lose the matching messages in flight; gives them, so that they may come late."""
+        """Drop the matching messages in flight and return them, for late delivery."""
         dropped = [m for m in self.in_flight if which(m)]
         self.in_flight = [m for m in self.in_flight if not which(m)]
         self.lost.extend(dropped)
@@ -93,7 +93,7 @@ class Network:
         self.in_flight.reverse()
 
     def inject(self, *messages: Message) -> None:
-        """Put messages in flight that nobody sent just now: late or repeated ones."""
+        """Put extra messages in flight, such as delayed or duplicated ones."""
         self.in_flight.extend(messages)
 
     def hold(self, which: Which) -> None:
@@ -103,14 +103,14 @@ class Network:
         self.in_flight = [m for m in self.in_flight if not which(m)]
 
     def release(self) -> None:
-        """End all holds; what was parked is in flight again, after the rest."""
+        """End all holds and queue the held messages behind those in flight."""
         self._holds.clear()
         parked, self.held = self.held, []
         for message in parked:
             self._admit(message)
 
     def cut(self, sender: str, recipient: str) -> None:
-        """Lose all that ``sender`` sends to ``recipient`` until healed; one way."""
+        """Drop all messages from ``sender`` to ``recipient`` until ``heal``."""
         self._cuts.add((sender, recipient))
         self.drop(between(sender, recipient))
 
@@ -119,5 +119,5 @@ class Network:
         return (sender, recipient) in self._cuts
 
     def heal(self) -> None:
-        """End all cuts."""
+        """Restore all links."""
         self._cuts.clear()

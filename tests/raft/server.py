@@ -1,7 +1,7 @@
-"""One simulated member: a real core, a simulated disk, a state machine that keeps a digest.
+"""One simulated member: a real core, a simulated disk and a state machine that keeps a digest.
 
-It does the shell's duties of ``anchor/raft/__init__.py`` in their order. By default it persists
-and applies at once; with ``auto_persist`` or ``auto_apply`` off the test decides when.
+It performs the caller's duties from :mod:`anchor.raft` in order. By default it persists and applies
+immediately; with ``auto_persist`` or ``auto_apply`` off, the test decides when.
 """
 
 from __future__ import annotations
@@ -28,13 +28,13 @@ if TYPE_CHECKING:
     from anchor.raft import Entry, Message, Proposed, ReadState, Ready
     from tests.raft.network import Network
 
-READYS_MAX = 1000  # in a row, before a core is taken to be running in circles
+READYS_MAX = 1000  # more consecutive Readys indicate an endless loop
 OPTIONS = Options(election_timeout_ticks=10, heartbeat_ticks=2, lease_ticks=7)
 
 
 @dataclass(frozen=True, slots=True)
 class AppliedState:
-    """A state machine that remembers nothing but a digest of what it applied, and in order."""
+    """A state machine that keeps only an order-dependent digest of the applied entries."""
 
     index: int = 0
     term: int = 0
@@ -43,7 +43,7 @@ class AppliedState:
     configuration_index: int = 0
 
     def apply(self, entry: Entry) -> AppliedState:
-        """Give the state after ``entry``."""
+        """Return the state after ``entry``."""
         assert entry.index == self.index + 1, f"applied {entry.index} after {self.index}"
         seen = b"%d %d %d " % (entry.index, entry.term, entry.kind) + entry.payload
         after = replace(
@@ -61,42 +61,42 @@ class AppliedState:
 
 
 class Watcher(Protocol):
-    """Who looks on, and complains when a promise is broken."""
+    """Observes a server and raises if an invariant is violated."""
 
     def before_send(self, server: Server, messages: Sequence[Message]) -> None:
-        """``messages`` are about to leave ``server``."""
+        """Called before ``server`` sends ``messages``."""
 
     def ready(self, server: Server, ready: Ready) -> None:
-        """``server`` took ``ready`` and has not acted on it yet."""
+        """Called before ``server`` processes ``ready``."""
 
     def applied(self, server: Server, entry: Entry) -> None:
-        """``server`` applied ``entry``."""
+        """Called after ``server`` has applied ``entry``."""
 
     def changed(self, server: Server) -> None:
-        """``server`` did something, and is at rest again."""
+        """Called when ``server`` has finished its work and is idle."""
 
 
 class Chosen(random.Random):
-    """Chance that is chosen: every draw lands at ``fraction`` of the range it is drawn from."""
+    """A fake generator that always returns the value at ``fraction`` of the range."""
 
     fraction = 0.5
 
     def random(self) -> float:
-        """Give the chosen fraction."""
+        """Return ``fraction``."""
         return self.fraction
 
     def randrange(self, start: int, stop: int | None = None, step: int = 1) -> int:
-        """Give the value at the chosen fraction of the range."""
+        """Return the value at ``fraction`` of the range."""
         values = range(start) if stop is None else range(start, stop, step)
         return values[int(self.fraction * len(values))]
 
     def randint(self, a: int, b: int) -> int:
-        """Give the value at the chosen fraction of [a, b]."""
+        """Return the value at ``fraction`` of [a, b]."""
         return self.randrange(a, b + 1)
 
 
 class Server:
-    """A member that can crash, be slow, and come back."""
+    """A member that can crash, lag and restart."""
 
     def __init__(
         self,
@@ -114,28 +114,29 @@ class Server:
         self.disk = disk
         self.options = options
         self.rng = rng or Chosen()
-        self.states = {} if states is None else states  # of all servers, for snapshots
+        # shared by all servers, to simulate snapshots
+        self.states = {} if states is None else states
         self.watchers = watchers
         self.incarnation = 0
         self.auto_persist = True
         self.auto_apply = True
         self.is_sparing = False
-        self.is_busy = False  # more calls come before the next Ready is taken
+        self.is_busy = False  # if set, inputs accumulate before the next Ready
         self.lives = 0
-        self.flushed = AppliedState()  # what of the state machine survives a crash
+        self.flushed = AppliedState()  # the state machine's durable state
         self.start()
 
-    # Life and death ----------------------------------------------------------------------
+    # Start and crash ---------------------------------------------------------------------
 
     def start(self) -> None:
-        """Start, or start again, from what is on disk."""
+        """Start or restart from the disk."""
         self.lives += 1
         self.up = True
         self.state = self.flushed
         snapshot = self.disk.durable.snapshot
         if snapshot is not None and snapshot.last_included_index > self.state.index:
             self.state = self.states[snapshot.last_included_index]
-        self.commands: list[bytes] = []  # applied in this life
+        self.commands: list[bytes] = []  # applied since the last start
         self.reads: list[ReadState] = []
         self.aborted_reads: list[Hashable] = []
         self.unsent: deque[tuple[int, list[Message]]] = deque()
@@ -153,29 +154,29 @@ class Server:
         self.settle()
 
     def crash(self, keep: int = 0) -> None:
-        """Lose all that is not durable; the disk still got to the oldest ``keep`` writes."""
+        """Lose all volatile state and all unsynced writes except the oldest ``keep``."""
         self.up = False
         self.disk.crash(keep)
         self.unsent.clear()
         self.unapplied.clear()
 
-    # What happens to a core --------------------------------------------------------------
+    # Inputs ------------------------------------------------------------------------------
 
     def tick(self, ticks: int = 1, *, elapsed: int = 1) -> None:
-        """Let time pass: ``ticks`` calls of ``tick(elapsed)``."""
+        """Call ``tick(elapsed)`` on the core ``ticks`` times."""
         for _ in range(ticks):
             self.raft.tick(elapsed)
             self.settle()
 
     def step(self, message: Message) -> None:
-        """Receive ``message``; what the core raises is raised."""
+        """Receive ``message``. Errors from the core propagate."""
         try:
             self.raft.step(message)
         finally:
             self.settle()
 
     def campaign(self) -> None:
-        """Ask the core to campaign."""
+        """Start a campaign."""
         self.raft.campaign()
         self.settle()
 
@@ -192,17 +193,17 @@ class Server:
         return proposed
 
     def read_index(self, context: Hashable) -> None:
-        """Ask for a linearizable read point."""
+        """Request a ReadIndex."""
         self.raft.read_index(context)
         self.settle()
 
     def want_commit(self, member_id: str, index: int) -> None:
-        """Ask the core to tell ``member_id`` at once when ``index`` is committed."""
+        """Have the core notify ``member_id`` as soon as ``index`` is committed."""
         self.raft.notify_on_commit(member_id, index)
         self.settle()
 
     def transfer_leadership(self, member_id: str) -> None:
-        """Ask the core to hand over to ``member_id``."""
+        """Start a leadership transfer to ``member_id``."""
         self.raft.transfer_leadership(member_id)
         self.settle()
 
@@ -212,21 +213,21 @@ class Server:
         self.settle()
 
     def snapshot_sent(self, member_id: str, *, success: bool) -> None:
-        """Report what became of a snapshot's transfer."""
+        """Report the result of a snapshot transfer."""
         self.raft.snapshot_sent(member_id, success)
         self.settle()
 
-    # The shell's duties ------------------------------------------------------------------
+    # The caller's duties -----------------------------------------------------------------
 
     def settle(self) -> None:
-        """Take and handle all there is to do, unless busy."""
+        """Process Readys until there are none, unless the server is busy."""
         if self.is_busy:
             return
         rounds = 0
         while self.raft.has_ready():
             self._handle(self.raft.ready())
             rounds += 1
-            assert rounds < READYS_MAX, f"{self.id} never comes to rest"
+            assert rounds < READYS_MAX, f"{self.id} never becomes idle"
         for watcher in self.watchers:
             watcher.changed(self)
 
@@ -307,18 +308,18 @@ class Server:
 
     @property
     def is_leader(self) -> bool:
-        """Whether this server is up and leads, as far as it knows."""
+        """Whether this server is running and considers itself leader."""
         return self.up and self.raft.role is Role.LEADER
 
     def log_terms(self) -> list[int]:
-        """Give the terms of all entries in the written log, oldest first."""
+        """Return the terms of all entries in the written log, oldest first."""
         return [entry.term for entry in self.disk.written.entries]
 
     def __str__(self) -> str:
         return str(self.status())
 
     def status(self) -> dict[str, Any]:
-        """Say in a few words how this server is."""
+        """Return a short summary for failure messages."""
         if not self.up:
             return {"id": self.id, "role": "down"}
         raft = self.raft

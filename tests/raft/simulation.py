@@ -1,12 +1,11 @@
-"""A seeded simulation of five cores in a hostile world.
+"""A seeded simulation of five Raft cores under random faults.
 
-Theory of operation: one step is one unit of real time. In each, every server's own clock (none
-runs quite right) may tick, messages that are due arrive, disks and state machines make some
-progress, clients ask for things, and now and then something breaks. All chance comes from one
-seed: the same seed is the same run, on any machine. Each seed first draws a :class:`Climate`,
-how often each thing happens, so that runs differ in kind and not only in detail (swarm testing).
-The checkers of ``invariants.py`` look on all the time. At the end everything is healed, and the
-cluster has to agree, serve and fall silent within a bounded number of ticks.
+One step is one unit of real time. In each step, every server's drifting clock may tick, due
+messages arrive, disks and state machines make some progress, clients send requests, and a fault may
+occur. All randomness comes from the seed, so a seed gives the same run on any machine. Each seed
+first draws :class:`EventRates`, so that runs differ in kind and not only in detail (swarm testing).
+The checkers in ``invariants.py`` run continuously. At the end all faults are healed, and the
+cluster must converge and commit a write within a bounded number of ticks.
 
     python -m tests.raft.simulation --seeds 0:1000
 """
@@ -44,13 +43,13 @@ OPTIONS = Options(
 DRIFT = 0.08  # lease_ticks leaves more than this: 6 / 0.92 + 2 < 10 / 1.08
 STEPS = 500
 MESSAGES_A_STEP_MAX = 5000
-FAILURES_MAX = 5  # of the command line: then it gives up
+FAILURES_MAX = 5  # the command line stops after this many failed seeds
 CONVERGENCE_STEPS_MAX = 800
 
 
 @dataclass(frozen=True, slots=True)
 class Climate:
-    """How often things happen in one run: chances per step, and per server where it says so."""
+    """The probability of each event per step in one run, and per server where noted."""
 
     weather: Weather
     crash: float
@@ -58,7 +57,7 @@ class Climate:
     partition: float
     heal: float
     pause: float
-    persist: float  # per server: the disk gets on
+    persist: float  # per server: the disk completes some writes
     apply: float  # per server
     propose: float
     read: float
@@ -66,12 +65,12 @@ class Climate:
     change: float
     compact: float
     disconnect: float
-    busy: float  # per server: calls pile up before a Ready is taken
+    busy: float  # per server: inputs accumulate before the next Ready
     campaign: float
 
     @classmethod
     def draw(cls, rng: random.Random) -> Climate:
-        """Choose for each thing whether it happens in this run at all, and how often."""
+        """Choose whether each event occurs in this run, and how often."""
 
         def often(most: float, chance: float = 0.7) -> float:
             return rng.random() * most if rng.random() < chance else 0.0
@@ -98,7 +97,7 @@ class Climate:
         return drawn if rng.random() < 0.7 else drawn.made_brisk(rng)
 
     def made_brisk(self, rng: random.Random) -> Climate:
-        """Let leaders come and go and be busy at once: the climate in which leases fail."""
+        """Return rates with frequent leader changes and fast writes, which expose lease bugs."""
         return replace(
             self,
             weather=Weather(0.0, 0.0, rng.choice([0, 0, 1]), self.weather.late),
@@ -111,8 +110,8 @@ class Climate:
         )
 
 
-class SimulationFailed(AssertionError):  # noqa: N818 - what it is
-    """A run broke a promise. The message says which seed, where, and how to see it again."""
+class SimulationFailed(AssertionError):  # noqa: N818 - a failed assertion, not an error
+    """A run violated an invariant. The message has the seed, step and replay command."""
 
 
 class Simulation:
@@ -138,7 +137,7 @@ class Simulation:
         self.paused_until = dict.fromkeys(IDS, 0)
         self.step = 0
         self.asked = 0
-        self.trace = 0  # a checksum of all that happened: equal for equal runs
+        self.trace = 0  # a checksum of all delivered messages, to test determinism
         self.seen: Counter[str] = Counter()
         for server in self.servers:
             server.auto_persist = server.auto_apply = False
@@ -148,7 +147,7 @@ class Simulation:
     # One run -----------------------------------------------------------------------------
 
     def run(self) -> Simulation:
-        """Run it all; raises SimulationFailed."""
+        """Run the simulation. Raises SimulationFailed."""
         try:
             self.network.weather = self.climate.weather
             for _ in range(STEPS):
@@ -170,7 +169,7 @@ class Simulation:
         for server in self.servers:
             server.is_busy = self.rng.random() < self.climate.busy
         duties = [self._tick, self._receive]
-        self.rng.shuffle(duties)  # who wakes up may hear the clock first, or the messages
+        self.rng.shuffle(duties)  # a resumed server may see its timers or its messages first
         for duty in duties:
             duty()
         for server in self.servers:
@@ -283,7 +282,7 @@ class Simulation:
         else:
             self.seen[what] += 1
 
-    # What goes wrong ---------------------------------------------------------------------
+    # Faults ------------------------------------------------------------------------------
 
     def _break_something(self) -> None:
         rng, climate = self.rng, self.climate
@@ -308,7 +307,7 @@ class Simulation:
             server.flush()
 
     def _victim(self) -> Server:
-        """Choose anybody, but whoever leads half of the time: that hurts most."""
+        """Choose the target of a fault: a leader half of the time, otherwise any server."""
         leaders = self.cluster.leaders()
         if leaders and self.rng.random() < 0.5:
             return self.cluster[self.rng.choice(leaders)]
@@ -324,10 +323,10 @@ class Simulation:
             return
         self.cluster.isolate(victim.id, *self.rng.sample(others, self.rng.choice([0, 0, 1, 2])))
 
-    # The end -----------------------------------------------------------------------------
+    # Convergence -------------------------------------------------------------------------
 
     def _converge(self) -> None:
-        """Heal everything; then all members must get to the same state, and stay quiet."""
+        """Heal all faults and check that all members reach the same state."""
         self.network.weather = CALM
         self.network.heal()
         for server in self.servers:
@@ -352,7 +351,7 @@ class Simulation:
         if len(leaders) != 1:
             return False
         try:
-            self.cluster[leaders[0]].propose(b"the last word")
+            self.cluster[leaders[0]].propose(b"final write")
         except RejectedError:
             return False
         return True
@@ -368,14 +367,14 @@ class Simulation:
         return (
             same_state
             and not agreed.voters_outgoing
-            and leader.commands[-1:] == [b"the last word"]
+            and leader.commands[-1:] == [b"final write"]
             and leader.state.index == leader.raft.last_log_index
             and all(server.raft.leader_id == leader.id for server in members)
         )
 
 
 def main() -> int:
-    """Run a range of seeds; gives 1 when one of them failed."""
+    """Run a range of seeds. Return 1 if any failed."""
     parser = argparse.ArgumentParser(prog="python -m tests.raft.simulation")
     parser.add_argument("--seeds", default="0:100", help="FIRST:END, END not included")
     first, end = map(int, parser.parse_args().seeds.split(":"))

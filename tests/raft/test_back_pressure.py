@@ -1,4 +1,4 @@
-"""The shell can pause applying and limit acknowledgements while its storage is behind."""
+"""The caller can pause applying and limit acknowledgements while its storage is behind."""
 
 from __future__ import annotations
 

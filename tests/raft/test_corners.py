@@ -1,4 +1,4 @@
-"""The rest of the core's behaviour: what is ignored, what is refused, and the formats' edges."""
+"""Edge cases of the core: ignored inputs, rejected requests and encodings."""
 
 from __future__ import annotations
 
@@ -39,14 +39,14 @@ if TYPE_CHECKING:
 
 
 def led() -> Cluster:
-    """Give a cluster that n1 leads, all quiet and caught up."""
+    """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.run(2 * cluster.options.heartbeat_ticks)
     return cluster
 
 
-# Where logs part --------------------------------------------------------------------------
+# Conflict search --------------------------------------------------------------------------
 
 
 @given(
@@ -58,7 +58,6 @@ def led() -> Cluster:
 def test_the_last_entry_not_after_a_term_is_found(
     terms: list[int], compacted: int, index: int, term: int
 ) -> None:
-    """As one finds it who goes back entry by entry, to the beginning or to what is compacted."""
     entries = log_of(terms, configuration(["n1"]))
     compacted, index = min(compacted, len(terms) - 1), min(index, len(terms))
     disk = SimulatedDisk()
@@ -71,25 +70,25 @@ def test_the_last_entry_not_after_a_term_is_found(
 
 
 class CountingDisk(SimulatedDisk):
-    """Counts how often it is asked for a term."""
+    """Counts term lookups."""
 
     asked = 0
 
     def term(self, index: int) -> int:
-        """Give it."""
+        """Count the lookup and return the term."""
         self.asked += 1
         return super().term(index)
 
 
 def test_few_entries_are_looked_at_to_find_where_logs_part() -> None:
-    """Else a member that lies about it could hold the leader up."""
+    """Otherwise a follower's false hint could stall the leader."""
     disk = CountingDisk()
     disk.written.append(log_of([2] * 5000, configuration(["n1"])))
     assert Log(disk, 0, 0).find_conflict_by_term(5000, 1) == 0
     assert disk.asked < 40
 
 
-# Who does not lead -----------------------------------------------------------------------
+# Leader-only calls -----------------------------------------------------------------------
 
 
 @pytest.mark.parametrize(
@@ -103,7 +102,7 @@ def test_few_entries_are_looked_at_to_find_where_logs_part() -> None:
     ids=["want_commit", "disconnected", "snapshot_sent", "step_down"],
 )
 def test_reports_to_a_follower_do_nothing(report: Callable[[Server], None]) -> None:
-    """The shell need not know who leads at the moment."""
+    """The caller need not check the current role."""
     cluster = led()
     before = cluster.statuses()
     report(cluster["n2"])
@@ -113,7 +112,7 @@ def test_reports_to_a_follower_do_nothing(report: Callable[[Server], None]) -> N
 
 @pytest.mark.parametrize("stranger", ["n9", "n1"])
 def test_reports_about_strangers_do_nothing(stranger: str) -> None:
-    """The member may have left meanwhile; and the leader is no peer of itself."""
+    """The member may have been removed, and the leader is not its own follower."""
     cluster = led()
     before = cluster.statuses()
     leader = cluster["n1"]
@@ -126,7 +125,6 @@ def test_reports_about_strangers_do_nothing(stranger: str) -> None:
 
 
 def test_a_leader_told_to_step_down_follows() -> None:
-    """step_down(): the shell may know better, for instance that the disk stalls."""
     cluster = led()
     cluster["n1"].raft.step_down()
     assert cluster["n1"].raft.role is Role.FOLLOWER
@@ -135,18 +133,16 @@ def test_a_leader_told_to_step_down_follows() -> None:
 
 
 def test_campaign_of_a_leader_changes_nothing() -> None:
-    """campaign() of who leads already."""
     cluster = led()
     cluster["n1"].campaign()
     assert cluster.leaders() == ["n1"]
     assert cluster["n1"].raft.term == 2
 
 
-# Messages at the edge --------------------------------------------------------------------
+# Unusual messages ------------------------------------------------------------------------
 
 
 def test_a_server_that_knows_nothing_grants_pre_votes() -> None:
-    """It has no log to compare with, and no term."""
     newcomer = Cluster(1).add("n2")
     newcomer.step(request_vote(1, (0, 0), sender="n1", recipient="n2", pre_vote=True))
     assert sent_by(newcomer) == [
@@ -156,19 +152,19 @@ def test_a_server_that_knows_nothing_grants_pre_votes() -> None:
 
 
 def sent_by(server: Server) -> list[Message]:
-    """Give all a server has sent."""
+    """Return the messages that a server has sent."""
     return [m for m in server.network.take_sent() if m.sender == server.id]
 
 
 def test_timeout_now_of_a_later_term_is_obeyed_in_that_term() -> None:
-    """§5.1: a later term is adopted first, then left behind by the campaign."""
+    """§5.1: the term is adopted first, then incremented."""
     cluster = led()
     cluster["n2"].step(timeout_now(7, sender="n3", recipient="n2"))
     assert (cluster["n2"].raft.role, cluster["n2"].raft.term) == (Role.CANDIDATE, 8)
 
 
 def test_a_snapshot_from_a_second_leader_of_the_term_is_refused() -> None:
-    """§5.2: it cannot be."""
+    """§5.2: a term has at most one leader."""
     cluster = led()
     state = cluster["n1"].state
     with pytest.raises(InvalidMessage):
@@ -185,7 +181,6 @@ def test_a_snapshot_of_a_later_term_deposes_a_leader() -> None:
 
 
 def test_a_refusal_of_something_else_than_the_probe_is_old_news() -> None:
-    """While probing, only the answer to the probe says where the logs meet."""
     cluster = led()
     leader = cluster["n1"]
     leader.disconnected("n2")
@@ -208,7 +203,6 @@ def test_a_refusal_of_something_else_than_the_probe_is_old_news() -> None:
 
 
 def test_what_is_in_flight_can_be_seen() -> None:
-    """Progress.inflight: appends sent and not acknowledged, for the status page."""
     cluster = led()
     cluster["n1"].propose(b"x")
     cluster["n1"].propose(b"y")
@@ -236,13 +230,10 @@ def test_a_stale_conflict_below_a_compaction_ends_in_a_snapshot() -> None:
 
 
 def test_the_old_leader_hands_nothing_out_after_its_own_removal() -> None:
-    """A call that ends a leadership half-way does not go on leading: each read gets one answer.
-
-    One and the same answer confirms the round a read waits for and commits the leader's removal.
-    """
+    """One response both confirms the read's round and commits the leader's removal."""
     cluster = led()
     leader = cluster["n1"]
-    leader.is_busy = True  # so that the question and the change leave in one message
+    leader.is_busy = True  # so that the read and the change go in one message
     cluster.invariants.reads.asked(leader, "read")
     leader.read_index("read")
     leader.propose_configuration(configuration(["n2", "n3"]))
@@ -255,7 +246,7 @@ def test_the_old_leader_hands_nothing_out_after_its_own_removal() -> None:
 
 
 def test_a_change_waits_for_a_transfer() -> None:
-    """Thesis §3.10: no new entries while handing over, configurations included."""
+    """Thesis §3.10: no entries are appended during a transfer."""
     cluster = led()
     cluster["n1"].transfer_leadership("n2")
     target = configuration(["n1", "n2"])
@@ -264,7 +255,7 @@ def test_a_change_waits_for_a_transfer() -> None:
 
 
 def test_commits_before_a_pending_change_do_not_complete_it() -> None:
-    """§6: C_new, or the end of this leadership, comes with the change's own commit."""
+    """§6: the leader appends C_new, or steps down, only when the change itself commits."""
     cluster = led()
     leader = cluster["n1"]
     leader.propose(b"x")
@@ -285,7 +276,7 @@ def test_commits_before_a_pending_change_do_not_complete_it() -> None:
 
 
 def test_a_denied_snapshot_sends_the_leader_back_to_probing() -> None:
-    """No member says so today; one that did would be probed where the logs last met."""
+    """No current follower rejects one; the leader would probe from the match index."""
     cluster = Cluster(3, options=replace(Cluster(1).options, max_log_cache_bytes=0))
     cluster.elect("n1")
     cluster.run(4)
@@ -303,7 +294,7 @@ def test_a_denied_snapshot_sends_the_leader_back_to_probing() -> None:
 
 
 def test_questions_asked_before_anything_is_sent_share_a_round() -> None:
-    """Thesis §6.4: the shell may ask many times before it takes one Ready."""
+    """Thesis §6.4."""
     cluster = led()
     leader = cluster["n1"]
     cluster.network.take_sent()
@@ -320,7 +311,6 @@ def test_questions_asked_before_anything_is_sent_share_a_round() -> None:
 
 
 def test_an_entry_is_what_its_bytes_say() -> None:
-    """Entry.encode and decode are each other's inverse; the index stands outside."""
     entry = Entry(7, 3, EntryKind.COMMAND, b"payload")
     encoded = entry.encode()
     assert encoded == b"\x01" + (3).to_bytes(8, "big") + b"payload"
@@ -330,13 +320,11 @@ def test_an_entry_is_what_its_bytes_say() -> None:
 
 @pytest.mark.parametrize("encoded", [b"", b"\x01\x00", b"\x09" + bytes(8)])
 def test_bytes_that_are_no_entry_are_refused(encoded: bytes) -> None:
-    """Too short, or of a kind nobody knows: ValueError, never a guess."""
     with pytest.raises(ValueError, match=r"entry|EntryKind"):
         Entry.decode(7, encoded)
 
 
 def test_a_configuration_is_what_its_bytes_say() -> None:
-    """Configuration.encode and decode are each other's inverse, and the bytes are stable."""
     members = {
         "n1": Member("n1", "host:1", "host:2", incarnation=2**63 + 5),
         "n2": Member("n2", promote=True),
@@ -368,19 +356,17 @@ VALID = json.loads(configuration(["n1"], learners=["n2"]).encode())
     ],
 )
 def test_bytes_that_are_no_configuration_are_refused(changes: dict[str, object]) -> None:
-    """ValueError, whatever is wrong with it."""
     with pytest.raises(ValueError, match=r"configuration"):
         Configuration.decode(json.dumps({**VALID, **changes}).encode())
 
 
 def test_half_a_character_is_no_name() -> None:
-    """JSON has a way to write it, and no message could be addressed to it."""
+    """JSON can represent one, but a message cannot."""
     with pytest.raises(ValueError, match="surrogates"):
         Configuration.decode(configuration(["\ud800"]).encode())
 
 
 def test_a_member_listed_under_another_id_is_refused() -> None:
-    """The key is the member's id."""
     wrong = Configuration({"n1": Member("n2")}, frozenset({"n1"}))
     with pytest.raises(InvalidConfiguration):
         wrong.validate()
@@ -396,16 +382,15 @@ def test_a_member_listed_under_another_id_is_refused() -> None:
     ],
 )
 def test_options_that_cannot_work_are_refused(changes: dict[str, int]) -> None:
-    """A heartbeat slower than elections, a lease as long as the election timeout."""
     with pytest.raises(ValueError, match=r"heartbeats|lease"):
         Options(**changes)
 
 
 def test_an_eager_member_hears_of_each_commit_at_once() -> None:
-    """The others with the next entries, or with a heartbeat."""
+    """Other followers learn of it with the next entries or heartbeat."""
     cluster = led()
     cluster["n2"].raft.set_eager(True)
-    for payload in (b"x", b"y"):  # what answers the first says so
+    for payload in (b"x", b"y"):  # the response to the first one sets the flag
         cluster["n1"].propose(payload)
         cluster.deliver()
     commits = [cluster[name].raft.commit_index for name in ("n1", "n2", "n3")]

@@ -1,4 +1,4 @@
-"""A member's first entry, and how it learns that it is a member no more."""
+"""Bootstrapping a cluster, and how a member learns of its removal."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from tests.raft.messages import append_entries
 
 
 def fresh(member_id: str = "n1") -> Raft:
-    """A core that knows nothing."""
+    """Return a core without any state."""
     return Raft(member_id, MemoryLog(), Options(), random.Random(1))
 
 
 def persist(raft: Raft) -> None:
-    """Do what a shell does, at once."""
+    """Report all Readys as persisted and applied."""
     while raft.has_ready():
         ready = raft.ready()
         raft.persisted(ready.number)
@@ -37,7 +37,7 @@ def persist(raft: Raft) -> None:
 
 
 def test_whoever_founds_a_cluster_leads_it_alone() -> None:
-    """Its first configuration is entry 1 of term 1; the rest goes as ever."""
+    """The first configuration is entry 1 of term 1."""
     raft = fresh()
     proposed = raft.bootstrap(configuration(["n1"]))
     assert (proposed.term, proposed.last_index) == (1, 1)
@@ -53,7 +53,7 @@ def test_whoever_founds_a_cluster_leads_it_alone() -> None:
 
 
 def test_who_is_the_whole_cluster_asks_nobody_about_reads() -> None:
-    """Once it knows what is committed (§8); and not if it is not a member itself any more."""
+    """It must have committed in its term (§8) and still be a member."""
     raft = fresh()
     seen = [raft.is_sole_member]
     raft.bootstrap(configuration(["n1"]))
@@ -68,7 +68,7 @@ def test_who_is_the_whole_cluster_asks_nobody_about_reads() -> None:
 
 
 def test_only_a_member_without_a_past_can_found_a_cluster() -> None:
-    """Neither one with a log, nor one that has seen a term: it may have promised something."""
+    """A term is state too: the member may have voted in it."""
     raft = fresh()
     with pytest.raises(InvalidConfiguration):
         raft.bootstrap(Configuration())
@@ -84,7 +84,7 @@ def test_only_a_member_without_a_past_can_found_a_cluster() -> None:
 
 
 def test_a_member_that_was_told_that_it_is_out_campaigns_no_more() -> None:
-    """Its own log knows nothing of it: the shell has the proof."""
+    """Its own log does not contain the removal."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.raft.mark_removed()
@@ -94,7 +94,6 @@ def test_a_member_that_was_told_that_it_is_out_campaigns_no_more() -> None:
 
 
 def test_being_told_ends_a_campaign() -> None:
-    """Late answers to it count for nothing."""
     cluster = Cluster(3)
     cluster.isolate("n1")
     n1 = cluster["n1"]
@@ -105,7 +104,6 @@ def test_being_told_ends_a_campaign() -> None:
 
 
 def test_a_member_that_nobody_can_dial_leaves_it_to_others_to_lead() -> None:
-    """It votes for them; once it is reached it may lead itself."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.raft.set_reachable(False)
@@ -119,7 +117,7 @@ def test_a_member_that_nobody_can_dial_leaves_it_to_others_to_lead() -> None:
 
 
 def test_a_leader_that_speaks_to_it_lets_a_member_back_in() -> None:
-    """It was let in again: what it had been told is over."""
+    """The member has been added again."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.raft.mark_removed()
@@ -128,7 +126,6 @@ def test_a_leader_that_speaks_to_it_lets_a_member_back_in() -> None:
 
 
 def test_a_leader_knows_better_than_to_be_told() -> None:
-    """A majority answers it."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     leader.raft.mark_removed()
@@ -137,7 +134,7 @@ def test_a_leader_knows_better_than_to_be_told() -> None:
 
 
 def test_who_hears_of_its_membership_and_its_end_at_once_knows_that_it_was_removed() -> None:
-    """After a restart nothing is known to be committed; one message then commits both entries."""
+    """After a restart the commit index is unknown, so one message commits both entries."""
     log = MemoryLog()
     both, alone = configuration(["n1", "n2"]), configuration(["n2"])
     log.append([Entry(1, 1, EntryKind.CONFIGURATION, both.encode())], HardState(1))
@@ -150,7 +147,7 @@ def test_who_hears_of_its_membership_and_its_end_at_once_knows_that_it_was_remov
 
 
 def test_a_learner_that_hears_nothing_forgets_who_led() -> None:
-    """It can do nothing about it, but must not send clients to somebody who is gone."""
+    """It cannot campaign, but must not forward clients to a failed leader."""
     cluster = Cluster(3, learners=("n4",))
     cluster.elect("n1")
     cluster.run(2 * cluster.options.heartbeat_ticks)

@@ -1,4 +1,4 @@
-"""What no correct member sends is refused and changes nothing, the term least of all."""
+"""Messages that no correct member sends are rejected and change nothing, not even the term."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tests.raft.harness import Cluster
 from tests.raft.messages import append_entries, request_vote, timeout_now, vote
 
 MAX = 2**63
-LEAP = 2**32  # terms that no member has missed, once half of all are used up
+LEAP = 2**32  # the largest accepted term jump in the upper half of the range
 
 
 def at(index: int, term: int, kind: EntryKind = EntryKind.COMMAND, payload: bytes = b"") -> Entry:
@@ -66,7 +66,7 @@ NONSENSE = {
     "a negative commit index": append_entries(5, (1, 1), commit=-1),
     "an absurd commit index": append_entries(5, (1, 1), commit=MAX),
     "an absurd previous index": append_entries(5, (MAX, 1)),
-    "a configuration that is none": appending(at(2, 5, EntryKind.CONFIGURATION, b"{}")),
+    "an empty configuration": appending(at(2, 5, EntryKind.CONFIGURATION, b"{}")),
     "a configuration of garbage": appending(at(2, 5, EntryKind.CONFIGURATION, b"\xff\x00")),
     "a configuration nested too deep": appending(at(2, 5, EntryKind.CONFIGURATION, b"[" * 100_000)),
     "a candidate whose log is ahead of its term": request_vote(5, (3, 6)),
@@ -82,7 +82,6 @@ NONSENSE = {
 
 @pytest.mark.parametrize("message", NONSENSE.values(), ids=NONSENSE.keys())
 def test_nonsense_is_refused_and_changes_nothing(message: Message) -> None:
-    """InvalidMessage is raised; term, vote, log, role and commit index are as before."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     before = n1.status(), n1.disk.written.copy(), n1.raft.voted_for
@@ -93,7 +92,7 @@ def test_nonsense_is_refused_and_changes_nothing(message: Message) -> None:
 
 
 def test_a_cluster_survives_a_term_that_is_far_too_high() -> None:
-    """All follow there, elect, and have as many terms again; a new member comes along too."""
+    """All members adopt it and elect a leader, and a new member accepts it too."""
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster["n3"].step(vote(MAX // 2, granted=False, sender="n1", recipient="n3"))
@@ -106,7 +105,6 @@ def test_a_cluster_survives_a_term_that_is_far_too_high() -> None:
 
 
 def test_beyond_half_of_all_terms_nobody_is_taken_far() -> None:
-    """As far as many elections lead, and no further."""
     n1 = Cluster(3, terms={"n1": MAX // 2 + 5})["n1"]
     with pytest.raises(InvalidMessage, match="too far"):
         n1.step(append_entries(MAX // 2 + 5 + LEAP + 1, (1, 1)))
@@ -115,7 +113,6 @@ def test_beyond_half_of_all_terms_nobody_is_taken_far() -> None:
 
 
 def test_a_message_of_no_known_kind_is_refused() -> None:
-    """A bare Message says nothing."""
     n1 = Cluster(3)["n1"]
     with pytest.raises(InvalidMessage):
         n1.step(Message(5, "n2", "n1"))
@@ -123,7 +120,7 @@ def test_a_message_of_no_known_kind_is_refused() -> None:
 
 
 def test_two_leaders_in_one_term_are_refused() -> None:
-    """§5.2: an append of the own term from somebody else, while leading, cannot be."""
+    """§5.2: a term has at most one leader."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     with pytest.raises(InvalidMessage):
@@ -145,15 +142,14 @@ def test_two_leaders_in_one_term_are_refused() -> None:
     ids=[
         "an acknowledgement beyond the log",
         "a negative acknowledgement",
-        "a round that never was",
-        "a negative refusal",
+        "a future read round",
+        "a negative rejected index",
         "a negative conflict",
         "a snapshot beyond the log",
         "a negative snapshot",
     ],
 )
 def test_answers_that_cannot_be_move_nothing(response: Message) -> None:
-    """Whatever a member claims to have, the leader counts only what it has itself."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     cluster.run(4)
@@ -167,7 +163,7 @@ def test_answers_that_cannot_be_move_nothing(response: Message) -> None:
 
 
 def test_answers_nobody_asked_for_are_ignored() -> None:
-    """Votes and acknowledgements to a follower, or of strangers, do nothing."""
+    """These include responses sent to a follower and responses from non-members."""
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.run(4)
@@ -187,7 +183,7 @@ def test_answers_nobody_asked_for_are_ignored() -> None:
 
 
 def test_a_stranger_cannot_raise_the_term_by_asking_for_votes() -> None:
-    """§6: who is no member, as far as this one can know, gets no vote and moves no term."""
+    """§6: leader stickiness ignores its vote request."""
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.run(4)

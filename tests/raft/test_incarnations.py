@@ -1,4 +1,4 @@
-"""What a member's past means: a wiped disk under an old id, and a removal before a restart."""
+"""Incarnations distinguish a wiped disk from its predecessor with the same ID."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from anchor.storage import MemoryLog
 
 
 def configuration(*members: Member, learners: frozenset[str] = frozenset()) -> Configuration:
-    """These members; those who are no learners vote."""
+    """Return a configuration in which all members except ``learners`` are voters."""
     ids = frozenset(member.id for member in members)
     return Configuration({m.id: m for m in members}, ids - learners, learners=learners)
 
 
 def leader_with(log: MemoryLog) -> Raft:
-    """A leader on its own vote, with everything it has to write written."""
+    """Return a single-voter leader with all of its state persisted."""
     raft = Raft("n1", log, Options(), random.Random(1))
     raft.campaign()
     settle(raft, log)
@@ -32,7 +32,7 @@ def leader_with(log: MemoryLog) -> Raft:
 
 
 def settle(raft: Raft, log: MemoryLog) -> None:
-    """Do what it says, and drop what it sends."""
+    """Persist and apply all Readys, and drop their messages."""
     while raft.has_ready():
         ready = raft.ready()
         log.append(ready.entries, ready.hard_state)
@@ -43,7 +43,6 @@ def settle(raft: Raft, log: MemoryLog) -> None:
 
 
 def test_another_data_directory_under_an_old_id_has_nothing() -> None:
-    """What the first one acknowledged does not count for the second."""
     log = MemoryLog()
     first = configuration(Member("n1"))
     log.append([Entry(1, 1, EntryKind.CONFIGURATION, first.encode())], HardState(1))
@@ -65,7 +64,7 @@ def test_another_data_directory_under_an_old_id_has_nothing() -> None:
 
 
 def test_a_member_that_was_removed_knows_it_after_a_restart() -> None:
-    """The log still holds the configuration it was in, and the one it is not in any more."""
+    """The log contains both the configuration with it and the one without it."""
     log = MemoryLog()
     both = configuration(Member("n1"), Member("n2"))
     alone = configuration(Member("n2"))
@@ -84,7 +83,6 @@ def test_a_member_that_was_removed_knows_it_after_a_restart() -> None:
 
 
 def test_who_takes_a_lost_disks_place_was_never_removed() -> None:
-    """Its log may tell of the disk before it: of its beginning, and of its end."""
     log = MemoryLog()
     with_old = configuration(Member("n1", incarnation=1), Member("n2"))
     alone = configuration(Member("n2"))

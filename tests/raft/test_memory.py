@@ -1,4 +1,4 @@
-"""What members remember of each other's disks, and who is told that his has forgotten."""
+"""Tracking of acknowledged state, and detection of rolled-back data directories."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ HAD = AckedState(term=5, match_index=80, committed_index=70)
 
 
 def led(voters: int = 3) -> Cluster:
-    """Give a cluster that n1 leads, whose configuration names the disks: n1 has disk 1."""
+    """Return a cluster led by n1 whose members have the incarnations 1, 2, 3 and so on."""
     cluster = Cluster(voters)
     for number, server in enumerate(cluster.servers.values(), 1):
         server.incarnation = server.raft.incarnation = number
@@ -31,7 +31,7 @@ def led(voters: int = 3) -> Cluster:
 
 
 def put_back(cluster: Cluster, member_id: str, keep: int, term: int | None = None) -> None:
-    """Put an older copy of a disk back: its log ends after so many entries."""
+    """Restore an older copy of a member's disk, whose log has only ``keep`` entries."""
     disk = cluster[member_id].disk
     disk.durable.entries = disk.durable.entries[:keep]
     if term is not None:
@@ -39,7 +39,7 @@ def put_back(cluster: Cluster, member_id: str, keep: int, term: int | None = Non
     disk.written = disk.durable.copy()
 
 
-# --------------------------------------------------------------------- the judgement
+# --------------------------------------------------------------------- detection
 
 
 @pytest.mark.parametrize(
@@ -53,26 +53,24 @@ def put_back(cluster: Cluster, member_id: str, keep: int, term: int | None = Non
 def test_a_disk_that_lacks_what_it_promised_has_forgotten(
     term: int, last_log_index: int, why: str
 ) -> None:
-    """Each of the three is enough."""
     assert HAD.is_lost_by(term, last_log_index), why
 
 
 @pytest.mark.parametrize(
     ("term", "last_log_index", "why"),
     [
-        (5, 80, "it has exactly what it promised"),
-        (6, 70, "a later leader overruled what was not committed"),
+        (5, 80, "it has exactly what it acknowledged"),
+        (6, 70, "a later leader truncated what was not committed"),
         (9, 900, "it has more"),
     ],
 )
 def test_a_disk_that_kept_its_word_has_not(term: int, last_log_index: int, why: str) -> None:
-    """Nor has any of which nothing is remembered."""
     assert not HAD.is_lost_by(term, last_log_index), why
     assert not NO_ACKS.is_lost_by(0, 0)
 
 
 def test_an_older_promise_takes_nothing_back() -> None:
-    """Answers may arrive in any order, and leaders may be old ones."""
+    """Responses may be reordered or belong to an earlier term."""
     memory = PeerAcks()
     memory.record(7, term=5, match_index=80, committed_index=70)
     memory.record(7, term=5, match_index=60, committed_index=50)
@@ -83,7 +81,6 @@ def test_an_older_promise_takes_nothing_back() -> None:
 
 
 def test_strangers_do_not_fill_the_memory() -> None:
-    """Whoever was heard last is remembered."""
     memory = PeerAcks()
     for incarnation in range(1, MAX_INCARNATIONS + 3):
         memory.record(1, term=1)
@@ -93,17 +90,16 @@ def test_strangers_do_not_fill_the_memory() -> None:
 
 
 def test_without_incarnations_nothing_is_remembered() -> None:
-    """One disk could not be told from the next under the same id."""
+    """It cannot distinguish two disks with the same member ID."""
     memory = PeerAcks()
     memory.record(0, term=3)
     assert memory.get(0) == NO_ACKS
 
 
-# --------------------------------------------------------------------- who remembers what
+# --------------------------------------------------------------------- recording
 
 
 def test_who_led_remembers_what_was_acknowledged() -> None:
-    """And what of it is committed, whoever leads later."""
     cluster = led()
     leader = cluster["n1"].raft
     last = leader.last_log_index
@@ -118,7 +114,7 @@ def test_who_led_remembers_what_was_acknowledged() -> None:
 
 
 def test_what_is_not_committed_is_remembered_for_its_term_only() -> None:
-    """The next leader may overrule it."""
+    """The next leader may truncate it."""
     cluster = led(5)
     leader = cluster["n1"]
     committed = leader.raft.commit_index
@@ -130,7 +126,6 @@ def test_what_is_not_committed_is_remembered_for_its_term_only() -> None:
 
 
 def test_a_vote_and_a_candidacy_are_remembered() -> None:
-    """Both are promises about the term; a pre-vote is none."""
     cluster = led()
     follower, term = cluster["n3"], cluster["n1"].raft.term
     asked = replace(request_vote(term + 4, (9, 1), recipient="n3"), incarnation=2)
@@ -146,7 +141,6 @@ def test_a_vote_and_a_candidacy_are_remembered() -> None:
 
 
 def test_votes_and_candidacies_name_the_disk_they_are_of() -> None:
-    """An election is remembered by those who gave the votes, and by who got them."""
     cluster = led()
     candidate = cluster.elect("n2")
     assert cluster["n3"].raft.acked_state(2).term == candidate.raft.term
@@ -157,7 +151,7 @@ def test_votes_and_candidacies_name_the_disk_they_are_of() -> None:
 
 
 def test_what_an_older_copy_has_lost_is_not_committed_by_counting_it() -> None:
-    """§5.3: on a majority of disks, not of memories. It counts again once it has all of it."""
+    """§5.3: the follower counts again once it has received them again."""
     cluster = led(5)
     leader, forgetful = cluster["n1"], cluster["n2"]
     kept = len(forgetful.disk.durable.entries)
@@ -186,7 +180,7 @@ def test_what_an_older_copy_has_lost_is_not_committed_by_counting_it() -> None:
 
 
 def test_a_refusal_that_was_overtaken_denies_nothing() -> None:
-    """The network may reorder: it had not got the entry yet, and acknowledged it since."""
+    """The follower rejected the entry before it received and acknowledged it."""
     cluster = led()
     leader = cluster["n1"].raft
     progress = leader.progress["n2"]
@@ -200,7 +194,7 @@ def test_a_refusal_that_was_overtaken_denies_nothing() -> None:
 
 
 def test_nobody_is_asked_to_take_over_who_was_out_of_touch_since_it_had_everything() -> None:
-    """With an older copy of its disk it could win the votes of others that are behind."""
+    """With a rolled-back disk it could win the votes of other lagging members."""
     cluster = led()
     leader, forgetful = cluster["n1"], cluster["n2"]
     kept = len(forgetful.disk.durable.entries)
@@ -219,7 +213,6 @@ def test_nobody_is_asked_to_take_over_who_was_out_of_touch_since_it_had_everythi
 
 
 def test_a_leader_knows_whose_disks_have_an_entry() -> None:
-    """For the others to remember when it is gone; they know nothing of each other themselves."""
     cluster = led()
     cluster.isolate("n3")
     index = cluster["n1"].propose(b"on two of three").last_index

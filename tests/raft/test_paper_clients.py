@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def led(size: int = 3) -> Cluster:
-    """Give a cluster that n1 leads, all quiet and caught up."""
+    """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(size)
     cluster.elect("n1")
     cluster.run(2 * cluster.options.heartbeat_ticks)
@@ -23,13 +23,13 @@ def led(size: int = 3) -> Cluster:
 
 
 def ask(cluster: Cluster, server: Server, context: object) -> None:
-    """Ask for a read point, watched by the checker."""
+    """Request a ReadIndex and register it with the checker."""
     cluster.invariants.reads.asked(server, context)
     server.read_index(context)
 
 
 def test_a_read_is_confirmed_by_a_majority_at_the_commit_index_of_its_asking() -> None:
-    """§8: the leader exchanges messages with a majority before it answers a read-only request."""
+    """§8: the leader exchanges messages with a majority before it serves a read."""
     cluster = led()
     leader = cluster["n1"]
     ask(cluster, leader, "read")
@@ -58,11 +58,11 @@ def test_a_read_without_a_majority_is_never_confirmed() -> None:
 
 
 def test_answers_to_earlier_rounds_confirm_nothing() -> None:
-    """Thesis §6.4: only what was sent after the question shows leadership after the question."""
+    """Thesis §6.4: only messages sent after the request prove leadership for it."""
     cluster = led()
     leader = cluster["n1"]
     cluster.tick(cluster.options.heartbeat_ticks, only=["n1"])
-    cluster.deliver(between("n1", "n2"))  # n2's answer is under way before the question
+    cluster.deliver(between("n1", "n2"))  # n2's response is in flight before the read is requested
     cluster.network.hold(lambda m: isinstance(m, AppendEntries))
     ask(cluster, leader, "read")
     cluster.deliver()
@@ -94,7 +94,7 @@ def test_reads_of_a_sole_member_are_confirmed_at_once() -> None:
 
 
 def test_a_deposed_leader_aborts_its_reads() -> None:
-    """§8: the client asks again elsewhere."""
+    """§8: the client retries with another server."""
     cluster = led()
     leader = cluster["n1"]
     cluster.isolate("n1")
@@ -107,7 +107,7 @@ def test_a_deposed_leader_aborts_its_reads() -> None:
 
 
 def test_followers_refuse_read_index() -> None:
-    """§8: only the leader can confirm; the shell forwards."""
+    """§8: only the leader can confirm a read; the caller forwards it."""
     cluster = led()
     assert cluster.refused(lambda: cluster["n2"].read_index("x")) == "NotLeader"
 
@@ -129,22 +129,22 @@ def test_the_lease_runs_out_without_a_majority() -> None:
     cluster.isolate("n1")
     leader.tick(cluster.options.lease_ticks)
     assert not leader.raft.lease_valid()
-    assert leader.is_leader  # it still leads, for a while; it only may not read alone
+    assert leader.is_leader  # still the leader for a while, but without local reads
 
 
 def test_a_sole_member_always_has_the_lease_once_its_noop_is_committed() -> None:
-    """§8: nobody else can lead."""
+    """§8: no other leader is possible."""
     cluster = Cluster(1)
     leader = cluster.elect("n1")
     leader.tick(50)
     assert leader.raft.lease_valid()
-    leader.tick(elapsed=500)  # a pause: until the next round nobody vouches for its clock
+    leader.tick(elapsed=500)  # a pause expires the lease until the next round
     leader.tick(cluster.options.heartbeat_ticks)
     assert leader.raft.lease_valid()
 
 
 def test_a_lease_starts_when_the_round_was_sent_not_when_it_was_answered() -> None:
-    """Thesis §6.4.1: an answer says only that the question had been received, not when."""
+    """Thesis §6.4.1: a response does not say when the follower received the message."""
     cluster = led()
     leader = cluster["n1"]
     cluster.tick(cluster.options.lease_ticks, only=["n1"])
@@ -155,7 +155,7 @@ def test_a_lease_starts_when_the_round_was_sent_not_when_it_was_answered() -> No
     cluster.deliver(lambda m: isinstance(m, AppendEntries) and m.read_round == first_round, count=1)
     cluster.deliver(lambda m: isinstance(m, AppendEntriesResponse))
     assert leader.raft.lease_valid()
-    leader.tick(2)  # two ticks were left of that round's lease: none is now
+    leader.tick(2)  # the remaining two ticks of that round's lease
     assert not leader.raft.lease_valid()
 
 

@@ -105,7 +105,7 @@ def test_a_vote_counts_once_however_often_it_arrives() -> None:
 
 
 def test_votes_of_other_terms_and_other_rounds_do_not_count() -> None:
-    """§5.2: only votes of the current term, and no pre-vote in the vote's place."""
+    """§5.2: only votes of the current term count, and a pre-vote is not a vote."""
     cluster = Cluster(5)
     n1 = campaigning(cluster)
     term = n1.raft.term
@@ -127,7 +127,7 @@ def test_votes_of_strangers_and_learners_do_not_count() -> None:
 
 
 def campaigning(cluster: Cluster) -> Server:
-    """Give n1 as a candidate that has all pre-votes and no foreign vote yet."""
+    """Return n1 as a candidate that has won the pre-vote and has only its own vote."""
     n1 = cluster["n1"]
     while n1.raft.role is Role.FOLLOWER:
         n1.tick()
@@ -140,7 +140,7 @@ def campaigning(cluster: Cluster) -> Server:
 
 
 def test_a_refused_vote_does_not_count() -> None:
-    """§5.2: a refusal is not a vote; a newer term in it ends the candidacy."""
+    """§5.2: a higher term in the rejection also ends the candidacy."""
     cluster = Cluster(3)
     n1 = campaigning(cluster)
     term = n1.raft.term
@@ -175,7 +175,7 @@ def test_a_split_vote_ends_in_a_new_election() -> None:
 
 @pytest.mark.parametrize("seed", range(20))
 def test_a_candidate_that_is_refused_waits_for_less_than_a_timeout(seed: int) -> None:
-    """§5.2: two who split the votes, the third being dead, try again soon, and not both at once."""
+    """§5.2: after a split vote with the third member down, both retry at random times."""
     cluster = Cluster(3)
     cluster["n1"].rng = random.Random(seed)
     cluster["n1"].crash()
@@ -188,7 +188,7 @@ def test_a_candidate_that_is_refused_waits_for_less_than_a_timeout(seed: int) ->
 
 
 def test_election_timeouts_are_spread_over_the_whole_interval() -> None:
-    """§5.2: timeouts are chosen randomly from a fixed interval, [n, 2n) ticks, anew each time."""
+    """§5.2: each timeout is chosen randomly from [n, 2n) ticks."""
     timeouts = []
     cluster = Cluster(3)
     for seed in range(300):
@@ -206,7 +206,7 @@ def test_election_timeouts_are_spread_over_the_whole_interval() -> None:
 
 
 def test_successive_timeouts_of_one_server_differ() -> None:
-    """§5.2: the timeout is drawn anew at the start of each election."""
+    """§5.2: the timeout is drawn again at the start of each election."""
     cluster = Cluster(3)
     server = cluster["n1"]
     server.rng = random.Random(3)
@@ -225,7 +225,7 @@ def test_successive_timeouts_of_one_server_differ() -> None:
 
 
 def test_a_vote_or_a_leader_restarts_the_timeout() -> None:
-    """Figure 2, followers: AppendEntries of the leader or granting a vote put the election off."""
+    """Figure 2, followers: AppendEntries from the leader or granting a vote resets the timer."""
     cluster = Cluster(3)
     n1, timeout = cluster["n1"], cluster.options.election_timeout_ticks
     n1.tick(timeout)
@@ -240,17 +240,17 @@ def test_a_vote_or_a_leader_restarts_the_timeout() -> None:
 
 
 def test_a_refused_vote_does_not_restart_the_timeout() -> None:
-    """Figure 2: only a vote that is granted puts the own election off."""
+    """Figure 2: only granting a vote resets the timer."""
     cluster = Cluster(3, logs={"n1": (1, 1, 1)})
     n1 = cluster["n1"]
     for tick in range(2 * cluster.options.election_timeout_ticks):
         n1.step(request_vote(3 + tick, (1, 1)))
         n1.tick()
-    assert sent(cluster, RequestVote)  # it asked for pre-votes itself in between
+    assert sent(cluster, RequestVote)  # it started its own pre-vote meanwhile
 
 
 def test_an_idle_cluster_of_two_partitions_never_has_two_leaders_in_a_term() -> None:
-    """§5.2 election safety: cut and heal for a while; the checker of invariants.py looks on."""
+    """§5.2: Election Safety, enforced by the checker in invariants.py."""
     cluster = Cluster(5)
     cluster.elect("n1")
     for round_ in range(10):
@@ -266,7 +266,7 @@ def test_an_idle_cluster_of_two_partitions_never_has_two_leaders_in_a_term() -> 
 
 
 def test_a_leader_that_hears_no_majority_steps_down() -> None:
-    """Thesis §6.2: a leader steps down after an election timeout without a majority's answers."""
+    """Thesis §6.2: it steps down after an election timeout without a majority's responses."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     cluster.run(5)
@@ -286,7 +286,7 @@ def test_one_answering_follower_of_two_is_enough_to_lead() -> None:
 
 
 def test_a_follower_that_heard_the_leader_refuses_to_elect_another() -> None:
-    """§6, thesis §4.2.3: within the minimum timeout of hearing a leader, RequestVote is ignored."""
+    """§6, thesis §4.2.3: leader stickiness lasts for the minimum election timeout."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     cluster.run(5)
@@ -300,7 +300,7 @@ def test_a_follower_that_heard_the_leader_refuses_to_elect_another() -> None:
 
 
 def test_a_leader_that_is_heard_refuses_to_be_replaced() -> None:
-    """Thesis §4.2.3: a leader in touch with its majority does not vote for another either."""
+    """Thesis §4.2.3."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     cluster.run(5)
@@ -311,7 +311,7 @@ def test_a_leader_that_is_heard_refuses_to_be_replaced() -> None:
 
 
 def test_only_the_asked_kind_of_silence_elects() -> None:
-    """Thesis §9.6: a pre-candidate whose majority still hears the leader goes nowhere."""
+    """Thesis §9.6."""
     cluster = Cluster(3)
     leader = cluster.elect("n1")
     cluster.run(5)
@@ -324,7 +324,7 @@ def test_only_the_asked_kind_of_silence_elects() -> None:
 
 
 def test_role_changes_are_announced() -> None:
-    """Ready.role_changed: role, term or leader differ from what the last Ready knew."""
+    """Ready.role_changed: the role, term or leader differs from the previous Ready."""
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.run(5)
@@ -336,7 +336,7 @@ def test_role_changes_are_announced() -> None:
 
 
 def test_a_member_says_how_long_it_will_be_patient() -> None:
-    """Whoever gives it its ticks may sleep for so long: before that it does nothing by itself."""
+    """The caller may sleep that long, because the core has no work before then."""
     cluster = Cluster(3)
     raft = cluster["n1"].raft
     while (patience := raft.ticks_until_election) > 1:

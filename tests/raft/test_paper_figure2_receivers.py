@@ -1,4 +1,4 @@
-"""Figure 2: the receiver's rules of RequestVote and AppendEntries, one test a rule."""
+"""Figure 2: the receiver rules of RequestVote and AppendEntries, one test per rule."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 def voter(terms: tuple[int, ...] = (1, 1, 2), *, term: int = 0) -> Server:
-    """Give n1 of three with this log, long enough without a leader to vote."""
+    """Return n1 of three with this log, after its leader stickiness has expired."""
     cluster = Cluster(3, logs={"n1": terms}, terms={"n1": term})
     server = cluster["n1"]
     server.tick(cluster.options.election_timeout_ticks)
@@ -27,7 +27,7 @@ def voter(terms: tuple[int, ...] = (1, 1, 2), *, term: int = 0) -> Server:
 
 
 def test_request_vote_of_an_older_term_is_refused() -> None:
-    """RequestVote 1: reply false if term < currentTerm; the answer carries the newer term."""
+    """RequestVote 1: reply false if term < currentTerm; the response has the newer term."""
     server = voter(term=5)
     reply = asks_vote(server, request_vote(4, (9, 4)))
     assert (reply.vote_granted, reply.term) == (False, 5)
@@ -35,7 +35,7 @@ def test_request_vote_of_an_older_term_is_refused() -> None:
 
 
 def test_request_vote_is_granted_when_no_vote_was_given_in_the_term() -> None:
-    """RequestVote 2: votedFor is null and the log is up to date: grant, and remember it."""
+    """RequestVote 2: if votedFor is null and the log is up to date, grant and persist the vote."""
     server = voter()
     reply = asks_vote(server, request_vote(3, (3, 2)))
     assert (reply.vote_granted, reply.term, reply.recipient) == (True, 3, "n2")
@@ -43,7 +43,7 @@ def test_request_vote_is_granted_when_no_vote_was_given_in_the_term() -> None:
 
 
 def test_request_vote_is_granted_again_to_the_same_candidate() -> None:
-    """RequestVote 2: votedFor is candidateId: a repeated question gets the same answer."""
+    """RequestVote 2: if votedFor is candidateId, a repeated request is granted again."""
     server = voter()
     assert asks_vote(server, request_vote(3, (3, 2))).vote_granted
     assert asks_vote(server, request_vote(3, (3, 2))).vote_granted
@@ -65,7 +65,7 @@ def test_the_vote_is_free_again_in_the_next_term() -> None:
 
 
 def test_the_vote_survives_a_crash() -> None:
-    """§5.1: votedFor is persistent: after a restart the second candidate is refused as before."""
+    """§5.1: votedFor is persistent, so a second candidate is rejected after a restart too."""
     server = voter()
     assert asks_vote(server, request_vote(3, (3, 2), sender="n2")).vote_granted
     server.crash()
@@ -100,7 +100,7 @@ def test_a_candidate_needs_a_log_at_least_as_up_to_date(
 
 
 def test_a_refused_candidate_leaves_its_term_behind_but_not_a_vote() -> None:
-    """§5.1: the newer term is adopted even when the vote is refused; the vote stays free."""
+    """§5.1."""
     server = voter((1, 1, 2))
     assert not asks_vote(server, request_vote(7, (2, 1), sender="n2")).vote_granted
     assert (server.raft.term, server.raft.voted_for) == (7, None)
@@ -108,7 +108,7 @@ def test_a_refused_candidate_leaves_its_term_behind_but_not_a_vote() -> None:
 
 
 def test_a_pre_vote_changes_nothing_at_the_voter() -> None:
-    """Thesis §9.6: a pre-vote asks without consequences; many may be granted in one term."""
+    """Thesis §9.6: a pre-vote is not binding, so several may be granted in one term."""
     server = voter()
     before = server.disk.durable.hard_state
     for candidate in ("n2", "n3"):
@@ -138,7 +138,7 @@ def test_append_entries_of_an_older_term_is_refused() -> None:
 
 
 def test_append_entries_after_a_gap_is_refused() -> None:
-    """AppendEntries 2: no entry at prevLogIndex: refused, with where the log ends."""
+    """AppendEntries 2: with no entry at prevLogIndex, the rejection says where the log ends."""
     server = voter()
     reply = appends(server, append_entries(3, (7, 2), [3]))
     assert (reply.success, reply.rejected_index) == (False, 7)
@@ -147,7 +147,7 @@ def test_append_entries_after_a_gap_is_refused() -> None:
 
 
 def test_append_entries_after_another_term_is_refused() -> None:
-    """AppendEntries 2: the entry at prevLogIndex has another term: refused, nothing deleted yet."""
+    """AppendEntries 2: nothing is truncated yet."""
     server = voter((1, 1, 2))
     reply = appends(server, append_entries(4, (3, 3), [4]))
     assert (reply.success, reply.rejected_index) == (False, 3)
@@ -171,7 +171,7 @@ def test_entries_not_in_the_log_are_appended() -> None:
 
 
 def test_a_matching_append_truncates_nothing() -> None:
-    """AppendEntries 3, read closely: only a conflict truncates, no delayed, shorter append."""
+    """AppendEntries 3: only a conflict truncates, not a delayed, shorter append."""
     server = voter((1, 1, 2, 2, 2))
     reply = appends(server, append_entries(2, (1, 1), [1]))
     assert (reply.success, reply.match_index) == (True, 2)
@@ -192,7 +192,7 @@ def test_commit_index_is_the_lesser_of_leader_commit_and_last_new_entry(
 ) -> None:
     """AppendEntries 5: commitIndex = min(leaderCommit, index of last new entry).
 
-    The log here goes on with entries the leader may not have: they must not be committed.
+    The follower has further entries that the leader may not have; they must not be committed.
     """
     server = voter((1, 1, 2, 2, 2))
     assert appends(server, append_entries(3, (3, 2), sent_terms, commit=leader_commit)).success
@@ -200,7 +200,7 @@ def test_commit_index_is_the_lesser_of_leader_commit_and_last_new_entry(
 
 
 def test_the_commit_index_does_not_go_back() -> None:
-    """AppendEntries 5: only if leaderCommit > commitIndex: late news changes nothing."""
+    """AppendEntries 5: it changes only if leaderCommit > commitIndex."""
     server = voter((1, 1, 2))
     appends(server, append_entries(3, (3, 2), commit=3))
     appends(server, append_entries(3, (3, 2), commit=1))
@@ -216,7 +216,7 @@ def test_append_entries_are_acknowledged_the_same_when_repeated() -> None:
 
 
 def test_an_answer_echoes_round_and_epoch() -> None:
-    """Thesis §6.4: the echo tells the leader which round, and which epoch, is being answered."""
+    """Thesis §6.4: the leader uses them to match the response to its message."""
     server = voter()
     reply = appends(server, append_entries(3, (3, 2), epoch=77, read_round=12))
     assert (reply.epoch, reply.read_round) == (77, 12)

@@ -1,4 +1,4 @@
-"""Figures 7 and 8 of the paper, played through."""
+"""The scenarios of Figures 7 and 8 of the paper."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def figure_7(*, eager: bool = True) -> Cluster:
 def test_figure_7_leader_brings_every_follower_log_to_its_own(
     follower: str, *, eager: bool
 ) -> None:
-    """§5.3, Figure 7 (a to f): whatever a log lacks or has too much, it becomes the leader's."""
+    """§5.3, Figure 7 (a to f): missing entries are added and extra ones are truncated."""
     cluster = figure_7(eager=eager)
     leader = cluster.elect("leader")
     assert leader.raft.term == 8
@@ -47,7 +47,7 @@ def test_figure_7_leader_brings_every_follower_log_to_its_own(
 
 @pytest.mark.parametrize("follower", FIGURE_7)
 def test_figure_7_conflicts_are_found_in_few_round_trips(follower: str) -> None:
-    """§5.3: one refusal a conflicting term, not one an entry: at most three here."""
+    """§5.3: one rejection per conflicting term rather than per entry, so at most three here."""
     cluster = figure_7()
     cluster.elect("leader")
     cluster.run(5)
@@ -71,7 +71,7 @@ def test_figure_7_followers_with_shorter_logs_cannot_win() -> None:
         assert not cluster[candidate].is_leader
 
 
-# Figure 8: s1 replicated an entry of term 2 to s2 and crashed; s5 took one of term 3 in and
+# Figure 8: s1 replicated an entry of term 2 to s2 and crashed; s5 appended one of term 3 and
 # crashed; now s1 is back and leads term 4.
 FIGURE_8 = {"s1": (1, 2), "s2": (1, 2), "s3": (1,), "s4": (1,), "s5": (1, 3)}
 
@@ -82,7 +82,7 @@ def carries_term_4(message: Message) -> bool:
 
 
 def figure_8_c() -> Cluster:
-    """Give the figure's moment (c): the old entry is on a majority, no entry of term 4 is."""
+    """Return state (c) of the figure: the old entry is on a majority, no entry of term 4 is."""
     one_entry_a_message = replace(OPTIONS, max_append_bytes=1)
     terms = dict.fromkeys(FIGURE_8, 3)
     cluster = Cluster(list(FIGURE_8), logs=FIGURE_8, terms=terms, options=one_entry_a_message)

@@ -13,7 +13,7 @@ from tests.raft.network import between
 def led(
     voters: int = 3, *, learners: tuple[str, ...] = (), joiners: tuple[str, ...] = ()
 ) -> Cluster:
-    """Give a cluster that n1 leads, caught up, and some empty servers that want in."""
+    """Return a caught-up cluster with n1 as the leader, plus empty servers that may join."""
     cluster = Cluster(voters, learners=learners)
     cluster.elect("n1")
     cluster.run(2 * cluster.options.heartbeat_ticks)
@@ -23,7 +23,7 @@ def led(
 
 
 def in_force(cluster: Cluster) -> dict[str, Configuration]:
-    """Give the configuration each server that is up goes by."""
+    """Return the active configuration of each running server."""
     return {server.id: server.raft.configuration for server in cluster.up()}
 
 
@@ -39,7 +39,7 @@ def test_a_learner_gets_the_log_and_has_no_vote() -> None:
 
 
 def test_a_learner_does_not_campaign() -> None:
-    """Thesis §4.2.1: it waits for a leader, however long."""
+    """Thesis §4.2.1: it waits for a leader indefinitely."""
     cluster = led(3, learners=("n4",))
     cluster.isolate("n4")
     cluster.run(100)
@@ -126,7 +126,7 @@ def test_swapping_one_voter_for_another_is_a_joint_change() -> None:
 
 
 def test_joint_consensus_ends_by_itself_in_the_new_configuration() -> None:
-    """§6: once C_old,new is committed the leader appends C_new; old servers are then out."""
+    """§6: once C_old,new is committed the leader appends C_new, which drops the old servers."""
     cluster = led(3, joiners=("n4", "n5"))
     target = configuration(["n1", "n4", "n5"])
     cluster["n1"].propose_configuration(target)
@@ -139,7 +139,7 @@ def test_joint_consensus_ends_by_itself_in_the_new_configuration() -> None:
 
 
 def test_elections_during_the_joint_phase_need_both_majorities() -> None:
-    """§6: so do elections: neither the old nor the new majority alone elects a leader."""
+    """§6: neither the old nor the new majority alone can elect a leader."""
     cluster = led(3, joiners=("n4", "n5"))
     cluster["n1"].propose_configuration(configuration(["n1", "n2", "n3"], learners=["n4", "n5"]))
     cluster.run(6)
@@ -216,7 +216,7 @@ def test_the_leader_removes_itself_after_committing_the_change() -> None:
 
 
 def test_a_removed_server_is_told_and_stays_quiet() -> None:
-    """§6, the third issue: a removed server must not disrupt: it knows, and does not campaign."""
+    """§6, the third issue: a removed server must not disrupt the cluster."""
     cluster = led(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(6)
@@ -241,7 +241,7 @@ def test_a_removed_server_that_heard_nothing_disturbs_nobody() -> None:
 
 
 def test_a_server_comes_back_after_removal() -> None:
-    """§6: removed, then added again: it takes part as before."""
+    """§6."""
     cluster = led(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(6)
@@ -263,7 +263,6 @@ def test_a_server_comes_back_after_removal() -> None:
     ],
 )
 def test_a_nonsense_configuration_is_refused(target: Configuration) -> None:
-    """InvalidConfiguration says why, and nothing is appended."""
     cluster = led(3)
     leader = cluster["n1"]
     before = leader.raft.last_log_index
@@ -303,7 +302,7 @@ def test_a_server_whose_removal_is_not_committed_still_campaigns() -> None:
 
 
 def test_leadership_goes_to_the_member_asked_for() -> None:
-    """Thesis §3.10: the leader brings the target up to date and tells it to campaign at once."""
+    """Thesis §3.10: the leader catches the target up and tells it to campaign immediately."""
     cluster = led(3)
     cluster["n1"].transfer_leadership("n3")
     cluster.deliver()
@@ -336,7 +335,7 @@ def test_a_leader_takes_no_proposals_while_handing_over() -> None:
 
 
 def test_a_transfer_that_fails_is_given_up_after_an_election_timeout() -> None:
-    """Thesis §3.10: if it takes an election timeout the leader aborts and serves again."""
+    """Thesis §3.10: the leader then accepts proposals again."""
     cluster = led(3)
     cluster.isolate("n3")
     cluster["n1"].transfer_leadership("n3")
@@ -347,7 +346,7 @@ def test_a_transfer_that_fails_is_given_up_after_an_election_timeout() -> None:
 
 
 def test_a_transfer_to_one_that_is_lost_is_given_up_at_once() -> None:
-    """§3.10: whoever died will not take over; that another is lost changes nothing."""
+    """Thesis §3.10. The disconnect of another follower does not abort it."""
     cluster = led(3)
     cluster.isolate("n2")
     cluster["n1"].transfer_leadership("n2")
@@ -358,7 +357,7 @@ def test_a_transfer_to_one_that_is_lost_is_given_up_at_once() -> None:
 
 
 def test_transfer_goes_to_voters_only() -> None:
-    """Thesis §3.10: a learner or a stranger cannot lead, and to oneself is no transfer."""
+    """Thesis §3.10: a learner, a non-member and the leader itself are invalid targets."""
     cluster = led(3, learners=("n4",))
     before = cluster.statuses()
     for target in ("n4", "stranger", "n1"):
@@ -382,7 +381,7 @@ def test_a_second_transfer_waits_for_the_first() -> None:
 
 
 def test_timeout_now_is_ignored_by_who_cannot_lead() -> None:
-    """Thesis §3.10: a learner told to campaign does not; nor a late one of an old term."""
+    """Thesis §3.10."""
     cluster = led(3, learners=("n4",))
     cluster["n4"].step(TimeoutNow(cluster["n1"].raft.term, "n1", "n4"))
     assert cluster["n4"].raft.role is Role.FOLLOWER

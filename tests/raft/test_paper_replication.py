@@ -1,4 +1,4 @@
-"""§5.3, §5.4, and the leader's rules of Figure 2: how entries get on every log, and committed."""
+"""§5.3, §5.4 and the leader's rules in Figure 2: log replication and commitment."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.raft.server import OPTIONS
 
 
 def led(size: int = 3, **keywords: object) -> Cluster:
-    """Give a cluster that n1 leads, all quiet and caught up."""
+    """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(size, **keywords)  # type: ignore[arg-type]
     cluster.elect("n1")
     cluster.run(2 * cluster.options.heartbeat_ticks)
@@ -79,7 +79,6 @@ def test_followers_learn_the_commit_index_from_later_appends() -> None:
 
 
 def test_a_follower_whose_client_waits_hears_of_the_commit_at_once() -> None:
-    """want_commit: the member is told as soon as the index is committed, without a heartbeat."""
     cluster = led()
     proposed = cluster["n1"].propose(b"x")
     cluster["n1"].want_commit("n2", proposed.last_index)
@@ -89,7 +88,6 @@ def test_a_follower_whose_client_waits_hears_of_the_commit_at_once() -> None:
 
 
 def test_a_follower_that_waits_for_several_entries_hears_of_each_at_once() -> None:
-    """want_commit of a later one does not put off the news of the first."""
     cluster = led()
     leader = cluster["n1"]
     leader.want_commit("n2", leader.propose(b"x").last_index)
@@ -103,7 +101,6 @@ def test_a_follower_that_waits_for_several_entries_hears_of_each_at_once() -> No
 
 
 def test_a_follower_is_told_at_once_of_what_is_committed_already() -> None:
-    """want_commit asked late: the answer leaves at once."""
     cluster = led()
     proposed = cluster["n1"].propose(b"x")
     cluster.deliver()
@@ -149,7 +146,7 @@ def test_match_index_starts_at_zero_and_only_rises() -> None:
 
 
 def epochs(cluster: Cluster) -> dict[str, int]:
-    """Give the epoch of the newest append to each member."""
+    """Return the epoch of the newest append to each member."""
     cluster.tick(cluster.options.heartbeat_ticks, only=["n1"])
     found = {m.recipient: m.epoch for m in cluster.network.sent if isinstance(m, AppendEntries)}
     cluster.deliver()
@@ -170,7 +167,7 @@ def test_a_refusal_moves_next_index_back_and_asks_again() -> None:
 
 
 def test_lost_appends_are_sent_again_until_stored() -> None:
-    """§5.3: the leader retries indefinitely, even after it has answered the client."""
+    """§5.3: the leader retries indefinitely, even after it has responded to the client."""
     cluster = led()
     cluster.network.cut("n1", "n3")
     cluster.commit(b"x")
@@ -181,7 +178,7 @@ def test_lost_appends_are_sent_again_until_stored() -> None:
 
 
 def test_lost_acknowledgements_are_made_up_for() -> None:
-    """§5.5: a repeated append is acknowledged again, so a lost answer only costs time."""
+    """§5.5: a repeated append is acknowledged again, so a lost response only costs time."""
     cluster = led()
     for follower in ("n2", "n3"):
         cluster.network.cut(follower, "n1")
@@ -206,7 +203,7 @@ def test_reordered_and_repeated_appends_end_in_the_same_log() -> None:
 
 
 def test_appends_are_pipelined() -> None:
-    """Thesis §10.2.1: in the ordinary case the next append leaves before the last is answered."""
+    """Thesis §10.2.1: the next append is sent before the previous one is acknowledged."""
     cluster = led()
     for i in range(5):
         cluster["n1"].propose(b"%d" % i)
@@ -215,7 +212,7 @@ def test_appends_are_pipelined() -> None:
 
 
 def test_the_window_bounds_what_is_in_flight_by_count() -> None:
-    """Options.max_inflight_appends: a member that does not answer is not buried in appends."""
+    """Options.max_inflight_appends: an unresponsive follower is not flooded."""
     cluster = led(options=replace(OPTIONS, max_inflight_appends=4))
     for i in range(20):
         cluster["n1"].propose(b"%d" % i)
@@ -225,7 +222,7 @@ def test_the_window_bounds_what_is_in_flight_by_count() -> None:
 
 
 def test_the_window_bounds_what_is_in_flight_by_bytes() -> None:
-    """Options.max_inflight_bytes: large entries wait for answers as well."""
+    """Options.max_inflight_bytes: large entries also wait for acknowledgements."""
     cluster = led(options=replace(OPTIONS, max_inflight_bytes=3000))
     for _ in range(20):
         cluster["n1"].propose(bytes(1000))
@@ -247,7 +244,7 @@ def test_an_append_is_bounded_in_bytes_but_holds_at_least_one_entry() -> None:
 
 
 def test_a_full_window_does_not_keep_heartbeats_back() -> None:
-    """§5.2: heartbeats go on whatever is in flight, else a busy leader would be deposed."""
+    """§5.2: otherwise a busy leader would be deposed."""
     cluster = led(options=replace(OPTIONS, max_inflight_appends=1))
     for i in range(5):
         cluster["n1"].propose(b"%d" % i)
@@ -281,7 +278,7 @@ def test_a_follower_with_more_in_its_log_than_the_leader_commits_nothing_of_it()
 
 @pytest.mark.parametrize("eager", [True, False])
 def test_a_single_member_commits_by_itself(*, eager: bool) -> None:
-    """§5.3: a majority of one: but only its disk makes it one."""
+    """§5.3: a majority of one."""
     cluster = Cluster(1, eager=eager)
     leader = cluster.elect("n1")
     leader.auto_persist = False
@@ -303,7 +300,7 @@ def test_followers_refuse_proposals_and_say_who_leads() -> None:
 
 
 def test_a_deposed_leader_stops_counting() -> None:
-    """§5.1: who discovers a newer term is a follower; late acknowledgements do nothing."""
+    """§5.1: a server that sees a higher term becomes a follower."""
     cluster = led()
     leader = cluster["n1"]
     term = leader.raft.term
@@ -316,7 +313,7 @@ def test_a_deposed_leader_stops_counting() -> None:
 
 
 def test_the_leader_refuses_more_than_it_can_hold_uncommitted() -> None:
-    """Options.max_uncommitted_bytes: refused whole, nothing appended, possible later."""
+    """Nothing is appended, and a later retry succeeds."""
     cluster = led(options=replace(OPTIONS, max_uncommitted_bytes=3000))
     leader = cluster["n1"]
     for _ in range(3):
@@ -329,7 +326,7 @@ def test_the_leader_refuses_more_than_it_can_hold_uncommitted() -> None:
 
 
 def test_one_proposal_larger_than_the_bound_is_still_taken_when_nothing_waits() -> None:
-    """Options.max_uncommitted_bytes: a single large batch is not refused for ever."""
+    """Otherwise it could never pass Options.max_uncommitted_bytes."""
     cluster = led(options=replace(OPTIONS, max_uncommitted_bytes=100))
     cluster["n1"].propose(bytes(1000))
     cluster.deliver()
@@ -337,7 +334,7 @@ def test_one_proposal_larger_than_the_bound_is_still_taken_when_nothing_waits() 
 
 
 def test_committed_entries_are_handed_out_in_bounded_pieces() -> None:
-    """Options.max_committed_bytes: a Ready hands out a bounded range; nothing is left behind."""
+    """Options.max_committed_bytes: the rest follows in later Readys."""
     cluster = led(options=replace(OPTIONS, max_committed_bytes=300))
     ranges: list[int] = []
     leader = cluster["n1"]
@@ -356,7 +353,7 @@ def test_committed_entries_are_handed_out_in_bounded_pieces() -> None:
 
 
 def test_a_broken_stream_starts_over_with_a_probe() -> None:
-    """disconnected(): what was in flight is in doubt; the leader asks anew, in a new epoch."""
+    """In-flight messages may be lost, so the probe starts a new epoch."""
     cluster = led()
     leader = cluster["n1"]
     old = epochs(cluster)["n2"]
@@ -371,7 +368,7 @@ def test_a_broken_stream_starts_over_with_a_probe() -> None:
 
 
 def test_news_of_a_commit_wait_for_entries_the_window_keeps_back() -> None:
-    """want_commit of an index the member has not been sent yet: said once, with the entries."""
+    """It is sent once, together with those entries."""
     cluster = led(options=replace(OPTIONS, max_inflight_appends=1))
     leader = cluster["n1"]
     cluster.network.hold(between("n1", "n3"))

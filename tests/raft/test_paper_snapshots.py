@@ -20,9 +20,9 @@ from tests.raft.server import OPTIONS, AppliedState
 
 
 def behind(*, eager: bool = True, tail: int = 0) -> Cluster:
-    """Give a cluster whose n3 lacks what n1 and n2 have compacted away: entries 3 to 7.
+    """Return a cluster whose n3 lacks entries 3 to 7, which n1 and n2 have compacted.
 
-    They keep nothing of it in memory either.
+    The log cache is disabled, so they are not in memory either.
     """
     cluster = Cluster(3, eager=eager, options=replace(OPTIONS, max_log_cache_bytes=0))
     cluster.elect("n1")
@@ -50,7 +50,7 @@ def test_a_follower_too_far_behind_gets_a_snapshot(*, eager: bool) -> None:
 
 
 def test_a_follower_within_the_retained_tail_gets_entries() -> None:
-    """§7: what the log still has is sent as entries, snapshot or no snapshot."""
+    """§7: entries that are still in the log are sent even if a snapshot covers them."""
     cluster = behind(tail=6)
     cluster.run(8)
     assert not any(isinstance(m, InstallSnapshot) for m in cluster.network.sent)
@@ -58,7 +58,7 @@ def test_a_follower_within_the_retained_tail_gets_entries() -> None:
 
 
 def test_appends_wait_while_a_snapshot_is_under_way() -> None:
-    """§7: while the snapshot travels, only heartbeats follow; they keep the election off."""
+    """§7: only heartbeats are sent, which prevent an election."""
     cluster = behind()
     cluster.network.hold(between("n1", "n3", InstallSnapshot))
     cluster.run(6)
@@ -75,7 +75,7 @@ def test_appends_wait_while_a_snapshot_is_under_way() -> None:
 
 
 def test_a_failed_transfer_is_tried_again() -> None:
-    """snapshot_sent(success=False): back to a probe, which leads to the next attempt."""
+    """The follower returns to probing, which triggers the next attempt."""
     cluster = behind()
     cluster.network.hold(between("n1", "n3", InstallSnapshot))
     cluster.run(6)
@@ -88,7 +88,7 @@ def test_a_failed_transfer_is_tried_again() -> None:
 
 
 def test_a_lost_answer_to_a_snapshot_is_made_up_for() -> None:
-    """§5.5: the member has installed it and said so in vain: the leader finds out all the same."""
+    """§5.5: the next heartbeat shows that the snapshot was installed."""
     cluster = behind()
     cluster.network.hold(between("n3", "n1", InstallSnapshotResponse))
     cluster.run(6)
@@ -100,7 +100,7 @@ def test_a_lost_answer_to_a_snapshot_is_made_up_for() -> None:
 
 
 def test_a_member_that_crashed_before_its_snapshot_was_durable_gets_it_again() -> None:
-    """§7: sent whole is not installed: only what the member itself says counts."""
+    """§7: a completed transfer does not count; only the follower's acknowledgement does."""
     cluster = behind()
     n3 = cluster["n3"]
     n3.auto_persist = False
@@ -116,7 +116,7 @@ def test_a_member_that_crashed_before_its_snapshot_was_durable_gets_it_again() -
 
 
 def test_a_member_whose_snapshot_is_not_durable_yet_is_not_sent_it_twice() -> None:
-    """§7: its core has it and goes on from there; only its acknowledgement waits for the disk."""
+    """§7: its core continues from the snapshot; only the acknowledgement waits for the disk."""
     cluster = behind()
     n3 = cluster["n3"]
     n3.auto_persist = False
@@ -186,7 +186,7 @@ def test_a_snapshot_the_log_reaches_already_leaves_the_log_alone() -> None:
 
 
 def test_a_snapshot_below_the_commit_index_is_not_installed() -> None:
-    """§7: a late snapshot never takes a state machine back; the answer says how far it is."""
+    """§7: a late snapshot never rolls back the state; the response has the commit index."""
     cluster = Cluster(3, logs={"n1": (1, 1, 1, 2, 2)})
     n1 = cluster["n1"]
     appends(n1, append_entries(3, (5, 2), commit=5))
@@ -215,9 +215,9 @@ def test_a_snapshot_brings_the_configuration() -> None:
 
 @pytest.mark.parametrize("eager", [True, False])
 def test_what_a_snapshot_replaced_is_not_looked_at_any_more(*, eager: bool) -> None:
-    """§7: until the snapshot is durable the disk still shows the old log: it is no evidence.
+    """§7: the disk still has the old log until the snapshot is durable.
 
-    A late append speaks of entries the snapshot covers: it is old news, not a contradiction.
+    A late append for entries that the snapshot covers must not be taken for a contradiction.
     """
     cluster = Cluster(3, eager=eager, logs={"n1": (1, 1, 2, 2, 2)})
     n1 = cluster["n1"]

@@ -1,4 +1,4 @@
-"""The core knows no clock, no disk, no network and no chance (trap 14)."""
+"""The core uses no clock, disk, network or global randomness (pitfall 14)."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ ALLOWED = {
 
 
 def imported(source: Path) -> set[str]:
-    """Give the top-level names of all modules ``source`` imports, deferred ones included."""
+    """Return the names of all modules that ``source`` imports, including deferred imports."""
     names: set[str] = set()
     for node in ast.walk(ast.parse(source.read_text())):
         if isinstance(node, ast.Import):
@@ -30,7 +30,6 @@ def imported(source: Path) -> set[str]:
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.stem)
 def test_the_core_imports_nothing_that_touches_the_world(source: Path) -> None:
-    """No time, os, socket, threading, logging, gevent; of anchor only itself."""
     for name in imported(source):
         own = name in {"anchor.raft", "anchor.frozen"} or name.startswith("anchor.raft.")
         assert own or name.split(".")[0] in ALLOWED, f"{source.name} imports {name}"
@@ -38,7 +37,7 @@ def test_the_core_imports_nothing_that_touches_the_world(source: Path) -> None:
 
 @pytest.mark.parametrize("source", SOURCES, ids=lambda source: source.stem)
 def test_the_core_draws_from_no_global_chance(source: Path) -> None:
-    """``random`` is imported for its type only: chance is an argument."""
+    """``random`` is imported only for its type; the generator is an argument."""
     for node in ast.walk(ast.parse(source.read_text())):
         if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
             assert node.value.id != "random" or node.attr == "Random"

@@ -1,4 +1,4 @@
-"""Members whose disks are full: they hold what they have, take no more, and come back."""
+"""Members with full disks keep their entries, accept no new commands, and recover."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.raft.harness import Cluster, configuration
 
 
 def led(voters: int = 3) -> Cluster:
-    """A cluster that n1 leads, and in which something is committed; it speaks protocol 2."""
+    """Return a protocol 2 cluster with n1 as the leader and one committed command."""
     cluster = Cluster(voters)
     leader = cluster.elect("n1")
     leader.propose_configuration(replace(leader.raft.configuration, protocol_version=2))
@@ -29,7 +29,7 @@ def led(voters: int = 3) -> Cluster:
 
 
 def entries_sent(cluster: Cluster, recipient: str, ticks: int) -> int:
-    """How many appends with entries a member is sent in so much time."""
+    """Run for ``ticks`` and return how many appends with entries the recipient was sent."""
     sent = 0
     for _ in range(ticks):
         cluster.tick()
@@ -41,7 +41,7 @@ def entries_sent(cluster: Cluster, recipient: str, ticks: int) -> int:
 
 
 def test_a_follower_without_room_acknowledges_nothing_it_has_not() -> None:
-    """The others commit; it stays where it is, and stays a follower."""
+    """The other members still commit, and it remains their follower."""
     cluster = led()
     full = cluster["n3"]
     last_index = full.raft.last_log_index
@@ -55,7 +55,6 @@ def test_a_follower_without_room_acknowledges_nothing_it_has_not() -> None:
 
 
 def test_a_leader_does_not_press_a_member_that_has_no_room() -> None:
-    """After one refusal it sends heartbeats only, however much there is to send."""
     cluster = led()
     cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(20):
@@ -65,7 +64,7 @@ def test_a_leader_does_not_press_a_member_that_has_no_room() -> None:
 
 
 def test_a_member_that_has_room_again_catches_up_by_itself() -> None:
-    """The next heartbeat's answer says so."""
+    """Its next heartbeat response reports the free space."""
     cluster = led()
     full = cluster["n3"]
     full.raft.set_free_space(FreeSpace.VOTES_ONLY)
@@ -79,7 +78,7 @@ def test_a_member_that_has_room_again_catches_up_by_itself() -> None:
 
 
 def test_what_a_full_member_holds_already_it_acknowledges() -> None:
-    """A late or repeated append costs no room; what follows it is left out."""
+    """A late or repeated append needs no space; the new entries in it are skipped."""
     cluster = led()
     follower = cluster["n3"]
     cluster.isolate("n3")
@@ -108,7 +107,7 @@ def test_what_a_full_member_holds_already_it_acknowledges() -> None:
 
 
 def everything_promised(raft: Raft) -> list[AppendEntriesResponse]:
-    """What it would answer."""
+    """Return the append responses in the next Ready."""
     ready = raft.ready()
     raft.persisted(ready.number)
     messages = [*ready.messages, *ready.messages_after_persist]
@@ -116,7 +115,7 @@ def everything_promised(raft: Raft) -> list[AppendEntriesResponse]:
 
 
 def test_a_full_member_gives_its_vote_and_lets_others_campaign_first() -> None:
-    """Terms and votes are small; who leads had better have room for more."""
+    """Terms and votes are small, but a leader needs space for commands."""
     cluster = led()
     cluster["n1"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
@@ -126,7 +125,7 @@ def test_a_full_member_gives_its_vote_and_lets_others_campaign_first() -> None:
 
 
 def test_members_that_are_all_full_elect_a_leader_that_answers_reads() -> None:
-    """Also after all were restarted: what it begins with is as small as a vote."""
+    """This also works after a restart, because the no-op is as small as a vote."""
     cluster = led()
     for server in cluster.up():
         server.crash()
@@ -143,7 +142,7 @@ def test_members_that_are_all_full_elect_a_leader_that_answers_reads() -> None:
 
 
 def test_full_members_get_the_first_entry_of_a_term_however_often_it_is_lost() -> None:
-    """Or linearizable reads would wait for ever. What follows it is not pressed on them."""
+    """Otherwise linearizable reads would wait forever. Later entries are not sent."""
     cluster = led()
     cluster.isolate("n3")
     cluster.commit(b"second")
@@ -163,7 +162,7 @@ def test_full_members_get_the_first_entry_of_a_term_however_often_it_is_lost() -
 
 
 def test_a_member_without_any_room_does_not_campaign() -> None:
-    """It could not even write down the new term."""
+    """It could not even persist the new term."""
     cluster = led()
     cluster["n3"].raft.set_free_space(FreeSpace.NONE)
     cluster["n3"].raft.step(TimeoutNow(cluster.leader().raft.term, "n1", "n3"))
@@ -172,7 +171,7 @@ def test_a_member_without_any_room_does_not_campaign() -> None:
 
 
 def test_where_too_many_have_little_room_only_what_takes_no_space_is_taken() -> None:
-    """Deletions, say: they are what makes room. All members append them."""
+    """Such commands, like deletes, free space. All members append them."""
     cluster = led()
     leader = cluster.leader()
     for member_id in ("n2", "n3"):
@@ -185,7 +184,7 @@ def test_where_too_many_have_little_room_only_what_takes_no_space_is_taken() -> 
 
 
 def test_a_leader_with_little_room_says_that_it_is_its_own_where_others_have_more() -> None:
-    """Then somebody else had better lead."""
+    """In that case leadership should be transferred."""
     cluster = led()
     leader = cluster.leader().raft
     leader.set_free_space(FreeSpace.LOW)
@@ -199,7 +198,6 @@ def test_a_leader_with_little_room_says_that_it_is_its_own_where_others_have_mor
 
 
 def test_a_full_leader_takes_no_commands_and_serves_reads_until_it_hands_over() -> None:
-    """What it has it may still vouch for."""
     cluster = led()
     leader = cluster.leader()
     leader.raft.set_free_space(FreeSpace.VOTES_ONLY)
@@ -215,7 +213,7 @@ def test_a_full_leader_takes_no_commands_and_serves_reads_until_it_hands_over() 
 
 
 def test_a_leader_appends_nothing_that_too_few_have_room_for() -> None:
-    """It would never be committed, and nobody would know."""
+    """They would never commit, and their outcome would be unknown."""
     cluster = led()
     for member_id in ("n2", "n3"):
         cluster[member_id].raft.set_free_space(FreeSpace.VOTES_ONLY)
@@ -229,7 +227,7 @@ def test_a_leader_appends_nothing_that_too_few_have_room_for() -> None:
 
 @pytest.mark.parametrize("turns", [1, 2])
 def test_a_new_leader_finds_where_a_full_members_log_meets_its_own(turns: int) -> None:
-    """With as many probes as with any other member."""
+    """It needs no more probes than for any other follower."""
     cluster = led()
     cluster["n3"].raft.set_free_space(FreeSpace.VOTES_ONLY)
     for number in range(30):
@@ -243,7 +241,7 @@ def test_a_new_leader_finds_where_a_full_members_log_meets_its_own(turns: int) -
 
 
 def test_a_full_member_is_silent_where_the_leader_may_not_understand() -> None:
-    """In a cluster of protocol 1 any answer would have the leader press on."""
+    """A protocol 1 leader would keep sending entries after any response."""
     cluster = Cluster(3)
     cluster.elect("n1")
     cluster.commit(b"first")
@@ -259,7 +257,7 @@ def test_a_full_member_is_silent_where_the_leader_may_not_understand() -> None:
 
 
 def test_the_protocol_of_a_cluster_rises_and_never_falls() -> None:
-    """It is agreed on in the log, and survives every change of membership."""
+    """It is stored in the log and survives membership changes."""
     cluster = led(5)
     raft = cluster.leader().raft
     assert all(server.raft.cluster_supports(2) for server in cluster.up())
@@ -275,7 +273,7 @@ def test_the_protocol_of_a_cluster_rises_and_never_falls() -> None:
 
 
 def test_a_configuration_of_protocol_1_has_the_bytes_it_always_had() -> None:
-    """Members that know no such field write and read the same."""
+    """Older members then read and write the same bytes."""
     first = configuration(["n1"])
     assert b"protocol_version" not in first.encode()
     newer = replace(first, protocol_version=2)
@@ -285,7 +283,6 @@ def test_a_configuration_of_protocol_1_has_the_bytes_it_always_had() -> None:
 
 @pytest.mark.parametrize("wrong", [b"0", b'"2"', b"true", b"null", b"2.5"])
 def test_a_protocol_that_is_none_makes_no_configuration(wrong: bytes) -> None:
-    """It would be compared with numbers."""
     newer = replace(configuration(["n1"]), protocol_version=2).encode()
     with pytest.raises(ValueError, match="protocol_version"):
         Configuration.decode(newer.replace(b'"protocol_version":2', b'"protocol_version":' + wrong))

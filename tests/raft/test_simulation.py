@@ -1,4 +1,4 @@
-"""The simulation's slice for every day; ``python -m tests.raft.simulation`` runs more."""
+"""A quick sample of simulation seeds. ``python -m tests.raft.simulation`` runs more."""
 
 from __future__ import annotations
 
@@ -12,34 +12,32 @@ import pytest
 from tests.raft.simulation import Simulation
 
 SEEDS_A_TEST = 10
-# Seeds that once found something, and what. They stay.
+# Seeds that once exposed a bug, with that bug.
 KEPT_SEEDS = {
     103: "a member whose own removal was not committed did not campaign",
-    135: "a joint configuration that nobody could decode",
-    185: "a refusal of an old term passed for an answer of the present one",
-    204: "the answer to a snapshot was lost, and the member forgotten",
-    218: "writes under way vouched for a log that a snapshot had replaced",
-    250: "a leader that had removed itself answered a read it had aborted",
-    795: "the disk was asked about entries that a snapshot had replaced",
-    895: "the same, met by an append with entries",
+    135: "a joint configuration could not be decoded",
+    185: "a rejection from an old term was taken for a current response",
+    204: "replication stalled after a snapshot response was lost",
+    218: "pending writes were counted for a log that a snapshot had replaced",
+    250: "a leader that had removed itself confirmed a read it had aborted",
+    795: "storage was read for entries that a snapshot had replaced",
+    895: "the same, triggered by an append with entries",
 }
 
 
 @pytest.mark.parametrize("first", range(0, 50, SEEDS_A_TEST))
 def test_nothing_is_ever_broken(first: int) -> None:
-    """The invariants hold at every step, and the cluster agrees once all is healed."""
     for seed in range(first, first + SEEDS_A_TEST):
         Simulation(seed).run()
 
 
 @pytest.mark.parametrize("seed", KEPT_SEEDS, ids=str)
 def test_what_was_broken_once_stays_mended(seed: int) -> None:
-    """Each of these seeds showed a defect, now mended."""
     Simulation(seed).run()
 
 
 def test_the_simulation_does_what_it_is_for() -> None:
-    """A simulation in which nothing goes wrong, or nothing gets done, would prove nothing."""
+    """A simulation without faults or without commits would prove nothing."""
     seen: Counter[str] = Counter()
     committed = confirmed = terms = 0
     for seed in range(1000, 1012):
@@ -58,7 +56,7 @@ def test_the_simulation_does_what_it_is_for() -> None:
 
 
 def test_the_same_seed_is_the_same_run_in_any_process() -> None:
-    """Nothing depends on the order of a set, an object's address or the global chance."""
+    """Nothing depends on set order, object addresses or the global random generator."""
     script = (
         "from tests.raft.simulation import Simulation\n"
         "for seed in (3, 20, 22, 83): print(Simulation(seed).run().trace)\n"

@@ -1,7 +1,7 @@
-"""The stories in ``transcripts/``: each must unfold exactly as told.
+"""Replays the scenarios in ``transcripts/`` and compares their output line by line.
 
-After a change that is meant to change a story, ``ANCHOR_REWRITE_TRANSCRIPTS=1`` rewrites the
-logs below the commands. Read the difference as you would read code.
+After an intended change, ``ANCHOR_REWRITE_TRANSCRIPTS=1`` regenerates the expected output. Review
+the diff like code.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ STORIES = sorted((Path(__file__).parent / "transcripts").glob("*.txt"))
 
 @pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
 def test_story(path: Path) -> None:
-    """What happens is what the transcript says, line by line."""
     told = path.read_text()
     happened = play(told)
     if os.environ.get("ANCHOR_REWRITE_TRANSCRIPTS"):
@@ -31,16 +30,16 @@ def test_story(path: Path) -> None:
 
 @pytest.mark.parametrize("hash_seed", ["1", "2"])
 def test_stories_are_the_same_in_every_process(hash_seed: str) -> None:
-    """The order of a set of ids differs between processes: no message may depend on it."""
+    """Set order differs between processes, and no message may depend on it."""
     script = (
-        "from tests.raft.test_transcripts import STORIES\n"
+        "from tests.raft.test_transcripts import TRANSCRIPTS\n"
         "from tests.raft.transcript import play\n"
-        "for path in STORIES: assert play(path.read_text()) == path.read_text(), path\n"
+        "for path in TRANSCRIPTS: assert play(path.read_text()) == path.read_text(), path\n"
     )
     environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
     subprocess.run([sys.executable, "-c", script], check=True, env=environment)
 
 
 def test_there_are_stories() -> None:
-    """An empty directory would pass in silence."""
+    """An empty directory would pass silently."""
     assert len(STORIES) >= 10

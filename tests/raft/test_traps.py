@@ -1,6 +1,6 @@
-"""The traps: where implementations of Raft are known to have gone wrong, numbered as in our list.
+"""Known pitfalls in Raft implementations, numbered by the section comments below.
 
-Traps 11 and 12 (reads and leases) have ``test_traps_reads.py`` to themselves.
+Pitfalls 11 and 12 (reads and leases) are in ``test_pitfalls_reads.py``.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from tests.raft.server import OPTIONS, AppliedState
 
 
 def led(voters: int = 3, *, learners: tuple[str, ...] = ()) -> Cluster:
-    """Give a cluster that n1 leads, all quiet and caught up."""
+    """Return an idle, caught-up cluster with n1 as the leader."""
     cluster = Cluster(voters, learners=learners)
     cluster.elect("n1")
     cluster.run(2 * cluster.options.heartbeat_ticks)
@@ -46,7 +46,7 @@ def led(voters: int = 3, *, learners: tuple[str, ...] = ()) -> Cluster:
 
 
 def test_trap_1_no_change_before_the_first_commit_of_the_term() -> None:
-    """Ongaro, raft-dev 2015: such a change can undo a committed one: it is refused (NotReady)."""
+    """Ongaro, raft-dev 2015: such a change can undo a committed one, so it raises NotReady."""
     cluster = Cluster(3, learners=["n4"])
     cluster.network.hold(between("n1", kind=AppendEntries))
     leader = cluster.elect("n1")
@@ -73,7 +73,7 @@ def test_trap_2_a_majority_of_old_entries_commits_nothing() -> None:
     assert leader.raft.commit_index <= 1
 
 
-# 3. A vote or term not durable before the answer -------------------------------------------------
+# 3. Responding before the vote or term is durable ------------------------------------------------
 
 
 @pytest.mark.parametrize("eager", [True, False])
@@ -91,7 +91,7 @@ def test_trap_3_a_vote_leaves_only_once_it_is_durable(*, eager: bool) -> None:
 
 
 def test_trap_3_an_answer_waits_for_an_earlier_write_under_way() -> None:
-    """Duty 3: a repeated grant promises what an unfinished write holds: it waits as well."""
+    """Duty 3: a repeated grant depends on the unfinished write, so it waits too."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.tick(cluster.options.election_timeout_ticks)
@@ -104,7 +104,7 @@ def test_trap_3_an_answer_waits_for_an_earlier_write_under_way() -> None:
 
 
 def test_trap_3_a_candidate_speaks_in_a_term_only_once_it_holds_it_durably() -> None:
-    """Figure 2: else it could forget the term, and lead it a second time with another log."""
+    """Figure 2: otherwise it could crash and lead the same term again with another log."""
     cluster = Cluster(5)
     n1 = cluster["n1"]
     n1.auto_persist = False
@@ -122,7 +122,7 @@ def test_trap_3_a_candidate_speaks_in_a_term_only_once_it_holds_it_durably() -> 
 
 
 def test_trap_3_acknowledging_a_new_leader_makes_its_term_durable_first() -> None:
-    """Figure 2: an acknowledgement is a promise not to serve older terms any more."""
+    """Figure 2: an acknowledgement guarantees that older terms are rejected from then on."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.auto_persist = False
@@ -153,7 +153,7 @@ def test_trap_4_a_follower_acknowledges_only_what_is_durable(*, eager: bool) -> 
 
 
 def test_trap_4_a_heartbeat_acknowledges_nothing_that_is_still_being_written() -> None:
-    """§5.3: a success says its match_index is durable, whatever message it answers."""
+    """§5.3: every success response guarantees that its match_index is durable."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     appends(n1, append_entries(2, (1, 1)))
@@ -172,7 +172,7 @@ def test_trap_4_the_leader_counts_itself_only_once_its_own_disk_has_it() -> None
     cluster.crash("n3")
     leader.propose(b"x")
     cluster.deliver()
-    assert cluster["n2"].raft.last_log_index == 3  # it was sent all the same
+    assert cluster["n2"].raft.last_log_index == 3  # it was sent before the leader's fsync
     assert leader.raft.commit_index == 2
     leader.persist()
     assert leader.raft.commit_index == 3
@@ -191,7 +191,7 @@ def test_trap_4_two_followers_are_a_majority_without_the_leaders_disk() -> None:
 
 
 def test_trap_4_a_single_member_commits_nothing_before_its_fsync() -> None:
-    """§5.3: a cluster of one has a disk to wait for, too."""
+    """§5.3."""
     cluster = Cluster(1)
     leader = cluster.elect("n1")
     leader.auto_persist = False
@@ -203,7 +203,6 @@ def test_trap_4_a_single_member_commits_nothing_before_its_fsync() -> None:
 
 
 def test_trap_4_what_a_slow_disk_reports_late_is_not_taken_for_newer_entries() -> None:
-    """persisted() of entries that were truncated meanwhile acknowledges nothing of the new ones."""
     cluster = Cluster(3)
     n1 = cluster["n1"]
     n1.auto_persist = False
@@ -241,7 +240,7 @@ def test_trap_5_a_conflict_truncates_only_from_the_conflict_on() -> None:
 
 
 def test_trap_5_nothing_committed_is_ever_truncated() -> None:
-    """§5.4: a conflict at or below the commit index cannot be: refused, nothing changes."""
+    """§5.4: a conflict at or below the commit index is an invalid message."""
     cluster = Cluster(3, logs={"n1": (1, 1, 2, 2)})
     n1 = cluster["n1"]
     appends(n1, append_entries(3, (3, 2), commit=3))
@@ -269,7 +268,7 @@ def test_trap_5_an_append_below_the_commit_index_is_answered_with_what_is_known(
 
 
 def test_trap_6_a_rejoining_node_does_not_unseat_the_leader() -> None:
-    """Thesis §9.6: however long it was away, its term has not grown, and it asks in vain."""
+    """Thesis §9.6: its pre-votes failed, so its term has not grown."""
     cluster = led(3)
     term = cluster["n1"].raft.term
     cluster.isolate("n3")
@@ -282,7 +281,7 @@ def test_trap_6_a_rejoining_node_does_not_unseat_the_leader() -> None:
 
 
 def test_trap_6_a_leader_cut_off_steps_down_while_the_others_go_on() -> None:
-    """Thesis §6.2: it does not go on for ever telling its clients to wait."""
+    """Thesis §6.2: otherwise its clients would wait forever."""
     cluster = led(5)
     cluster.isolate("n1")
     cluster.run(40)
@@ -291,7 +290,7 @@ def test_trap_6_a_leader_cut_off_steps_down_while_the_others_go_on() -> None:
 
 
 def test_trap_6_a_leader_that_is_heard_but_hears_nobody_gives_way() -> None:
-    """A one-way link: its heartbeats keep all quiet, no answer comes: check-quorum frees them."""
+    """Its heartbeats suppress elections until check-quorum makes it step down."""
     cluster = led(3)
     for other in ("n2", "n3"):
         cluster.network.cut(other, "n1")
@@ -303,7 +302,7 @@ def test_trap_6_a_leader_that_is_heard_but_hears_nobody_gives_way() -> None:
 
 
 def test_trap_6_a_follower_that_hears_nothing_but_is_heard_does_no_harm() -> None:
-    """A one-way link: n3's pre-votes arrive and are refused: the leader stays, its term too."""
+    """n3's pre-votes arrive and fail, so the leader and its term stay."""
     cluster = led(3)
     term = cluster["n1"].raft.term
     cluster.network.cut("n1", "n3")
@@ -314,7 +313,7 @@ def test_trap_6_a_follower_that_hears_nothing_but_is_heard_does_no_harm() -> Non
 
 
 def test_trap_6_a_member_of_a_higher_term_is_let_back_in() -> None:
-    """A member of a later term refuses all appends: the leader hears of the term and gives way."""
+    """Its rejections carry the term, which makes the leader step down."""
     cluster = led(3)
     n3 = cluster["n3"]
     n3.crash()
@@ -329,7 +328,7 @@ def test_trap_6_a_member_of_a_higher_term_is_let_back_in() -> None:
 
 
 def test_trap_6_a_partial_partition_that_leaves_a_majority_elects_somebody() -> None:
-    """n1 and n2 cannot talk, both talk to n3: there is a leader and it stays."""
+    """n1 and n2 cannot reach each other, but both reach n3."""
     cluster = led(3)
     cluster.network.cut("n1", "n2")
     cluster.network.cut("n2", "n1")
@@ -352,8 +351,8 @@ def test_trap_7_a_removed_member_knows_it_and_campaigns_no_more() -> None:
     cluster.deliver()
     cluster.run(4)
     n3 = cluster["n3"]
-    if not n3.raft.is_removed:  # the leader no longer owes it anything: tell it by hand
-        pytest.fail("a removed member that is in touch should get to know it")
+    if not n3.raft.is_removed:  # the leader must have sent it the commit of its removal
+        pytest.fail("a reachable member should learn of its removal")
     sent(cluster, RequestVote)
     n3.tick(200)
     n3.campaign()
@@ -362,7 +361,7 @@ def test_trap_7_a_removed_member_knows_it_and_campaigns_no_more() -> None:
 
 
 def test_trap_7_a_removed_member_that_does_not_know_stays_in_its_term() -> None:
-    """§6: it pre-votes in vain: the others are in touch with their leader."""
+    """§6: its pre-votes fail, because the other members have a leader."""
     cluster = led(3)
     cluster.isolate("n3")
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
@@ -396,7 +395,7 @@ def test_trap_8_a_promoted_learner_that_does_not_know_it_votes() -> None:
 
 
 def test_trap_8_a_voter_without_any_configuration_votes() -> None:
-    """§6: a server promoted before it got its first entry knows nobody: asked, it votes."""
+    """§6: a server may be promoted before it has received its first entry."""
     cluster = Cluster(2)
     newcomer = cluster.add("n3")
     newcomer.tick(cluster.options.election_timeout_ticks)
@@ -426,7 +425,7 @@ def test_trap_9_a_truncated_configuration_is_out_of_force() -> None:
 
 
 def test_trap_9_the_roll_back_may_go_back_to_a_snapshots_configuration() -> None:
-    """§6 with §7: when no configuration is left in the log, the snapshot's is in force."""
+    """§6 with §7: the snapshot's configuration applies if none is left in the log."""
     cluster = led(3)
     n1 = cluster["n1"]
     cluster.commit(b"a")
@@ -442,7 +441,7 @@ def test_trap_9_the_roll_back_may_go_back_to_a_snapshots_configuration() -> None
 
 
 def test_trap_9_a_rolled_back_change_can_be_proposed_again() -> None:
-    """§6: nothing of the lost attempt is in the way."""
+    """§6."""
     cluster = led(3)
     cluster.isolate("n1")
     target = configuration(["n1", "n2"])
@@ -460,7 +459,7 @@ def test_trap_9_a_rolled_back_change_can_be_proposed_again() -> None:
 
 
 def test_trap_10_the_committed_configuration_is_not_the_pending_one() -> None:
-    """§7: what a snapshot may carry is what is committed, however new the one in force is."""
+    """§7: it must not carry a newer, uncommitted one."""
     cluster = led(3)
     n1 = cluster["n1"]
     cluster.isolate("n1")
@@ -487,7 +486,7 @@ def test_trap_10_a_tail_behind_the_snapshot_does_not_bring_old_configurations_ba
 
 
 def test_trap_10_a_configuration_after_the_snapshot_wins_over_the_snapshots() -> None:
-    """§7: the newest in log or snapshot is in force, after a restart too."""
+    """§7: the newest one in the log or snapshot applies, also after a restart."""
     cluster = led(3)
     n2 = cluster["n2"]
     cluster.commit(b"x")
@@ -500,7 +499,7 @@ def test_trap_10_a_configuration_after_the_snapshot_wins_over_the_snapshots() ->
 
 
 def test_trap_10_a_snapshot_older_than_the_log_does_not_replace_its_configuration() -> None:
-    """§7: a snapshot the log reaches already changes no configuration."""
+    """§7."""
     cluster = led(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(5)
@@ -532,7 +531,7 @@ def test_trap_13_the_core_itself_never_repeats_a_proposal() -> None:
 
 
 def test_trap_13_the_proposer_can_tell_whether_its_entry_survived() -> None:
-    """Proposed gives term and index: another term applied at that index means: not this entry."""
+    """If the entry applied at the proposed index has another term, the proposal was lost."""
     cluster = led(3)
     n1 = cluster["n1"]
     cluster.isolate("n1")
@@ -550,7 +549,7 @@ def test_trap_13_the_proposer_can_tell_whether_its_entry_survived() -> None:
 
 
 def test_trap_15_acknowledgements_of_an_earlier_epoch_are_not_counted() -> None:
-    """An epoch ends when the stream breaks: what it still says is not about the present."""
+    """A disconnect ends the epoch, so later responses from it are stale."""
     cluster = led(3)
     leader = cluster["n1"]
     leader.propose(b"x")
@@ -565,7 +564,7 @@ def test_trap_15_acknowledgements_of_an_earlier_epoch_are_not_counted() -> None:
 
 
 def test_trap_15_acknowledgements_of_an_earlier_term_are_not_counted() -> None:
-    """A leader that leads again hears the echoes of its first reign, about other entries."""
+    """A re-elected leader may receive responses about other entries from its earlier term."""
     cluster = led(3)
     leader = cluster["n1"]
     leader.propose(b"first")
@@ -587,7 +586,6 @@ def test_trap_15_acknowledgements_of_an_earlier_term_are_not_counted() -> None:
 
 
 def test_trap_15_an_acknowledgement_beyond_the_leaders_log_is_refused() -> None:
-    """A nonsense match index moves nothing."""
     cluster = led(3)
     leader = cluster["n1"]
     epoch = sent(cluster, AppendEntries, recipient="n2")[-1].epoch
@@ -601,7 +599,6 @@ def test_trap_15_an_acknowledgement_beyond_the_leaders_log_is_refused() -> None:
 
 
 def test_trap_16_a_restart_hands_out_exactly_what_the_state_machine_lacks() -> None:
-    """The core starts from the applied index it is told, and repeats nothing before it."""
     cluster = led(3)
     cluster.commit(b"a", b"b")
     n2 = cluster["n2"]
@@ -616,7 +613,6 @@ def test_trap_16_a_restart_hands_out_exactly_what_the_state_machine_lacks() -> N
 
 
 def test_trap_16_what_was_applied_is_committed() -> None:
-    """A restarted core takes the applied index for committed: it was."""
     cluster = led(3)
     cluster.commit(b"a")
     n2 = cluster["n2"]
@@ -630,7 +626,6 @@ def test_trap_16_what_was_applied_is_committed() -> None:
 
 
 def test_trap_16_a_slow_state_machine_is_never_handed_an_entry_twice() -> None:
-    """Applying may lag behind: each committed entry is still handed out once."""
     cluster = led(3)
     leader = cluster["n1"]
     leader.auto_apply = False
@@ -645,7 +640,6 @@ def test_trap_16_a_slow_state_machine_is_never_handed_an_entry_twice() -> None:
 
 
 def test_a_timeout_now_for_a_removed_member_starts_nothing() -> None:
-    """Trap 7 once more: even asked to, a removed member does not campaign."""
     cluster = led(3)
     cluster["n1"].propose_configuration(configuration(["n1", "n2"]))
     cluster.run(6)
@@ -696,7 +690,7 @@ def test_trap_4_writes_under_way_do_not_vouch_for_a_log_a_snapshot_replaced() ->
 
 
 def test_trap_4_a_heartbeat_is_answered_while_the_disk_is_slow() -> None:
-    """A slow disk must not look like a dead member: the answer says what is durable so far."""
+    """A slow disk must not look like a dead member; the response has the durable index."""
     cluster = led(3)
     n2 = cluster["n2"]
     n2.auto_persist = False

@@ -1,4 +1,4 @@
-"""Traps 11 and 12: reads before the first commit of a term; leases that are not what they seem."""
+"""Pitfalls 11 and 12: reads before the first commit of a term, and unsafe leases."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.raft.server import OPTIONS, Server
 
 
 def led(size: int = 3) -> Cluster:
-    """Give a cluster that n1 leads, all quiet and caught up, with a valid lease."""
+    """Return an idle, caught-up cluster whose leader n1 has a valid lease."""
     cluster = Cluster(size)
     cluster.elect("n1")
     cluster.run(2 * cluster.options.heartbeat_ticks)
@@ -23,7 +23,7 @@ def led(size: int = 3) -> Cluster:
 
 
 def ask(cluster: Cluster, server: Server, context: object) -> None:
-    """Ask for a read point, watched by the checker."""
+    """Request a ReadIndex and register it with the checker."""
     cluster.invariants.reads.asked(server, context)
     server.read_index(context)
 
@@ -32,7 +32,7 @@ def ask(cluster: Cluster, server: Server, context: object) -> None:
 
 
 def test_trap_11_a_new_leader_does_not_know_the_commit_index_yet() -> None:
-    """§8: n2 leads and has not committed its no-op: entry 3 was committed, n2 does not know."""
+    """§8: entry 3 is committed, but n2 does not know that until its no-op commits."""
     cluster = led(3)
     n1, n2 = cluster["n1"], cluster["n2"]
     n1.propose(b"x")
@@ -61,7 +61,6 @@ def test_trap_11_a_lease_is_not_valid_before_the_first_commit_of_the_term() -> N
 
 
 def test_trap_11_reads_waiting_for_the_first_commit_are_aborted_with_the_leadership() -> None:
-    """A held question is answered one way or the other."""
     cluster = Cluster(3)
     cluster.network.hold(lambda m: isinstance(m, AppendEntries) and bool(m.entries))
     leader = cluster.elect("n1")
@@ -72,7 +71,7 @@ def test_trap_11_reads_waiting_for_the_first_commit_are_aborted_with_the_leaders
 
 
 def test_trap_11_a_context_used_again_later_is_a_new_question() -> None:
-    """An answer to an earlier question with the same context does not answer the later one."""
+    """Responses for an earlier read with the same context do not confirm the later one."""
     cluster = led(3)
     leader = cluster["n1"]
     ask(cluster, leader, "same")
@@ -82,7 +81,7 @@ def test_trap_11_a_context_used_again_later_is_a_new_question() -> None:
     index = cluster.commit(b"x")
     cluster.network.hold(lambda m: isinstance(m, AppendEntries))
     ask(cluster, leader, "same")
-    for message in late:  # the first question's appends come again, and are answered again
+    for message in late:  # the first read's appends are delivered and acknowledged again
         cluster.hand_over(message)
     cluster.deliver()
     assert len(leader.reads) == 1
@@ -92,7 +91,6 @@ def test_trap_11_a_context_used_again_later_is_a_new_question() -> None:
 
 
 def test_trap_11_answers_to_an_earlier_reign_confirm_nothing() -> None:
-    """Rounds of an earlier term do not confirm reads of a later one."""
     cluster = led(3)
     n1 = cluster["n1"]
     for i in range(5):
@@ -118,9 +116,9 @@ def test_trap_11_answers_to_an_earlier_reign_confirm_nothing() -> None:
 
 
 def test_trap_12_the_lease_ends_before_a_fast_follower_could_elect_another() -> None:
-    """Options.lease_ticks: what it leaves of the election timeout is the allowance for drift.
+    """The election timeout minus Options.lease_ticks is the allowance for drift.
 
-    n1's clock does 7 ticks while the others' do 9: they still wait, the lease is over.
+    n1's clock advances 7 ticks and the others' 9: the lease is over, but they still withhold votes.
     """
     cluster = led(3)
     cluster.isolate("n1")
@@ -133,14 +131,14 @@ def test_trap_12_the_lease_ends_before_a_fast_follower_could_elect_another() -> 
 
 @pytest.mark.parametrize("pause_ticks", [8, 50, 10_000])
 def test_trap_12_no_lease_after_a_pause(pause_ticks: int) -> None:
-    """A process that slept learns of it by one tick of many units: the lease is gone at once."""
+    """A resumed process reports the whole pause in one tick, which expires the lease."""
     cluster = led(3)
     cluster["n1"].tick(elapsed=pause_ticks)
     assert not cluster["n1"].raft.lease_valid()
 
 
 def test_trap_12_an_answer_from_before_the_pause_gives_no_lease() -> None:
-    """Answers that waited while the leader slept speak of rounds sent before it slept."""
+    """It acknowledges a round that started before the pause."""
     cluster = led(3)
     leader = cluster["n1"]
     cluster.tick(cluster.options.heartbeat_ticks, only=["n1"])
@@ -153,7 +151,7 @@ def test_trap_12_an_answer_from_before_the_pause_gives_no_lease() -> None:
 
 
 def test_trap_12_a_pause_counts_as_one_tick_for_elections() -> None:
-    """A server that slept did not listen: it does not depose a leader on waking up."""
+    """A paused server could not have received heartbeats."""
     cluster = led(3)
     cluster["n2"].tick(elapsed=10_000)
     assert cluster["n2"].raft.role is Role.FOLLOWER
@@ -163,7 +161,7 @@ def test_trap_12_a_pause_counts_as_one_tick_for_elections() -> None:
 
 
 def test_trap_12_no_lease_during_a_transfer() -> None:
-    """Thesis §6.4.1: the target may be elected before any timeout: the lease is off at once."""
+    """Thesis §6.4.1: the target may be elected without waiting for any timeout."""
     cluster = led(3)
     cluster.isolate("n3")
     cluster["n1"].transfer_leadership("n3")
@@ -173,7 +171,7 @@ def test_trap_12_no_lease_during_a_transfer() -> None:
 
 
 def test_trap_12_no_lease_after_a_transfer_that_was_given_up_but_may_still_happen() -> None:
-    """TimeoutNow was sent; it may arrive at any time in this term and depose the leader at once."""
+    """TimeoutNow may arrive at any time in this term and depose the leader immediately."""
     cluster = led(3)
     n1, n2 = cluster["n1"], cluster["n2"]
     cluster.network.hold(between("n1", "n2", TimeoutNow))
@@ -181,7 +179,7 @@ def test_trap_12_no_lease_after_a_transfer_that_was_given_up_but_may_still_happe
     cluster.run(2 * cluster.options.election_timeout_ticks)
     assert cluster.network.held
     assert n1.raft.transferring_to is None
-    cluster.network.hold(between(recipient="n1"))  # n1 shall not hear of it at once
+    cluster.network.hold(between(recipient="n1"))  # n1 must not learn of the election yet
     cluster.network.in_flight.extend(m for m in cluster.network.held if isinstance(m, TimeoutNow))
     cluster.deliver()
     assert n2.is_leader
@@ -204,7 +202,7 @@ def test_trap_12_a_transfer_given_up_before_timeout_now_gives_the_lease_back() -
 
 
 def test_trap_12_a_restarted_voter_remembers_nothing_and_waits() -> None:
-    """It may have supported a lease before the crash: for an election timeout it does not vote."""
+    """It may have supported a lease just before the crash."""
     cluster = led(3)
     n2 = cluster["n2"]
     term = n2.raft.term
@@ -219,7 +217,7 @@ def test_trap_12_a_restarted_voter_remembers_nothing_and_waits() -> None:
 
 
 def test_trap_12_a_restarted_voter_still_serves_a_transfer() -> None:
-    """Thesis §4.2.3: the leader has given its lease up itself, so nothing need wait."""
+    """Thesis §4.2.3: the leader has given up its lease, so there is no need to wait."""
     cluster = led(3)
     n2 = cluster["n2"]
     n2.crash()
@@ -229,9 +227,9 @@ def test_trap_12_a_restarted_voter_still_serves_a_transfer() -> None:
 
 
 def test_trap_12_a_follower_does_not_campaign_against_the_lease_it_supports() -> None:
-    """campaign() within the timeout of hearing a leader: its own vote is part of that lease.
+    """The lease also depends on the follower not voting for itself.
 
-    n3 lost touch long ago and would vote for n2 at once; n2 still hears n1.
+    n3 was partitioned long ago and would vote for n2, which has just received a heartbeat from n1.
     """
     cluster = led(3)
     cluster.isolate("n3")
@@ -245,7 +243,7 @@ def test_trap_12_a_follower_does_not_campaign_against_the_lease_it_supports() ->
 
 
 def test_trap_12_the_lease_counts_voters_of_both_configurations_and_no_learner() -> None:
-    """§6: a learner's answers extend no lease."""
+    """§6."""
     cluster = Cluster(3, learners=["n4"])
     leader = cluster.elect("n1")
     cluster.run(4)
@@ -262,7 +260,7 @@ def test_trap_12_a_lease_as_long_as_the_election_timeout_is_refused() -> None:
 
 
 def test_trap_12_a_late_timeout_now_of_this_term_is_still_obeyed() -> None:
-    """Thesis §3.10: the target cannot know that the transfer was given up; safety does not mind."""
+    """Thesis §3.10: the target cannot know that the transfer was aborted, and this is safe."""
     cluster = led(3)
     cluster["n2"].step(timeout_now(cluster["n1"].raft.term, sender="n1", recipient="n2"))
     cluster.deliver()
@@ -271,10 +269,10 @@ def test_trap_12_a_late_timeout_now_of_this_term_is_still_obeyed() -> None:
 
 
 def test_trap_12_news_of_a_later_term_does_not_release_a_voter_from_the_lease() -> None:
-    """A delayed answer of a later term makes n2 forget its leader, not that it just heard one.
+    """A delayed response with a higher term clears n2's leader but not its stickiness.
 
-    Whoever campaigned in that later term long ago must not be elected by n2's vote while n1
-    counts on n2's last acknowledgement.
+    A candidate of that term must not get n2's vote while n1's lease depends on n2's last
+    acknowledgement.
     """
     cluster = led(3)
     n1, n2 = cluster["n1"], cluster["n2"]
@@ -287,10 +285,9 @@ def test_trap_12_news_of_a_later_term_does_not_release_a_voter_from_the_lease() 
 
 
 def test_trap_11_a_refusal_of_an_old_term_echoes_nothing() -> None:
-    """What answers a message of an earlier reign must not look like an answer to this one.
+    """Epochs and rounds restart in each term.
 
-    Epochs and rounds are counted anew in each term: the echo of an old number under the new
-    term would confirm a round that was never answered.
+    An old number echoed under the new term would confirm a round that the follower never received.
     """
     cluster = led(3)
     cluster.elect("n1")

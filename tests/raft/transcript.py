@@ -1,31 +1,30 @@
-"""A small language for stories about a cluster, and the log each command leaves.
+"""A small language for data-driven cluster scenarios and their expected output.
 
-A transcript is text. ``# ...`` is the storyteller speaking, ``> ...`` a command, and the lines
-below a command, up to the next blank line, comment or command, are what must happen because of
-it. Everything happens in the order shown. The commands:
+In a transcript, ``# ...`` is a comment and ``> ...`` is a command. The lines below a command, up to
+the next blank line, comment or command, are the events that it must cause, in order.
 
 =============================  ================================================================
-``cluster 3 [learners n4]``    three voters n1 n2 n3 (and learners), all freshly started
-``cluster 3 uncached``         the same, and no entry stays in memory once it is stored
-``elect n1``                   n1 is elected, its no-op applied everywhere; not shown
-``add n4``                     one more server, which knows nothing and is no member
-``tick n1 5``                  time passes for n1 alone (``all`` for everybody)
-``tick n1 until candidate``    until it has that role
-``deliver [n1 [n2]]``          messages (of n1, to n2) arrive, and what comes of them, until quiet
-``run 5``                      five ticks for all, all messages arrive; messages are not shown
-``cut n1 n2``, ``heal``        what n1 sends to n2 is lost (one way); all links whole again
-``isolate n1``                 n1 is cut off both ways
-``hold n1 n2``, ``release``    what n1 sends to n2 waits; it goes on
-``lose``                       all messages under way are lost
-``repeat``                     all messages under way arrive twice
-``propose n1 x y``             n1 is asked to append the commands x and y
-``read n1 why``, ``lease n1``  a read point, to be known as ``why``; whether a lease is valid
-``transfer n1 n2``             n1 is asked to hand over to n2
-``change n1 n1 n2 [learners]`` n1 is asked to make n1 and n2 the voters (and others learners)
-``disk n1 slow`` / ``fast``    whether n1's disk waits for ``persist n1 [count]``
-``crash n1``, ``restart n1``   the server loses what is not durable; it starts from its disk
-``compact n1``                 n1 takes a snapshot and drops its log
-``status``                     one line a server
+``cluster 3 [learners n4]``    start the voters n1, n2 and n3 (and learners)
+``cluster 3 uncached``         the same, with the log cache disabled
+``elect n1``                   elect n1 and apply its no-op everywhere, without output
+``add n4``                     start an empty server that is not a member
+``tick n1 5``                  tick only n1 (``all`` ticks every server)
+``tick n1 until candidate``    tick n1 until it has that role
+``deliver [n1 [n2]]``          deliver messages (from n1, to n2) until none is left
+``run 5``                      tick all servers five times, delivering messages without output
+``cut n1 n2``, ``heal``        drop messages from n1 to n2 (one way); restore all links
+``isolate n1``                 partition n1 in both directions
+``hold n1 n2``, ``release``    delay messages from n1 to n2; release them
+``lose``                       drop all messages in flight
+``repeat``                     duplicate all messages in flight
+``propose n1 x y``             propose the commands x and y to n1
+``read n1 why``, ``lease n1``  request a ReadIndex with context ``why``; show the lease
+``transfer n1 n2``             transfer leadership from n1 to n2
+``change n1 n1 n2 [learners]`` propose to n1 that n1 and n2 are the voters (and others learners)
+``disk n1 slow`` / ``fast``    whether n1's writes wait for ``persist n1 [count]``
+``crash n1``, ``restart n1``   lose all state that is not durable; restart from the disk
+``compact n1``                 take a snapshot on n1 and drop its log
+``status``                     show one line per server
 =============================  ================================================================
 """
 
@@ -59,7 +58,7 @@ if TYPE_CHECKING:
 
 
 def entry_text(entry: Entry) -> str:
-    """Say what an entry is: ``3@2 x`` is index 3, term 2, command x."""
+    """Format an entry: ``3@2 x`` is index 3, term 2, command x."""
     if entry.kind is EntryKind.COMMAND:
         text = entry.payload.decode()
     elif entry.kind is EntryKind.NOOP:
@@ -70,8 +69,8 @@ def entry_text(entry: Entry) -> str:
 
 
 def configuration_text(agreed: Configuration) -> str:
-    """Say who the members are."""
-    text = " ".join(sorted(agreed.voters)) or "nobody"
+    """Format a configuration."""
+    text = " ".join(sorted(agreed.voters)) or "no voters"
     if agreed.voters_outgoing:
         text += " + outgoing " + " ".join(sorted(agreed.voters_outgoing))
     if agreed.learners:
@@ -80,31 +79,31 @@ def configuration_text(agreed: Configuration) -> str:
 
 
 def message_text(message: Message) -> str:
-    """Say who says what to whom."""
+    """Format a message with its sender and recipient."""
     match message:
         case RequestVote():
-            kind = "asks for a pre-vote" if message.pre_vote else "asks for a vote"
+            kind = "requests a pre-vote" if message.pre_vote else "requests a vote"
             by = ", as a transfer" if message.leadership_transfer else ""
             said = f"{kind} for term {message.term}, log ends {_last(message)}{by}"
         case RequestVoteResponse():
             kind = "pre-vote" if message.pre_vote else "vote"
-            verb = "grants" if message.vote_granted else "refuses"
+            verb = "grants" if message.vote_granted else "rejects"
             said = f"{verb} the {kind}, term {message.term}"
         case AppendEntries():
             entries = ", ".join(entry_text(e) for e in message.entries) or "nothing"
             after = f"{message.prev_log_index}@{message.prev_log_term}"
             said = f"appends {entries} after {after}, commit {message.commit_index}"
         case AppendEntriesResponse(success=True):
-            said = f"has all up to {message.match_index}"
+            said = f"acknowledges up to {message.match_index}"
         case AppendEntriesResponse():
-            said = f"refuses what follows {message.rejected_index}, term {message.term}"
+            said = f"rejects entries after {message.rejected_index}, term {message.term}"
         case InstallSnapshot():
             at = message.snapshot
             said = f"sends a snapshot up to {at.last_included_index}@{at.last_included_term}"
         case InstallSnapshotResponse():
             said = f"has the snapshot, up to {message.match_index}"
         case TimeoutNow():
-            said = "says: campaign now"
+            said = "sends TimeoutNow"
         case _:
             said = repr(message)
     return f"{message.sender} -> {message.recipient}: {said}"
@@ -138,7 +137,7 @@ class Chronicle(Checker):
         for read in ready.reads:
             self.lines.append(f"  {server.id} may serve {read.context} at {read.index}")
         for context in ready.aborted_reads:
-            self.lines.append(f"  {server.id} cannot answer {context}")
+            self.lines.append(f"  {server.id} aborts read {context}")
 
     def applied(self, server: Server, entry: Entry) -> None:
         """Write what is applied."""
@@ -200,12 +199,12 @@ class Story:
         }
 
     def obey(self, command: str) -> list[str]:
-        """Do what ``command`` says; gives what happened."""
+        """Execute a command and return its output."""
         verb, *words = command.split()
         try:
             self.verbs[verb](words)
         except RaftError as error:
-            self.chronicle.lines.append(f"  refused: {type(error).__name__}")
+            self.chronicle.lines.append(f"  rejected: {type(error).__name__}")
         return self.chronicle.take()
 
     def _server(self, words: Sequence[str]) -> Server:
@@ -276,7 +275,7 @@ class Story:
 
 
 def play(text: str) -> str:
-    """Obey all commands of ``text``; gives the text as it should read."""
+    """Run the commands in ``text`` and return the transcript with the actual output."""
     story = Story()
     lines: list[str] = []
     in_log = False

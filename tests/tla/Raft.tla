@@ -1,47 +1,45 @@
 -------------------------------- MODULE Raft --------------------------------
-(***************************************************************************)
-(* Raft: what a server may do next.                                        *)
-(*                                                                         *)
-(* Diego Ongaro's formal specification is at                               *)
-(* https://github.com/ongardie/raft.tla and in appendix B of his thesis.   *)
-(* The steps here are those, told anew, with two differences:              *)
-(*                                                                         *)
-(* - There, what a server knows is on its disk at once.  Here it is written *)
-(*   and becomes durable later, and a crash takes what has not.  So a vote *)
-(*   or an acknowledgement is a promise first, and may be said only when   *)
-(*   the disk keeps it (Figure 2 of the paper: "updated on stable storage  *)
-(*   before responding to RPCs").                                          *)
-(* - There, messages are a bag: any may be lost, repeated or late.  Here   *)
-(*   that follows from what is kept of them: all that was ever said, and   *)
-(*   the log of each term's leader, any part of which may arrive any time. *)
-(*                                                                         *)
-(* Voters are as the newest configuration in a log says (section 6).  A    *)
-(* snapshot is a message with all entries from the first one on.           *)
-(***************************************************************************)
+(* A specification of Raft for trace validation.                            *)
+(*                                                                          *)
+(* Diego Ongaro's formal specification is at                                *)
+(* https://github.com/ongardie/raft.tla and in appendix B of his thesis.    *)
+(* This one restates its steps, with two differences:                       *)
+(*                                                                          *)
+(* - There, state is durable immediately. Here it is written first and      *)
+(*   synced later, and a crash may lose unsynced writes. A vote or          *)
+(*   acknowledgement is therefore pending at first, and may be sent only    *)
+(*   once it is durable (Figure 2 of the paper: "updated on stable storage  *)
+(*   before responding to RPCs").                                           *)
+(* - There, messages are a bag that may lose, duplicate or delay them. Here *)
+(*   the same follows from keeping every sent message and the log of each   *)
+(*   term's leader, any part of which may arrive at any time.               *)
+(*                                                                          *)
+(* The voters are those of the newest configuration in a log (section 6). A *)
+(* snapshot is a message with all entries from the first one on.            *)
 EXTENDS Naturals, Sequences, FiniteSets, TLC
 
 CONSTANTS
     Server,
     TermOf(_),      \* an entry's term
-    VotersOf(_)     \* an entry's sets of voters, if it is a configuration; else none
+    VotersOf(_)     \* a configuration entry's voter sets; empty for other entries
 
-Nobody == "nobody"
+Nil == "nil"
 
 VARIABLES
-    server,     \* what each server knows: role, term, vote, log, commit, votes, match
-    disk,       \* what each would find after a crash: the first is durable, others may be
-    promises,   \* what each may say once its disk keeps it
-    said,       \* the promises that were said: each may arrive at any time, or never
-    led,        \* the log of each term's leader
-    committed   \* all entries that a majority has for good
+    server,     \* each server's volatile state: role, term, vote, log, commit, votes, match
+    disk,       \* the states that a crash may leave: the first is durable, the rest unsynced
+    pending,   \* the messages that each server may send once they are durable
+    sent,       \* all sent messages; each may arrive at any time, or never
+    leaderLog,        \* the log of each term's leader
+    committed   \* all committed entries
 
-vars == <<server, disk, promises, said, led, committed>>
+vars == <<server, disk, pending, sent, leaderLog, committed>>
 
 -----------------------------------------------------------------------------
-(* Logs: sequences of entries.  Of the sets of voters that a configuration   *)
-(* has, each has to agree by a majority of its own; a joint one has two.     *)
+(* Logs are sequences of entries. A quorum needs a majority of each voter   *)
+(* set of the configuration; a joint configuration has two sets.            *)
 
-Max(numbers) == CHOOSE most \in numbers : \A each \in numbers : each <= most
+Max(numbers) == CHOOSE max \in numbers : \A each \in numbers : each <= max
 
 TermAt(log, index) == IF index = 0 THEN 0 ELSE TermOf(log[index])
 LastTerm(log) == TermAt(log, Len(log))
@@ -58,93 +56,93 @@ IsMajority(servers, log) ==
         2 * Cardinality(servers \cap voters) > Cardinality(voters)
 
 -----------------------------------------------------------------------------
-(* Promises: to ask for votes in no other name, to have voted, to have the   *)
-(* leader's entries up to an index.                                          *)
+(* Messages: a vote request, a granted vote, and an acknowledgement of the  *)
+(* leader's entries up to an index.                                         *)
 
-Asks(i, term, log) ==
-    [by |-> i, term |-> term, what |-> "asks", index |-> Len(log), last |-> LastTerm(log)]
-Votes(i, term, for) == [by |-> i, term |-> term, what |-> "votes", for |-> for]
-Holds(i, term, index) == [by |-> i, term |-> term, what |-> "holds", index |-> index]
+RequestVote(i, term, log) ==
+    [by |-> i, term |-> term, type |-> "request vote", index |-> Len(log), last |-> LastTerm(log)]
+VoteGranted(i, term, for) == [by |-> i, term |-> term, type |-> "vote", for |-> for]
+Ack(i, term, index) == [by |-> i, term |-> term, type |-> "ack", index |-> index]
 
-\* Who has the entries up to an index has those before it, too.
-Covers(promise, less) ==
-    \/ promise = less
-    \/ /\ promise.what = "holds" /\ less.what = "holds"
-       /\ promise.by = less.by /\ promise.term = less.term /\ promise.index >= less.index
+\* An acknowledgement of an index also covers all earlier ones.
+Covers(message, other) ==
+    \/ message = other
+    \/ /\ message.type = "ack" /\ other.type = "ack"
+       /\ message.by = other.by /\ message.term = other.term /\ message.index >= other.index
 
-IsIn(promise, those) == \E each \in those : Covers(each, promise)
-With(promise, those) == {each \in those : ~Covers(promise, each)} \cup {promise}
+IsIn(message, messages) == \E each \in messages : Covers(each, message)
+With(message, messages) == {each \in messages : ~Covers(message, each)} \cup {message}
 
-\* In later terms nobody can break a promise of this one.
-Keeps(found, promise) ==
-    \/ found.term > promise.term
-    \/ /\ found.term = promise.term
-       /\ CASE promise.what = "asks" -> found.vote = promise.by
-            [] promise.what = "votes" -> found.vote = promise.for
-            [] promise.what = "holds" ->
-                Has(found.log, promise.index, TermAt(led[promise.term], promise.index))
+\* Once a later term is durable, a message of this term can no longer be contradicted.
+IsDurable(stored, message) ==
+    \/ stored.term > message.term
+    \/ /\ stored.term = message.term
+       /\ CASE message.type = "request vote" -> stored.vote = message.by
+            [] message.type = "vote" -> stored.vote = message.for
+            [] message.type = "ack" ->
+                Has(stored.log, message.index, TermAt(leaderLog[message.term], message.index))
 
-Say(i, promise) ==
-    /\ IsIn(promise, promises[i])
-    /\ Keeps(disk[i][1], promise)
-    /\ said' = With(promise, said)
-    /\ UNCHANGED <<server, disk, promises, led, committed>>
+Send(i, message) ==
+    /\ IsIn(message, pending[i])
+    /\ IsDurable(disk[i][1], message)
+    /\ sent' = With(message, sent)
+    /\ UNCHANGED <<server, disk, pending, leaderLog, committed>>
 
 -----------------------------------------------------------------------------
-(* Terms and votes (section 5.2).                                            *)
+(* Terms and votes (section 5.2).                                           *)
 
-\* A server has heard of this term, or stops campaigning or leading.
-Follow(i, term) ==
+\* A server learns of this term, or stops campaigning or leading.
+BecomeFollower(i, term) ==
     /\ term >= server[i].term
     /\ \E other \in Server : server[other].term >= term
     /\ server' = [server EXCEPT
            ![i].role = "follower",
            ![i].term = term,
-           ![i].vote = IF term > server[i].term THEN Nobody ELSE @]
-    /\ UNCHANGED <<disk, promises, said, led, committed>>
+           ![i].vote = IF term > server[i].term THEN Nil ELSE @]
+    /\ UNCHANGED <<disk, pending, sent, leaderLog, committed>>
 
-\* It has heard nothing of a leader for long, or was asked to take over.
-Campaign(i) ==
+\* The election timeout has expired, or the server is the target of a leadership transfer.
+BecomeCandidate(i) ==
     LET term == server[i].term + 1 IN
     /\ server[i].role # "leader"
     /\ server' = [server EXCEPT
            ![i].role = "candidate", ![i].term = term, ![i].vote = i, ![i].votes = {}]
-    /\ promises' = [promises EXCEPT
-           ![i] = @ \cup {Asks(i, term, server[i].log), Votes(i, term, i)}]
-    /\ UNCHANGED <<disk, said, led, committed>>
+    /\ pending' = [pending EXCEPT
+           ![i] = @ \cup {RequestVote(i, term, server[i].log), VoteGranted(i, term, i)}]
+    /\ UNCHANGED <<disk, sent, leaderLog, committed>>
 
-\* One vote a term, for a log that is at least as up-to-date (section 5.4.1).
-Vote(i, asked) ==
+\* One vote per term, for a log that is at least as up-to-date (section 5.4.1).
+Vote(i, request) ==
     LET own == server[i] IN
-    /\ IsIn(asked, said) /\ asked.what = "asks"
-    /\ asked.term = own.term
-    /\ own.vote \in {Nobody, asked.by}
-    /\ \/ asked.last > LastTerm(own.log)
-       \/ asked.last = LastTerm(own.log) /\ asked.index >= Len(own.log)
-    /\ server' = [server EXCEPT ![i].vote = asked.by]
-    /\ promises' = [promises EXCEPT ![i] = With(Votes(i, own.term, asked.by), @)]
-    /\ UNCHANGED <<disk, said, led, committed>>
+    /\ IsIn(request, sent) /\ request.type = "request vote"
+    /\ request.term = own.term
+    /\ own.vote \in {Nil, request.by}
+    /\ \/ request.last > LastTerm(own.log)
+       \/ request.last = LastTerm(own.log) /\ request.index >= Len(own.log)
+    /\ server' = [server EXCEPT ![i].vote = request.by]
+    /\ pending' = [pending EXCEPT ![i] = With(VoteGranted(i, own.term, request.by), @)]
+    /\ UNCHANGED <<disk, sent, leaderLog, committed>>
 
-HearVote(i, voter) ==
+ReceiveVote(i, voter) ==
     /\ server[i].role = "candidate"
-    /\ IsIn(Votes(voter, server[i].term, i), said)
+    /\ IsIn(VoteGranted(voter, server[i].term, i), sent)
     /\ server' = [server EXCEPT ![i].votes = @ \cup {voter}]
-    /\ UNCHANGED <<disk, promises, said, led, committed>>
+    /\ UNCHANGED <<disk, pending, sent, leaderLog, committed>>
 
-Lead(i) ==
+BecomeLeader(i) ==
     LET own == server[i] IN
     /\ own.role = "candidate"
     /\ IsMajority(own.votes, own.log)
     /\ server' = [server EXCEPT
            ![i].role = "leader", ![i].match = [other \in Server |-> 0]]
-    /\ led' = (own.term :> own.log) @@ led
-    /\ UNCHANGED <<disk, promises, said, committed>>
+    /\ leaderLog' = (own.term :> own.log) @@ leaderLog
+    /\ UNCHANGED <<disk, pending, sent, committed>>
 
 -----------------------------------------------------------------------------
-(* Entries (section 5.3).                                                    *)
+(* Log replication (section 5.3).                                           *)
 
-\* One change of voters at a time, by a leader that knows what is committed, and
-\* so that two majorities have a server in common, whoever goes by which of them.
+\* One membership change at a time, by a leader that has committed in its term, and such
+\* that any old and new majorities overlap.
 MayChange(own, voters) ==
     /\ ConfigurationIndex(own.log) <= own.commit
     /\ TermAt(own.log, own.commit) = own.term
@@ -161,118 +159,117 @@ Propose(i, entries) ==
            /\ TermOf(entry) = own.term
            /\ VotersOf(entry) # {} => entries = <<entry>> /\ MayChange(own, VotersOf(entry))
     /\ server' = [server EXCEPT ![i].log = log]
-    /\ led' = [led EXCEPT ![own.term] = log]
-    /\ UNCHANGED <<disk, promises, said, committed>>
+    /\ leaderLog' = [leaderLog EXCEPT ![own.term] = log]
+    /\ UNCHANGED <<disk, pending, sent, committed>>
 
-\* A follower hears of the leader's entries after ``before``, up to ``last``.
-\* Only if one differs does it give up its own from there on.
+\* A follower receives the leader's entries after ``before``, up to ``last``. It truncates
+\* its log only on a conflict.
 Accept(i, before, last) ==
     LET own == server[i]
-        leaders == led[own.term]
+        source == leaderLog[own.term]
     IN
     /\ own.role = "follower"
-    /\ own.term \in DOMAIN led
-    /\ last <= Len(leaders)
-    /\ Has(own.log, before, TermAt(leaders, before))
+    /\ own.term \in DOMAIN leaderLog
+    /\ last <= Len(source)
+    /\ Has(own.log, before, TermAt(source, before))
     /\ server' = [server EXCEPT ![i].log =
-           IF Has(@, last, TermAt(leaders, last)) THEN @
-           ELSE SubSeq(@, 1, before) \o SubSeq(leaders, before + 1, last)]
-    \* What is committed, the leader has, too (section 5.4).
-    /\ promises' = [promises EXCEPT
-           ![i] = With(Holds(i, own.term, Max({last, own.commit})), @)]
-    /\ UNCHANGED <<disk, said, led, committed>>
+           IF Has(@, last, TermAt(source, last)) THEN @
+           ELSE SubSeq(@, 1, before) \o SubSeq(source, before + 1, last)]
+    \* The leader also has all committed entries (section 5.4).
+    /\ pending' = [pending EXCEPT
+           ![i] = With(Ack(i, own.term, Max({last, own.commit})), @)]
+    /\ UNCHANGED <<disk, sent, leaderLog, committed>>
 
-HearMatch(i, other, index) ==
+ReceiveAck(i, other, index) ==
     /\ server[i].role = "leader"
-    /\ IsIn(Holds(other, server[i].term, index), said)
+    /\ IsIn(Ack(other, server[i].term, index), sent)
     /\ server' = [server EXCEPT ![i].match[other] = Max({index, @})]
-    /\ UNCHANGED <<disk, promises, said, led, committed>>
+    /\ UNCHANGED <<disk, pending, sent, leaderLog, committed>>
 
-\* A leader counts who has an entry of its own term (section 5.4.2), itself only if
-\* that is on its disk.
+\* A leader commits only entries of its own term by counting (section 5.4.2), and counts
+\* itself only if the entry is durable.
 CommitByCounting(i, index) ==
     LET own == server[i]
         others == {other \in Server \ {i} : own.match[other] >= index}
-        itself == IF Has(disk[i][1].log, index, own.term) THEN {i} ELSE {}
+        self == IF Has(disk[i][1].log, index, own.term) THEN {i} ELSE {}
     IN
     /\ own.role = "leader"
     /\ Has(own.log, index, own.term)
-    /\ IsMajority(others \cup itself, own.log)
+    /\ IsMajority(others \cup self, own.log)
     /\ committed' = IF index > Len(committed) THEN SubSeq(own.log, 1, index) ELSE committed
 
-\* A follower is told by its leader of what is committed, as far as it has the same.
-CommitAsTold(i, index) ==
+\* A follower adopts a commit index from its leader, as far as their logs match.
+CommitFromLeader(i, index) ==
     /\ server[i].role = "follower"
-    /\ IsIn(Holds(i, server[i].term, index), promises[i])
+    /\ IsIn(Ack(i, server[i].term, index), pending[i])
     /\ index <= Len(committed)
     /\ UNCHANGED committed
 
 Commit(i, index) ==
     /\ index > server[i].commit
-    /\ CommitByCounting(i, index) \/ CommitAsTold(i, index)
+    /\ CommitByCounting(i, index) \/ CommitFromLeader(i, index)
     /\ server' = [server EXCEPT ![i].commit = index]
-    /\ UNCHANGED <<disk, promises, said, led>>
+    /\ UNCHANGED <<disk, pending, sent, leaderLog>>
 
 -----------------------------------------------------------------------------
-(* Disks and crashes.                                                        *)
+(* Disks and crashes.                                                       *)
 
-Kept(own) == [term |-> own.term, vote |-> own.vote, log |-> own.log]
+Persistent(own) == [term |-> own.term, vote |-> own.vote, log |-> own.log]
 
 Write(i) ==
-    /\ disk' = [disk EXCEPT ![i] = @ \o <<Kept(server[i])>>]
-    /\ UNCHANGED <<server, promises, said, led, committed>>
+    /\ disk' = [disk EXCEPT ![i] = @ \o <<Persistent(server[i])>>]
+    /\ UNCHANGED <<server, pending, sent, leaderLog, committed>>
 
-\* The oldest writes that were not durable are so now.
+\* The oldest unsynced writes become durable.
 Persist(i, count) ==
     /\ count < Len(disk[i])
     /\ disk' = [disk EXCEPT ![i] = SubSeq(@, 1 + count, Len(@))]
-    /\ UNCHANGED <<server, promises, said, led, committed>>
+    /\ UNCHANGED <<server, pending, sent, leaderLog, committed>>
 
-Started(found, commit) ==
-    [role |-> "follower", term |-> found.term, vote |-> found.vote, log |-> found.log,
+Started(stored, commit) ==
+    [role |-> "follower", term |-> stored.term, vote |-> stored.vote, log |-> stored.log,
      commit |-> commit, votes |-> {}, match |-> [other \in Server |-> 0]]
 
-\* It comes back with what its disk kept: all that is durable, and perhaps more.
-Restart(i, found, commit) ==
-    /\ \E position \in DOMAIN disk[i] : disk[i][position] = found
-    /\ commit <= server[i].commit /\ commit <= Len(found.log)
-    /\ server' = [server EXCEPT ![i] = Started(found, commit)]
-    /\ disk' = [disk EXCEPT ![i] = <<found>>]
-    /\ promises' = [promises EXCEPT ![i] = {}]
-    /\ UNCHANGED <<said, led, committed>>
+\* A server restarts with its durable state and possibly some unsynced writes.
+Restart(i, stored, commit) ==
+    /\ \E position \in DOMAIN disk[i] : disk[i][position] = stored
+    /\ commit <= server[i].commit /\ commit <= Len(stored.log)
+    /\ server' = [server EXCEPT ![i] = Started(stored, commit)]
+    /\ disk' = [disk EXCEPT ![i] = <<stored>>]
+    /\ pending' = [pending EXCEPT ![i] = {}]
+    /\ UNCHANGED <<sent, leaderLog, committed>>
 
 -----------------------------------------------------------------------------
-(* The beginning: nobody knows anything, and then the first servers are given *)
-(* their configuration, as if somebody had led term 1 and committed it.       *)
+(* Initially all servers are empty. The first ones are then bootstrapped    *)
+(* with a configuration, as if a leader of term 1 had committed it.         *)
 
-Nothing == [term |-> 0, vote |-> Nobody, log |-> <<>>]
+Empty == [term |-> 0, vote |-> Nil, log |-> <<>>]
 
 Init ==
-    /\ server = [i \in Server |-> Started(Nothing, 0)]
-    /\ disk = [i \in Server |-> <<Nothing>>]
-    /\ promises = [i \in Server |-> {}]
-    /\ said = {}
-    /\ led = <<>>
+    /\ server = [i \in Server |-> Started(Empty, 0)]
+    /\ disk = [i \in Server |-> <<Empty>>]
+    /\ pending = [i \in Server |-> {}]
+    /\ sent = {}
+    /\ leaderLog = <<>>
     /\ committed = <<>>
 
-Found(i, entry) ==
-    /\ Kept(server[i]) = Nothing
+Bootstrap(i, entry) ==
+    /\ Persistent(server[i]) = Empty
     /\ TermOf(entry) = 1 /\ VotersOf(entry) # {}
-    /\ 1 \in DOMAIN led => led[1] = <<entry>>
+    /\ 1 \in DOMAIN leaderLog => leaderLog[1] = <<entry>>
     /\ server' = [server EXCEPT ![i].term = 1, ![i].log = <<entry>>]
-    /\ led' = (1 :> <<entry>>) @@ led
-    /\ UNCHANGED <<disk, promises, said, committed>>
+    /\ leaderLog' = (1 :> <<entry>>) @@ leaderLog
+    /\ UNCHANGED <<disk, pending, sent, committed>>
 
 -----------------------------------------------------------------------------
-(* What follows from these steps (Figure 3).                                 *)
+(* Safety properties (Figure 3).                                            *)
 
 ElectionSafety ==
     \A i, j \in Server :
         server[i].role = "leader" /\ server[j].role = "leader" /\ server[i].term = server[j].term
             => i = j
 
-\* Nobody takes anything for committed that another does not, and no leader lacks
-\* what was committed before its term.
+\* Every server's committed prefix is a prefix of the one committed log.
 StateMachineSafety ==
     \A i \in Server :
         /\ server[i].commit <= Len(committed)

@@ -1,89 +1,87 @@
 -------------------------------- MODULE Trace --------------------------------
-(* Follows what was recorded, line by line: each has to be a step of Raft,   *)
-(* and to lead to what the server then said of itself.  Where no such step   *)
-(* is, TLC gets no further.                                                  *)
-(*                                                                           *)
-(* The module Steps is written for each run (lines.py).  It has the Servers, *)
-(* the Entries, and Worlds: sequences of lines that have nothing to do with  *)
-(* each other.                                                               *)
+(* Replays recorded traces. Each step must be a step of Raft and lead to    *)
+(* the state that the server recorded. Otherwise TLC cannot continue.       *)
+(*                                                                          *)
+(* The module Steps is generated for each run (traces.py). It defines       *)
+(* Servers, Entries and Traces, which are independent sequences of steps.   *)
 EXTENDS Raft, Steps
 
-CONSTANT Verbose  \* whether to print what Raft knows of a server before each of its steps
+CONSTANT Verbose  \* whether to print a server's state before each of its steps
 
-VARIABLES world, next
+VARIABLES trace, next
 
 Term(entry) == Entries[entry].term
 Voting(entry) == Entries[entry].voters
 
 -----------------------------------------------------------------------------
 
-\* What the core has, or the disk had, is what Raft knows.
-Like(own, line) ==
-    /\ own.term = line.term
-    /\ (own.vote # Nobody) = line.voted
-    /\ Len(own.log) = line.index
-    /\ LastTerm(own.log) = line.last
+\* The recorded state of the core or its disk equals the specification's.
+Matches(own, step) ==
+    /\ own.term = step.term
+    /\ (own.vote # Nil) = step.voted
+    /\ Len(own.log) = step.index
+    /\ LastTerm(own.log) = step.last
 
-Asked(line) ==
-    [by |-> line.for, term |-> line.term, what |-> "asks", index |-> line.index, last |-> line.last]
+RequestOf(step) ==
+    [by |-> step.for, term |-> step.term, type |-> "request vote", index |-> step.index, last |-> step.last]
 
-\* The message said of the leader's log what is true.
-IsLeaders(line) ==
-    LET leaders == led[server[line.by].term] IN
-    /\ line.before > 0 => line.term = TermAt(leaders, line.before)
-    /\ \A position \in DOMAIN line.entries :
-           line.entries[position] = leaders[line.before + position]
+\* The entries in the message are those of the leader's log.
+MatchesLeaderLog(step) ==
+    LET source == leaderLog[server[step.by].term] IN
+    /\ step.before > 0 => step.term = TermAt(source, step.before)
+    /\ \A position \in DOMAIN step.entries :
+           step.entries[position] = source[step.before + position]
 
-Allowed(line) ==
-    LET i == line.by IN
-    CASE line.does = "founds" -> Found(i, line.entries[1])
-      [] line.does = "follows" -> Follow(i, line.term)
-      [] line.does = "campaigns" -> Campaign(i) /\ server'[i].term = line.term
-      [] line.does = "asks" -> Say(i, Asked(line))
-      [] line.does = "votes" -> Vote(i, Asked(line))
-      [] line.does = "says vote" -> Say(i, Votes(i, line.term, line.for))
-      [] line.does = "hears vote" -> HearVote(i, line.of)
-      [] line.does = "leads" -> Lead(i) /\ server[i].term = line.term
-      [] line.does = "proposes" -> Propose(i, line.entries)
-      [] line.does = "accepts" ->
-            /\ Accept(i, line.before, line.until)
-            /\ IsLeaders(line)
-            /\ Len(server'[i].log) = line.index /\ LastTerm(server'[i].log) = line.last
-      [] line.does = "says match" -> Say(i, Holds(i, line.term, line.index))
-      [] line.does = "hears match" -> HearMatch(i, line.of, line.index)
-      [] line.does = "commits" -> Commit(i, line.index)
-      [] line.does = "writes" ->
-            /\ Like(server[i], line)
-            /\ server[i].role = line.role /\ server[i].commit = line.commit
+Allowed(step) ==
+    LET i == step.by IN
+    CASE step.action = "bootstrap" -> Bootstrap(i, step.entries[1])
+      [] step.action = "become follower" -> BecomeFollower(i, step.term)
+      [] step.action = "become candidate" -> BecomeCandidate(i) /\ server'[i].term = step.term
+      [] step.action = "request vote" -> Send(i, RequestOf(step))
+      [] step.action = "vote" -> Vote(i, RequestOf(step))
+      [] step.action = "send vote" -> Send(i, VoteGranted(i, step.term, step.for))
+      [] step.action = "receive vote" -> ReceiveVote(i, step.of)
+      [] step.action = "become leader" -> BecomeLeader(i) /\ server[i].term = step.term
+      [] step.action = "propose" -> Propose(i, step.entries)
+      [] step.action = "accept" ->
+            /\ Accept(i, step.before, step.until)
+            /\ MatchesLeaderLog(step)
+            /\ Len(server'[i].log) = step.index /\ LastTerm(server'[i].log) = step.last
+      [] step.action = "send ack" -> Send(i, Ack(i, step.term, step.index))
+      [] step.action = "receive ack" -> ReceiveAck(i, step.of, step.index)
+      [] step.action = "commit" -> Commit(i, step.index)
+      [] step.action = "write" ->
+            /\ Matches(server[i], step)
+            /\ server[i].role = step.role /\ server[i].commit = step.commit
             /\ Write(i)
-      [] line.does = "persists" -> Persist(i, line.count)
-      [] line.does = "starts" ->
+      [] step.action = "persist" -> Persist(i, step.count)
+      [] step.action = "start" ->
             \E position \in DOMAIN disk[i] :
-                Like(disk[i][position], line) /\ Restart(i, disk[i][position], line.commit)
+                Matches(disk[i][position], step) /\ Restart(i, disk[i][position], step.commit)
 
 -----------------------------------------------------------------------------
 
-\* Only the end of its log.
+\* Show only the end of the log.
 Brief(own) ==
     LET log == own.log IN
     [own EXCEPT !.log =
         [index \in {each \in DOMAIN log : each + 3 > Len(log)} |-> Entries[log[index]]]]
 
 Show(i) ==
-    PrintT(<<"before line", next, Brief(server[i]),
-             [each \in DOMAIN disk[i] |-> Brief(disk[i][each])], promises[i], said>>)
+    PrintT(<<"before step", next, Brief(server[i]),
+             [each \in DOMAIN disk[i] |-> Brief(disk[i][each])], pending[i], sent>>)
 
-Begin == Init /\ world \in DOMAIN Worlds /\ next = 1
+Begin == Init /\ trace \in DOMAIN Traces /\ next = 1
 
 Continue ==
-    LET lines == Worlds[world] IN
-    /\ next <= Len(lines)
-    /\ Verbose => Show(lines[next].by)
-    /\ Allowed(lines[next])
-    /\ next = Len(lines) => PrintT(<<"followed", world>>)
+    LET steps == Traces[trace] IN
+    /\ next <= Len(steps)
+    /\ Verbose => Show(steps[next].by)
+    /\ Allowed(steps[next])
+    /\ next = Len(steps) => PrintT(<<"valid", trace>>)
     /\ next' = next + 1
-    /\ UNCHANGED world
+    /\ UNCHANGED trace
 
-\* There is one state for each line.
-Place == <<world, next>>
+\* There is one state per step.
+Position == <<trace, next>>
 =============================================================================

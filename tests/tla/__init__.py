@@ -1,30 +1,30 @@
-"""The core against the rules of Raft, written in TLA+.
+"""Validates traces of the Raft core against a TLA+ specification.
 
-``Raft.tla`` says what a server may do next. The cores of real nodes and of simulated ones write
-down what they do, and TLC, the model checker of TLA+, has to find each of their steps among those.
+``Raft.tla`` defines the steps that a server may take. The cores of real and simulated nodes record
+their steps, and the model checker TLC must match each one to a step of the specification.
 
-=====================  ==========================================================================
-``Raft.tla``           the rules; where Diego Ongaro's own are, and what is different here
-``Trace.tla``          follows what was recorded by these rules, line by line
-``recording.py``       a core, seen from outside, whose steps are written down
-``recorded_node.py``   starts a node with such a core
-``worlds.py``          has simulated worlds recorded; ``clusters.py``: clusters of real processes
-``lines.py``           what is recorded, and how TLA+ reads it
-``checker.py``         TLC: in which worlds somebody left the rules, and where
-``telling.py``         what servers might have done, for the faults in ``test_controls.py``
-``faulty.py``          has a core recorded that has a fault
-=====================  ==========================================================================
+======================  =======================================================================
+``Raft.tla``            the specification, and how it differs from Diego Ongaro's
+``Trace.tla``           replays a trace against the specification, step by step
+``recording.py``        a subclass of the core that records its steps
+``recorded_node.py``    starts a node with that core
+``simulations.py``      records simulations; ``clusters.py``: records clusters of real processes
+``traces.py``           the trace format and its translation to TLA+
+``checker.py``          runs TLC, and reports which traces are invalid and where
+``trace_builder.py``    builds traces by hand, for the violations in ``test_controls.py``
+``record_mutant.py``    records a simulation of a mutated core
+======================  =======================================================================
 
-What the core has and the rules do not speak of:
+Features of the core map to the specification as follows:
 
-- A pre-vote changes nothing, so it is no step; nor is an answer that brings no news, nor a read.
-- Who was asked to take over campaigns like anybody else, and a learner is a server that no
-  configuration counts among its voters.
-- An append has many entries, and is one step. So is a snapshot: it is the leader's log from the
-  first entry on, as all in it is committed. What was compacted stays in the log that TLC knows.
-- A leader may stop leading of its own accord.
-- Who has lost its disk is another server under the same name.
+- Pre-votes, reads and responses without new information change no state, so they are not steps.
+- The target of a leadership transfer campaigns like any other server, and a learner is a server
+  that is in no configuration's voters.
+- An append with many entries is one step. So is a snapshot, which counts as the leader's log from
+  the first entry on, because all of it is committed. Compacted entries stay in TLC's log.
+- A leader may step down at any time.
+- A server that has lost its disk is a different server with the same name.
 
-An older copy of a disk, put back, is against what Raft rests on. Where the simulation does that,
-TLC rightly objects; those worlds are left out.
+Restoring an older copy of a disk violates Raft's assumptions, and TLC rightly rejects it, so
+simulations with that fault are skipped.
 """

@@ -1,7 +1,7 @@
-"""``python -m tests.tla``: has TLC follow what cores did, in simulated worlds and real clusters.
+"""``python -m tests.tla``: validates traces of simulations and real clusters with TLC.
 
-Each step that they took has to be one that ``Raft.tla`` allows. Prints how many there were, and of
-a world that left the rules, where and how.
+Every recorded step must be allowed by ``Raft.tla``. Prints the number of steps, and where each
+invalid trace departs from the specification.
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ if TYPE_CHECKING:
 
     from tests.tla.lines import Lines
 
-LINES_AT_ONCE = 40_000  # each takes TLC some kilobytes
+LINES_AT_ONCE = 40_000  # TLC needs a few kilobytes per step
 
 
 def together(named: Iterable[tuple[str, Lines]]) -> Iterable[dict[str, Lines]]:
-    """As many worlds as TLC should get at once."""
+    """Group traces into batches of a size that TLC can handle."""
     some: dict[str, Lines] = {}
     for name, lines in named:
         some[name] = lines
@@ -36,7 +36,7 @@ def together(named: Iterable[tuple[str, Lines]]) -> Iterable[dict[str, Lines]]:
 
 
 def recorded(seeds: range, clusters_: int, rounds: int) -> Iterable[tuple[str, Lines]]:
-    """Let them be, one after the other."""
+    """Run and record the clusters and simulations, one at a time."""
     for number in range(clusters_):
         with tempfile.TemporaryDirectory(prefix="anchor-tla-") as directory:
             yield f"cluster {number + 1}", clusters.record(Path(directory), rounds, writes=20)
@@ -45,14 +45,12 @@ def recorded(seeds: range, clusters_: int, rounds: int) -> Iterable[tuple[str, L
 
 
 def main(words: Sequence[str] | None = None) -> int:
-    """Do what was asked; 1 if any world left the rules."""
+    """Run the command line. Return 1 if any trace is invalid."""
     parser = argparse.ArgumentParser(prog="python -m tests.tla", description=__doc__)
-    parser.add_argument("--seeds", default="0:100", help="simulated worlds, the last not included")
-    parser.add_argument("--clusters", type=int, default=1, help="of three processes each")
-    parser.add_argument(
-        "--rounds", type=int, default=5, help="leaders killed, and stopped, in each"
-    )
-    parser.add_argument("--workers", type=int, default=1, help="threads of TLC")
+    parser.add_argument("--seeds", default="0:100", help="simulation seeds, END not included")
+    parser.add_argument("--clusters", type=int, default=1, help="three-node clusters")
+    parser.add_argument("--rounds", type=int, default=5, help="leader kills and pauses per cluster")
+    parser.add_argument("--workers", type=int, default=1, help="TLC threads")
     arguments = parser.parse_args(words)
     seeds = range(*map(int, arguments.seeds.split(":")))
     steps = done = astray = 0
@@ -63,7 +61,7 @@ def main(words: Sequence[str] | None = None) -> int:
             print(f"{names[number]}:\n{explain(some[names[number]])}\n")
         done += len(some)
         steps += sum(map(len, some.values()))
-        print(f"{done} worlds, {steps} steps, {astray} astray", flush=True)
+        print(f"{done} traces, {steps} steps, {astray} invalid", flush=True)
     return 1 if astray else 0
 
 

@@ -1,4 +1,4 @@
-"""Clusters of real processes whose leaders die and stop, and what their cores did meanwhile."""
+"""Records traces of real clusters whose leaders are killed and paused."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ TIMEOUT_SECONDS = 6.0
 
 
 def record(directory: Path, rounds: int, writes: int) -> Lines:
-    """Kill and stop so many leaders of three nodes, while clients write; what the cores did."""
+    """Kill and pause the leader of three nodes ``rounds`` times while clients write."""
     journals = directory / "journals"
     journals.mkdir()
     recorded = {"FILE_UNDER_TEST": str(RECORDED_NODE), "RECORD_INTO": str(journals)}
-    # Small snapshots and few entries between them: who was away gets one.
+    # Frequent snapshots, so that a node that was down receives one.
     with (
         mock.patch.dict(os.environ, recorded),
         running_cluster(directory, 3, "--snapshot-entries", "40") as cluster,
@@ -54,7 +54,7 @@ def record(directory: Path, rounds: int, writes: int) -> Lines:
 
 
 def write(nodes: Sequence[NodeProcess], prefix: str, writes: int) -> None:
-    """Write so often with each client, through whichever node answers."""
+    """Have each client make ``writes`` writes, through any node that responds."""
     with ThreadPoolExecutor(CLIENTS) as clients:
         names = [f"{prefix}-{client}" for client in range(CLIENTS)]
         list(clients.map(partial(_write_some, nodes, writes), names))
@@ -64,7 +64,7 @@ def _write_some(nodes: Sequence[NodeProcess], writes: int, name: str) -> None:
     in_turn = itertools.cycle(nodes)
     for number in range(writes):
         while not _is_written(next(in_turn), f"/kv/{name}-{number}"):
-            pass  # its node was waiting for a leader: another may know one
+            pass  # that node had no leader; try the next
 
 
 def _is_written(node: NodeProcess, path: str) -> bool:
@@ -75,7 +75,7 @@ def _is_written(node: NodeProcess, path: str) -> bool:
 
 
 def read(journals: Path) -> Lines:
-    """Put the lines of all processes in order, by the clock that they shared."""
+    """Merge the journals of all processes by their shared monotonic clock."""
     written = [
         json.loads(line) for path in journals.iterdir() for line in path.read_text().splitlines()
     ]

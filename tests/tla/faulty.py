@@ -1,7 +1,7 @@
-"""Records a world whose cores have a fault: ``python -m tests.tla.faulty MUTANT RUNS``.
+"""Records a simulation of a mutated core: ``python -m tests.tla.record_mutant MUTANT RUNS``.
 
-It runs inside a copy of the sources that has the fault in it, and prints the lines of the first run
-in which the simulation sees it.
+It runs inside a mutated copy of the sources, and prints the trace of the first run in which the
+simulation detects the fault.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from tests.tla.worlds import watch
 
 
 def main(name: str, runs: str) -> int:
-    """Try one world after the other."""
+    """Try successive seeds. Return 1 if none exposes the fault."""
     check = MUTANTS[name].check
     assert isinstance(check, Simulated)
     for seed in range(int(runs)):

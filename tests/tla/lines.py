@@ -1,4 +1,4 @@
-"""What was recorded, and how TLA+ reads it."""
+"""The trace format and its translation to TLA+."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Line(NamedTuple):
-    """One step of a server."""
+    """One step of the server ``by``."""
 
     by: str
     does: str
@@ -26,49 +26,49 @@ class Lines(list[Line]):
     """A journal in memory."""
 
     def __call__(self, by: str, does: str, **facts: object) -> None:
-        """Write it down."""
+        """Append a step."""
         self.append(Line(by, does, facts))
 
 
 def with_beginnings(lines: Iterable[Line]) -> Lines:
-    """Say how those came to their first entry who had it when they were first seen."""
+    """Insert bootstrap steps for servers that already had an entry when they first started."""
     found, known = Lines(), set()
     for line in lines:
-        if line.by not in known and line.does == "starts" and line.facts["entries"]:
-            found(line.by, "founds", entries=line.facts["entries"])
-            found(line.by, "writes", **line.facts)
-            found(line.by, "persists", count=1)
+        if line.by not in known and line.does == "start" and line.facts["entries"]:
+            found(line.by, "bootstrap", entries=line.facts["entries"])
+            found(line.by, "write", **line.facts)
+            found(line.by, "persist", count=1)
         known.add(line.by)
         found.append(line)
     return found
 
 
 class Translator:
-    """Writes worlds of lines as the module that ``Trace.tla`` reads."""
+    """Writes traces as the ``Steps`` module that ``Trace.tla`` reads."""
 
     def __init__(self, worlds: Sequence[Sequence[Line]]) -> None:
         self._worlds = worlds
         self._names: dict[str, str] = {}
-        self._entries: dict[str, int] = {}  # as TLA+ has them, and their numbers
+        self._entries: dict[str, int] = {}  # entry numbers by TLA+ expression
         disks: defaultdict[str, int] = defaultdict(int)
         for disk in dict.fromkeys(line.by for lines in worlds for line in lines):
             member_id = disk.partition("/")[0]
-            self._names[disk] = member_id + "'" * disks[member_id]  # n1, and then another disk
+            self._names[disk] = member_id + "'" * disks[member_id]  # n1, then n1' for its next disk
             disks[member_id] += 1
 
     def module(self) -> str:
-        """All of it."""
+        """Return the module's text."""
         worlds = [f"<<{_rows(map(self._record, lines))}>>" for lines in self._worlds]
         parts = {
             "Servers": f"{{{', '.join(map(self._name, self._names))}}}",
             "Entries": f"<<{_rows(self._entries)}>>",
-            "Worlds": f"<<{_rows(worlds)}>>",
+            "Traces": f"<<{_rows(worlds)}>>",
         }
         definitions = (f"{name} ==\n{value}\n" for name, value in parts.items())
         return f"---- MODULE Steps ----\n{''.join(definitions)}====\n"
 
     def _record(self, line: Line) -> str:
-        facts = {"does": line.does, "by": line.by, **line.facts}
+        facts = {"action": line.does, "by": line.by, **line.facts}
         return f"[{', '.join(f'{name} |-> {self._fact(name, facts[name])}' for name in facts)}]"
 
     def _fact(self, name: str, fact: object) -> str:
@@ -82,7 +82,7 @@ class Translator:
         return f'"{self._names.get(disk, disk)}"'
 
     def _entry(self, entry: list[object]) -> str:
-        """Give its number. Two are the same if all of them is."""
+        """Return an entry's number. Identical entries share one."""
         term, value, voters = entry
         sets = (
             f"{{{', '.join(map(self._name, each))}}}" for each in cast("list[list[str]]", voters)

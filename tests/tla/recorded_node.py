@@ -1,8 +1,8 @@
-"""A node as ``python -m anchor`` starts it, whose core writes down what it does.
+"""Starts a node like ``python -m anchor``, with a core that records its steps.
 
-``FILE_UNDER_TEST`` may name this file. The lines go to the directory ``RECORD_INTO``, a file for
-each process. All processes of a machine have the same monotonic clock, so the lines of all nodes
-can be put in order: what one has caused at another has a later time.
+``FILE_UNDER_TEST`` may name this file. Each process writes its steps to its own file in the
+directory ``RECORD_INTO``. All processes on a machine share the monotonic clock, so sorting by time
+preserves causality between nodes.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 
 
 class File:
-    """A journal that outlives ``kill -9``: the kernel has a line before anything comes of it."""
+    """A journal that survives ``kill -9``: each step is written before it has any effect."""
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
         self._file = -1
 
     def __call__(self, by: str, does: str, **facts: object) -> None:
-        """Write it down. The node is in a process that was forked after this was made."""
+        """Append a step. The file is opened lazily, because the node runs in a forked process."""
         if self._file < 0:
             path = f"{self._directory}/{os.getpid()}.jsonl"
             self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
@@ -32,16 +32,16 @@ class File:
 
 
 def main() -> int:
-    """Put the recorded parts in the place of the others before anything else is imported."""
+    """Substitute the recording classes before anything else imports the real ones."""
     sys.path[0] = str(ROOT)
-    import anchor.raft  # noqa: PLC0415 - found from here on
+    import anchor.raft  # noqa: PLC0415 - needs the path set above
     from anchor.replica import replica  # noqa: PLC0415 - the same
     from tests.tla.recording import RecordedCore, RecordedReplica  # noqa: PLC0415 - the same
 
     RecordedCore.journal = File(os.environ["RECORD_INTO"])
-    anchor.raft.Raft = RecordedCore  # type: ignore[misc]  # that is the point
+    anchor.raft.Raft = RecordedCore  # type: ignore[misc]  # replaced on purpose
     replica.Replica = RecordedReplica  # type: ignore[misc]  # the same
-    from anchor.__main__ import main as start  # noqa: PLC0415 - sees the recorded parts
+    from anchor.__main__ import main as start  # noqa: PLC0415 - must see the substitutes
 
     return start()
 

@@ -1,8 +1,8 @@
-"""Writes down what a core does, as steps that ``Raft.tla`` knows.
+"""Records a core's actions as steps of ``Raft.tla``.
 
-The core is looked at from outside, where it tells of its decisions anyway: a class of its own takes
-its place in the nodes of a test. What has no part in the rules has no line either: pre-votes and
-heartbeats that bring nothing new, reads, flow control, learners as such.
+A subclass overrides the core's public methods and replaces it in the nodes under test. Actions that
+the specification does not model are not recorded: pre-votes, heartbeats without new information,
+reads, flow control and learner status.
 """
 
 from __future__ import annotations
@@ -39,18 +39,18 @@ if TYPE_CHECKING:
     from anchor.fsm import StateMachine
     from anchor.replica.replica import Log, ReplicaHost
 
-ROLES = {Role.PRE_CANDIDATE: Role.FOLLOWER}  # it asks what would be, and changes nothing
+ROLES = {Role.PRE_CANDIDATE: Role.FOLLOWER}  # a pre-vote changes no state
 
 
 class Journal(Protocol):
-    """Where the lines go."""
+    """Receives the recorded steps."""
 
     def __call__(self, by: str, does: str, **facts: object) -> None:
-        """Server ``by`` does this now; what it causes elsewhere comes later."""
+        """Record a step of server ``by``, before any of its effects on other servers."""
 
 
 def disk_name(member_id: str, incarnation: int) -> str:
-    """To Raft, who has lost its disk is another server, whatever it is called."""
+    """Return a server's name in the specification, where each incarnation is a new server."""
     return f"{member_id}/{incarnation}"
 
 
@@ -59,7 +59,7 @@ def _is_configuration(entry: Entry) -> bool:
 
 
 class RecordedCore(Raft):
-    """A core whose steps are written down."""
+    """A core that records its steps."""
 
     journal: Journal
 
@@ -85,15 +85,15 @@ class RecordedCore(Raft):
         self._heard: Message | None = None
         self._last = self._end()
         self._writing: deque[int] = deque()
-        self._agreed = (0, 0)  # term, and how far its leader's log is here
-        self._told: set[tuple[object, ...]] = set()  # promises that were said
+        self._agreed = (0, 0)  # a term, and how far the log matches that term's leader
+        self._told: set[tuple[object, ...]] = set()  # vote messages already recorded
         self._told_match = (0, 0)
         self._voted: dict[int, str] = {}  # by term
         self._matches: dict[str, int] = {}
         alone = self.log.entries(1, 1) if self.log.last_index == 1 else ()
-        self._note("starts", **self._facts(), entries=self._described(alone))
+        self._note("start", **self._facts(), entries=self._described(alone))
 
-    # ----------------------------------------------------------------- writing it down
+    # ----------------------------------------------------------------- recording
 
     def _note(self, does: str, **facts: object) -> None:
         self.journal(self._name, does, **facts)
@@ -102,7 +102,7 @@ class RecordedCore(Raft):
         return self.log.last_index, self.log.last_term
 
     def _facts(self) -> dict[str, object]:
-        """All that the rules know of a server, to compare."""
+        """Return the state that the specification compares with its own."""
         voted_for = self.voted_for
         return {
             "role": ROLES.get(self.role, self.role).value,
@@ -120,7 +120,7 @@ class RecordedCore(Raft):
         ]
 
     def _voters(self, entry: Entry) -> list[list[str]]:
-        """Each set of voters that has to agree, if this is a configuration."""
+        """Return the voter sets of a configuration entry; empty for other entries."""
         if not _is_configuration(entry):
             return []
         configuration = Configuration.decode(entry.payload)
@@ -132,15 +132,15 @@ class RecordedCore(Raft):
         ]
 
     def _note_entries(self) -> None:
-        """Look whether the log has grown since the last line."""
+        """Record the entries that a leader has appended since the last step."""
         if self.role is Role.LEADER and self._end() != self._last:
             before, self._last = self._last[0], self._end()
             grown = self.log.entries(before + 1, 1 << 40)
-            # Each configuration is a step of its own, judged by what was in force before it.
+            # Each configuration is a separate step, checked against the previous one.
             for is_configuration, some in groupby(grown, _is_configuration):
                 entries = self._described(some)
                 for step in [[each] for each in entries] if is_configuration else [entries]:
-                    self._note("proposes", entries=step)
+                    self._note("propose", entries=step)
 
     # ----------------------------------------------------------------- roles and votes
 
@@ -149,24 +149,24 @@ class RecordedCore(Raft):
         is_news = term > self.term or self.role in {Role.CANDIDATE, Role.LEADER}
         super().become_follower(term, leader_id)
         if is_news:
-            self._note("follows", term=term)
+            self._note("become follower", term=term)
 
     def become_pre_candidate(self) -> None:
-        """Ask what would be. Whose campaign came to nothing gives it up with that."""
+        """Start a pre-vote. For a candidate this means abandoning its election."""
         was_candidate = self.role is Role.CANDIDATE
         super().become_pre_candidate()
         if was_candidate:
-            self._note("follows", term=self.term)
+            self._note("become follower", term=self.term)
 
     def become_candidate(self) -> None:
         self._note_entries()
         super().become_candidate()
         self._voted[self.term] = self._name
-        self._note("campaigns", term=self.term)
+        self._note("become candidate", term=self.term)
 
     def become_leader(self) -> None:
         self._matches.clear()
-        self._note("leads", term=self.term)
+        self._note("become leader", term=self.term)
         super().become_leader()
 
     def vote_for(self, candidate: str) -> None:
@@ -174,7 +174,7 @@ class RecordedCore(Raft):
         asked = self._heard
         assert isinstance(asked, RequestVote)
         self._voted[self.term] = disk_name(candidate, asked.incarnation)
-        self._note("votes", **self._asked(asked, self._voted[self.term]))
+        self._note("vote", **self._asked(asked, self._voted[self.term]))
 
     @staticmethod
     def _asked(asked: RequestVote, candidate: str) -> dict[str, object]:
@@ -185,7 +185,7 @@ class RecordedCore(Raft):
             "last": asked.last_log_term,
         }
 
-    # ----------------------------------------------------------------- messages that arrive
+    # ----------------------------------------------------------------- received messages
 
     def step(self, message: Message) -> None:
         before, self._heard = self._heard, message
@@ -205,19 +205,19 @@ class RecordedCore(Raft):
                     if message.sender == self.id:
                         voter = self._name
                         self._say_vote(self.term, self._name)
-                    self._note("hears vote", of=voter)
+                    self._note("receive vote", of=voter)
             case (
                 AppendEntriesResponse(success=True, match_index=index)
                 | InstallSnapshotResponse(success=True, match_index=index)
             ):
                 progress = self.progress.get(message.sender)
                 if progress is None or message.epoch != progress.epoch:
-                    return  # it may be of a disk that was lost since, and is not counted
+                    return  # it may come from a disk that was lost since, and is ignored
                 member = self.configuration.members[message.sender]
                 disk = disk_name(member.id, member.incarnation)
                 if index > self._matches.get(disk, 0):
                     self._matches[disk] = index
-                    self._note("hears match", of=disk, index=index)
+                    self._note("receive ack", of=disk, index=index)
 
     # ----------------------------------------------------------------- the log
 
@@ -230,7 +230,7 @@ class RecordedCore(Raft):
         super().send(message)
 
     def _accepted(self, message: Message) -> None:
-        """An answer of success: its leader's entries are here."""
+        """Record the leader's entries as accepted if this is a success response."""
         is_success = isinstance(message, AppendEntriesResponse | InstallSnapshotResponse)
         if is_success and message.success:  # type: ignore[attr-defined]  # both have it
             self._note_accepted()
@@ -242,7 +242,7 @@ class RecordedCore(Raft):
                 while last > max(before, self.log.commit_index) and not self.log.matches(
                     last, entries[-1].term
                 ):
-                    last, entries = last - 1, entries[:-1]  # no room for these
+                    last, entries = last - 1, entries[:-1]  # these did not fit on the disk
             case InstallSnapshot(snapshot=snapshot):
                 before, term, entries = 0, 0, ()
                 last = snapshot.last_included_index
@@ -253,7 +253,7 @@ class RecordedCore(Raft):
             return
         self._last, self._agreed = end, (self.term, last)
         self._note(
-            "accepts",
+            "accept",
             before=before,
             term=term,
             entries=self._described(entries),
@@ -268,19 +268,19 @@ class RecordedCore(Raft):
                 self._note_entries()
             else:
                 self._note_accepted()
-            self._note("commits", index=index)
+            self._note("commit", index=index)
         super().commit_to(index)
 
     def install_snapshot(self, message: InstallSnapshot) -> None:
         super().install_snapshot(message)
         self._note_accepted()
-        self._note("commits", index=message.snapshot.last_included_index)
+        self._note("commit", index=message.snapshot.last_included_index)
 
     def bootstrap(self, configuration: Configuration) -> Proposed:
         if not self.term and not self.log.last_index:
             first = Entry(1, 1, EntryKind.CONFIGURATION, configuration.encode())
             self._last = (1, 1)
-            self._note("founds", entries=self._described([first]))
+            self._note("bootstrap", entries=self._described([first]))
         return super().bootstrap(configuration)
 
     # ----------------------------------------------------------------- the disk
@@ -290,7 +290,7 @@ class RecordedCore(Raft):
         ready = super().ready()
         if ready.must_persist:
             self._writing.append(ready.number)
-            self._note("writes", **self._facts())
+            self._note("write", **self._facts())
         return ready
 
     def persisted(self, number: int) -> None:
@@ -299,17 +299,17 @@ class RecordedCore(Raft):
             self._writing.popleft()
             count += 1
         if count:
-            self._note("persists", count=count)
+            self._note("persist", count=count)
         super().persisted(number)
 
-    # ----------------------------------------------------------------- messages that leave
+    # ----------------------------------------------------------------- sent messages
 
     def leave(self, messages: Sequence[Message]) -> None:
-        """These are about to leave the node."""
+        """Record messages that are about to be sent."""
         for message in messages:
             match message:
                 case RequestVote(pre_vote=False):
-                    self._say("asks", **self._asked(message, self._name))
+                    self._say("request vote", **self._asked(message, self._name))
                 case RequestVoteResponse(vote_granted=True, pre_vote=False):
                     self._say_vote(message.term, self._voted[message.term])
                 case (
@@ -318,10 +318,10 @@ class RecordedCore(Raft):
                 ):
                     if index and (message.term, index) > self._told_match:
                         self._told_match = (message.term, index)
-                        self._note("says match", term=message.term, index=index)
+                        self._note("send ack", term=message.term, index=index)
 
     def _say_vote(self, term: int, candidate: str) -> None:
-        self._say("says vote", term=term, **{"for": candidate})
+        self._say("send vote", term=term, **{"for": candidate})
 
     def _say(self, does: str, **facts: object) -> None:
         if (does, *facts.values()) not in self._told:
@@ -330,7 +330,7 @@ class RecordedCore(Raft):
 
 
 class RecordedReplica(Replica):
-    """A replica whose messages are seen at the moment when they leave."""
+    """A replica that reports messages to its core at the moment they are sent."""
 
     def __init__(
         self, raft: Raft, log: Log, machine: StateMachine, outside: ReplicaHost, **facts: object
@@ -341,7 +341,7 @@ class RecordedReplica(Replica):
 
 
 class _Door:
-    """The replica's owner, with somebody who looks at all that goes out."""
+    """Wraps the replica's environment to observe outgoing messages."""
 
     def __init__(self, core: RecordedCore, outside: ReplicaHost) -> None:
         self._core = core

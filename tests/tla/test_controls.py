@@ -1,4 +1,4 @@
-"""Each rule of Raft that somebody breaks is seen to be broken, at that very line."""
+"""Negative controls: TLC rejects each violation of Raft at exactly the offending step."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 def two_votes_in_a_term() -> Telling:
-    """§5.2: one vote a term, first come first served."""
+    """§5.2: one vote per term."""
     told = Telling()
     told.campaign("n1")
     told.campaign("n2")
@@ -44,12 +44,12 @@ def vote_for_who_lacks_entries() -> Telling:
 
 
 def vote_said_before_it_is_durable() -> Telling:
-    """Figure 2: a crash could take it, and there would be another."""
+    """Figure 2: a crash could lose the vote and allow a second one."""
     told = Telling()
     told.campaign("n1")
     told.follow("n2", "n1")
     told.vote("n2", "n1")
-    told("n2", "says vote", term=2, **{"for": "n1"})
+    told("n2", "send vote", term=2, **{"for": "n1"})
     return told
 
 
@@ -57,17 +57,17 @@ def leader_without_a_majority() -> Telling:
     """§5.2: its own vote is one of three."""
     told = Telling()
     told.campaign("n1")
-    told("n1", "leads", term=2)
+    told("n1", "become leader", term=2)
     return told
 
 
 def entry_acknowledged_before_it_is_durable() -> Telling:
-    """Figure 2: its leader would count what a crash could take."""
+    """Figure 2: the leader would count an entry that a crash could lose."""
     told = Telling()
     told.elect("n1", "n2")
     told.propose("n1", 1)
     told.replicate("n1", "n2", 1)
-    told("n2", "says match", term=2, index=2)
+    told("n2", "send ack", term=2, index=2)
     return told
 
 
@@ -81,7 +81,7 @@ def commit_without_a_majority() -> Telling:
 
 
 def old_entry_committed_by_counting() -> Telling:
-    """§5.4.2, Figure 8: two of three have it, and another may lead without it all the same."""
+    """§5.4.2, Figure 8: two of three have the entry, but a server without it can still win."""
     told = Telling()
     told.elect("n1", "n2")
     told.propose("n1", 1)
@@ -97,7 +97,7 @@ def old_entry_committed_by_counting() -> Telling:
 
 
 def committed_entry_truncated() -> Telling:
-    """§5.4.3: an old message ends before it; that is no conflict, and it has to stay."""
+    """§5.4.3: a late append that ends before the entry is no conflict and must not truncate."""
     told = Telling()
     told.elect("n1", "n2")
     told.propose("n1", 1)
@@ -107,21 +107,21 @@ def committed_entry_truncated() -> Telling:
     told.acknowledge("n2", "n1")
     told.commit("n1", 3)
     entries = told.logs["n1"][1:2]
-    told("n2", "accepts", before=1, term=1, entries=entries, until=2, index=2, last=2)
+    told("n2", "accept", before=1, term=1, entries=entries, until=2, index=2, last=2)
     return told
 
 
 def entry_that_its_leader_never_had() -> Telling:
-    """§5.3: a term and an index stand for one entry."""
+    """§5.3: a term and an index identify one entry."""
     told = Telling()
     told.elect("n1", "n2")
     told.propose("n1", 1)
-    told("n2", "accepts", before=1, term=1, entries=[[2, 7, []]], until=2, index=2, last=2)
+    told("n2", "accept", before=1, term=1, entries=[[2, 7, []]], until=2, index=2, last=2)
     return told
 
 
 def two_voters_changed_at_once() -> Telling:
-    """§6: without a joint configuration, two majorities may have nobody in common."""
+    """§6: without a joint configuration, two majorities may be disjoint."""
     told = Telling()
     told.elect("n1", "n2")
     told.propose("n1", 1)
@@ -129,7 +129,7 @@ def two_voters_changed_at_once() -> Telling:
     told.save("n2")
     told.acknowledge("n2", "n1")
     told.commit("n1", 2)
-    told("n1", "proposes", entries=[[2, 2, [["n1"]]]])
+    told("n1", "propose", entries=[[2, 2, [["n1"]]]])
     return told
 
 
@@ -147,7 +147,7 @@ FAULTS: list[Callable[[], Telling]] = [
 ]
 
 
-# Of those in tests.mutants: the rules speak of what these break.
+# The mutants in tests.mutants whose faults the specification covers.
 FAULTS_OF_THE_CORE = ("figure-8", "vote-forgotten", "acknowledgement-before-sync")
 
 
@@ -160,21 +160,20 @@ def _checker() -> None:
 
 
 def test_each_fault_is_refused_and_nothing_before_it() -> None:
-    """The last line of each breaks a rule; all others are as Raft has them."""
     faults = [fault() for fault in FAULTS]
     until_then = [told[:-1] for told in faults]
     assert strays([*faults, *until_then]) == list(range(len(faults)))
 
 
 def test_faults_of_the_core_itself_are_refused(tmp_path: Path) -> None:
-    """What is recorded tells of them; how a world looks without any is in test_worlds.py."""
+    """test_traces.py checks traces of the unmodified core."""
     worlds = [record_fault(name, tmp_path / name) for name in FAULTS_OF_THE_CORE]
     assert strays(worlds) == list(range(len(worlds)))
 
 
 def record_fault(name: str, directory: Path) -> list[Line]:
-    """Put this fault into a copy of the sources, and have it recorded there."""
+    """Record a simulation in a copy of the sources with this mutant applied."""
     copy_sources(directory, MUTANTS[name])
-    command = [sys.executable, "-m", "tests.tla.faulty", name, "10"]
+    command = [sys.executable, "-m", "tests.tla.record_mutant", name, "10"]
     ran = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=True)
     return [Line(*line) for line in json.loads(ran.stdout)]

@@ -1,4 +1,4 @@
-"""What cores do is what Raft allows; ``python -m tests.tla`` looks at more."""
+"""Traces of real cores satisfy the specification. ``python -m tests.tla`` checks more."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tests.tla.checker import NoCheckerError, explain, programs, strays
 if TYPE_CHECKING:
     from pathlib import Path
 
-SEEDS = (9, 13, 16)  # lost disks, other members, snapshots, leaders that hand over
+SEEDS = (9, 13, 16)  # lost disks, membership changes, snapshots, leadership transfers
 
 
 @pytest.fixture(autouse=True)
@@ -25,15 +25,14 @@ def _checker() -> None:
 
 
 def test_simulated_cores_keep_to_the_rules() -> None:
-    """Crashes, partitions, changes of members, snapshots: all of it is Raft."""
     some = [worlds.record(generate_plan(seed)) for seed in SEEDS]
     for number in strays(some):
         pytest.fail(f"seed {SEEDS[number]}:\n{explain(some[number])}", pytrace=False)
 
 
 def test_real_nodes_keep_to_the_rules(tmp_path: Path) -> None:
-    """Their leader is killed, and the next one stopped for a while, as clients write."""
+    """The leader is killed and its successor is paused, while clients write."""
     lines = clusters.record(tmp_path, rounds=1, writes=5)
-    assert sum(line.does == "leads" for line in lines) >= 3, "nobody took over"
+    assert sum(line.does == "become leader" for line in lines) >= 3, "no failover happened"
     if strays([lines]):
         pytest.fail(explain(lines), pytrace=False)

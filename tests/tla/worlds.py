@@ -1,4 +1,4 @@
-"""Worlds of the simulation, and what the cores did there."""
+"""Records traces of simulated clusters."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 def record(plan: Plan) -> Lines:
-    """Let this world be, and write down what its cores do."""
+    """Run a simulation and return its trace. Raises if the simulation fails."""
     lines, failure = watch(plan)
     if failure is not None:
         raise failure
@@ -25,7 +25,7 @@ def record(plan: Plan) -> Lines:
 
 
 def watch(plan: Plan) -> tuple[Lines, SimulationFailed | None]:
-    """Do the same, also if the simulation itself finds something wrong and ends there."""
+    """Run a simulation and return its trace together with its failure, if any."""
     lines = Lines()
 
     class Core(RecordedCore, nodes.ObservedRaft):
@@ -41,11 +41,11 @@ def watch(plan: Plan) -> tuple[Lines, SimulationFailed | None]:
 
 
 def is_within_the_rules(plan: Plan) -> bool:
-    """Whether no disk is put back as it was before: Raft rests on disks that never forget."""
+    """Return whether the plan never rolls back a disk, which Raft does not tolerate."""
     return not any(isinstance(fault, DiskRollback) for fault in plan.faults)
 
 
 def drawn(seeds: range) -> dict[int, Plan]:
-    """Give the plans of these seeds that the rules speak of."""
+    """Return the plans of those seeds that the specification covers."""
     plans = {seed: generate_plan(seed) for seed in seeds}
     return {seed: plan for seed, plan in plans.items() if is_within_the_rules(plan)}
