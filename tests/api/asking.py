@@ -1,4 +1,4 @@
-"""What is common to those who ask an application."""
+"""Assertions on HTTP responses."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ if TYPE_CHECKING:
 
 
 def problem(answer: Result) -> tuple[int, str]:
-    """Return status and code of an answer that must be a well-formed problem."""
+    """Check that a response is a well-formed problem, and return its status and code."""
     assert answer.headers["content-type"] == "application/problem+json"
     assert set(answer.json) == {
         "type", "title", "status", "detail", "code", "leader", "retryable",

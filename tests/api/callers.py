@@ -1,4 +1,4 @@
-"""Kinds of callers, and what each may do by every route of HTTP."""
+"""An application with users of several kinds, and a table of which may use each route."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ USERS = {
 
 
 class Door:
-    """Asks an application as one user or another. Each user's token is its name."""
+    """An application with authorization and a test client. Each user's token is its name."""
 
     def __init__(self, policy: Policy | None = None) -> None:
         self.store = FakeStore()
@@ -43,21 +43,21 @@ class Door:
         self.judge, self.registrar = self.judged.authorizer, self.judged.user_admin
 
     def set_access(self, name: bytes, record: bytes) -> None:
-        """Change a record."""
+        """Write one access record."""
         command = SetAccess(self.store.machine.access_version, ((name, record),))
         self.store.write(encode_command(command), None, 1)
 
     def let_in(self, name: str, rights: Permissions) -> None:
-        """Let there be a user with these rights, and a token."""
+        """Create a user with these permissions and a token."""
         self.grant(name, rights)
         self.set_access(token_record_name(hash_token(name.encode())), Token(name).encode())
 
     def grant(self, name: str, rights: Permissions) -> None:
-        """Let a user have these rights, and no others."""
+        """Replace a user's permissions."""
         self.set_access(USER + name.encode(), User(rights).encode())
 
     def ask(self, user: str | None, method: str, path: str, body: str = "", **more: str) -> Result:
-        """Ask as somebody; None: without a token."""
+        """Send a request as a user, or without a token if ``user`` is None."""
         current_caller.set(NO_CALLER)
         headers = {"Authorization": f"Bearer {user}"} if user is not None else {}
         headers |= {name.replace("_", "-"): value for name, value in more.items()}
@@ -70,12 +70,12 @@ LINES = {"Content_Type": "application/x-ndjson"}
 PUT = [{"put": "app/k", "value": "w"}]
 TXN = json.dumps({"if": [{"key": "app/k", "version": 1}], "then": PUT})
 
-# What each route does for whom: these may; all others are refused.
+# The users that may use each route. All others are denied.
 EVERYBODY = {None, "unknown", *USERS}
 KNOWN = set(USERS)
 READERS = {"reader", "writer", "admin"}
 WRITERS = {"writer", "admin"}
-SENDERS = {*WRITERS, "sender"}  # who writes and may not read learns nothing of what is there
+SENDERS = {*WRITERS, "sender"}  # write-only users must learn nothing about existing keys
 STATE = {"monitor", "admin"}
 ADMINS = {"admin"}
 TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
@@ -133,11 +133,11 @@ TABLE: list[tuple[str, str, str, dict[str, str], set[str | None]]] = [
     ("POST", "/v3/kv/range", '{"key":"YXBwL2s="}', {}, {*READERS, "one"}),
     ("POST", "/v3beta/kv/put", '{"key":"YXBwL2s="}', {}, {*SENDERS}),
 ]
-"""Method, target, body and fields of a request, and who may ask for that."""
+"""The method, target, body and headers of a request, and the users that may send it."""
 
 
 def refused(user: str | None, path: str) -> int:
-    """Give the status with which somebody is refused who may not ask for this."""
+    """Return the status with which this user is denied on this path."""
     if user in USERS:
         return 403
-    return 400 if user is None and path.startswith("/v3") else 401  # etcd's own
+    return 400 if user is None and path.startswith("/v3") else 401  # as etcd does

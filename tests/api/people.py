@@ -1,4 +1,4 @@
-"""Users for tests, whose tokens are their names."""
+"""Creates test users whose tokens are their names."""
 
 from __future__ import annotations
 
@@ -17,24 +17,24 @@ if TYPE_CHECKING:
 
 
 def set_access(store: FakeStore, *changes: tuple[bytes, bytes]) -> None:
-    """Change access records."""
+    """Write access records."""
     command = SetAccess(store.machine.access_version, changes)
     store.write(encode_command(command), None, 1)
 
 
 def meet(store: FakeStore, name: str, rights: Permissions) -> None:
-    """Let a user be known, and a token of its name."""
+    """Create a user with a token that equals its name."""
     token = token_record_name(hash_token(name.encode())), Token(name).encode()
     set_access(store, (USER + name.encode(), User(rights).encode()), token)
 
 
 def expel(store: FakeStore, key: bytes) -> None:
-    """Let the user be known no more that a key ``expel-NAME`` names."""
+    """Delete the user that a key ``expel-NAME`` names."""
     set_access(store, (USER + key.removeprefix(b"expel-"), b""))
 
 
 def with_people(store: FakeStore) -> Store:
-    """Give a store that judges callers, if the environment names any."""
+    """Wrap the store in authorization if ``TEST_USERS`` is set."""
     if "TEST_USERS" not in os.environ:
         return store
     for name in filter(None, os.environ["TEST_USERS"].split(",")):

@@ -1,4 +1,4 @@
-"""Who administers, and who is refused, can be seen: and no token, and no flood of lines."""
+"""The audit log records administration and denials, without tokens and without flooding."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ TOKEN = "anchor_" + "s3cr3t-" * 6 + "x"
 
 @pytest.fixture
 def door() -> Iterator[Door]:
-    """Give one that knows some users, who ask from one place."""
+    """Yield an application whose clients all come from one address."""
     client_address.set("10.0.0.9")
     yield Door()
     client_address.set("")
@@ -41,12 +41,12 @@ def door() -> Iterator[Door]:
 
 
 def said(events: Events, kind: str) -> list[str]:
-    """Give the messages of this kind."""
+    """Return the messages of the events of one kind."""
     return [event.message for event in events.after(0) if event.kind == kind]
 
 
 def test_each_act_of_an_administrator_is_said(door: Door) -> None:
-    """Who, from where, what, and what came of it; to look at something is none."""
+    """Reading users or status and writing keys are not logged."""
     door.ask("admin", "POST", "/users/new/tokens", '{"read": [{"prefix": "app/"}]}')
     door.ask("admin", "GET", "/users")
     door.ask("admin", "GET", "/status")
@@ -63,7 +63,7 @@ def test_each_act_of_an_administrator_is_said(door: Door) -> None:
 
 
 def test_what_etcds_calls_do_with_users_is_said_without_passwords(door: Door) -> None:
-    """And who does not know one is refused as everybody is."""
+    """A wrong password is logged as a denial."""
     service: Any = etcd_service(door.judged, Limits(request_timeout=1.0))
     door.judge.authorize(b"admin", "")
     service.user_add(pb.AuthUserAddRequest(name="bob", password="s3cr3t"))  # noqa: S106 - made up
@@ -72,9 +72,9 @@ def test_what_etcds_calls_do_with_users_is_said_without_passwords(door: Door) ->
     service.user_list(pb.AuthUserListRequest())
     with pytest.raises(EtcdError):
         service.authenticate(pb.AuthenticateRequest(name="bob", password="s3cr3t?"))  # noqa: S106
-    promoted = 'changed the user bob {"roles": ["root"]}; made the role root {"admin": true}'
+    promoted = 'changed the user bob {"roles": ["root"]}; created the role root {"admin": true}'
     assert said(door.store.events, "audit") == [
-        'admin at 10.0.0.9: made the user bob {"password": "new"}',
+        'admin at 10.0.0.9: created the user bob {"password": "new"}',
         f"admin at 10.0.0.9: {promoted}",
         "admin at 10.0.0.9: removed the user bob",
     ]
@@ -83,26 +83,25 @@ def test_what_etcds_calls_do_with_users_is_said_without_passwords(door: Door) ->
 
 
 def test_nobody_writes_a_line_of_his_own(door: Door) -> None:
-    """A key may have any name: also one that would look like an act of the administrator."""
     door.ask("reader", "GET", "/kv/x%0Aadmin%20at%2010.0.0.1:%20POST%20/remove%1B[2K")
     (refusal,) = said(door.store.events, "refusal")
     assert refusal.endswith(r"to read the key x\x0aadmin at 10.0.0.1: POST /remove\x1b[2K")
 
 
 def test_each_kind_of_refusal_is_said_and_counted(door: Door) -> None:
-    """Once for whoever it is, however often he tries."""
     for _ in range(5):
         door.ask("reader", "GET", "/kv/other")
         door.ask("reader", "POST", "/remove", '{"id": "a"}')
         door.ask(TOKEN, "GET", "/kv/app/k")
         door.ask(None, "GET", "/kv/app/k")
         door.ask(None, "GET", "/status", Host="localhost", Origin="https://evil.example")
-    page = "another web page has asked for this; --allow-origin https://evil.example would let it"
+    hint = "--allow-origin https://evil.example would allow it"
+    page = f"this request came from another web page; {hint}"
     assert said(door.store.events, "refusal") == [
-        "refused reader at 10.0.0.9: forbidden: to read the key other",
-        "refused an unknown token at 10.0.0.9: unauthenticated: GET /kv/app/k",
-        "refused somebody without a token at 10.0.0.9: unauthenticated: GET /kv/app/k",
-        f"refused a browser at 10.0.0.9: foreign_page: {page}",
+        "denied reader at 10.0.0.9: forbidden: to read the key other",
+        "denied an unknown token at 10.0.0.9: unauthenticated: GET /kv/app/k",
+        "denied a client without a token at 10.0.0.9: unauthenticated: GET /kv/app/k",
+        f"denied a browser at 10.0.0.9: foreign_page: {page}",
     ]
     metrics = door.ask("admin", "GET", "/metrics").text
     for reason, count in {"forbidden": 10, "unauthenticated": 10, "foreign_page": 5}.items():
@@ -110,7 +109,7 @@ def test_each_kind_of_refusal_is_said_and_counted(door: Door) -> None:
 
 
 def test_no_token_is_ever_said(door: Door) -> None:
-    """Not even one that was taken for a name, or for a key."""
+    """Also where a client sends one as a name or a key."""
     door.ask("admin", "DELETE", f"/tokens/{TOKEN}")
     door.ask("admin", "POST", f"/users/{TOKEN}", "{}")
     door.ask("reader", "GET", f"/kv/{TOKEN}")
@@ -120,7 +119,6 @@ def test_no_token_is_ever_said(door: Door) -> None:
 
 
 def test_nobody_fills_a_disk_with_refusals() -> None:
-    """One who goes on is told of once a minute, and of many at once only some are."""
     events, alarms = Events(), list[tuple[float, "Callable[[], None]"]]()
     audit = AuditLog(events, lambda *alarm: alarms.append(alarm))
     for _ in range(1000):
@@ -137,13 +135,13 @@ def test_nobody_fills_a_disk_with_refusals() -> None:
         audit.record_denial("forbidden", "it", f"user{number}")
     assert len(said(events, "refusal")) == 3 + MAX_DENIAL_GROUPS
     alarms.pop()[1]()
-    assert "refused others at others: forbidden: 968 more" in said(events, "refusal")[-1]
+    assert "denied others at others: forbidden: 968 more" in said(events, "refusal")[-1]
     alarms.pop()[1]()
-    assert not alarms  # it is over
+    assert not alarms  # no denials, so no more summaries
 
 
 class Ending:
-    """Credentials that end when a test wants them to."""
+    """Credentials with a settable expiry."""
 
     def __init__(self, days_left: float) -> None:
         self.days_left = days_left
@@ -151,7 +149,6 @@ class Ending:
 
 
 def test_a_certificate_that_ends_is_warned_of_a_month_before() -> None:
-    """Once a day; before that not at all."""
     credentials, events = Ending(31.0), Events()
     certificate = CertificateMonitor(cast("Credentials", credentials), events)
     certificate.poll()
@@ -160,11 +157,10 @@ def test_a_certificate_that_ends_is_warned_of_a_month_before() -> None:
     certificate.poll()
     certificate.poll()
     (warning,) = said(events, "node")
-    assert "ends in 30 days; make a new one (anchor.pyz secure renew DIR)" in warning
+    assert "expires in 30 days; renew it (anchor.pyz secure renew DIR)" in warning
 
 
 def test_status_and_metrics_say_when_the_certificate_ends(tmp_path: Path) -> None:
-    """And how many handshakes failed."""
     credentials = Credentials(files_in(made_in(tmp_path / "s", "node1") / "node1"), "node1")
     store = FakeStore()
     certificate = CertificateMonitor(credentials, store.events)
@@ -182,10 +178,10 @@ def test_status_and_metrics_say_when_the_certificate_ends(tmp_path: Path) -> Non
 
 
 def test_a_user_whom_nobody_has_let_in_is_told_what_helps(door: Door) -> None:
-    """Its certificate is good, so this gives nothing away."""
+    """The certificate is valid, so the hint reveals nothing."""
     with pytest.raises(Unauthenticated, match=r"anchor\.pyz user grant reports"):
         door.judge.authorize(None, "reports", action="GET /kv/k")
     place_and_what = "at 10.0.0.9: unauthenticated: GET /kv/k"
     assert said(door.store.events, "refusal") == [
-        f"refused the unknown user reports {place_and_what}"
+        f"denied the unknown user reports {place_and_what}"
     ]

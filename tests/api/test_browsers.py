@@ -1,4 +1,4 @@
-"""What browsers may ask for: their own pages and persons may, other pages may not."""
+"""Browser requests are allowed from the node's own pages and typed URLs, not from other sites."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 EVIL, TOOLS = "https://evil.example", "https://tools.example"
 
-# As Chromium 15x sends them, where the node is on this machine or speaks TLS, ...
+# The headers that Chromium 15x sends to localhost or over TLS, ...
 TYPED = {
     "Accept": "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8",
     "Accept-Language": "en-US,en;q=0.9",
@@ -48,7 +48,7 @@ SCRIPT = {
 NEIGHBOUR = SCRIPT | {"Origin": "http://localhost:3000", "Sec-Fetch-Site": "same-site"}
 OWN = SCRIPT | {"Origin": "http://localhost:8001", "Sec-Fetch-Site": "same-origin"}
 SANDBOX = SCRIPT | {"Origin": "null"}
-# ... and over plain HTTP from elsewhere, as all browsers did before 2020.
+# ... and over plain HTTP to another host, as all browsers did before 2020.
 SHORT = {"Accept": "*/*", "Accept-Language": "en"}
 SHORT_SCRIPT = SHORT | {"Origin": EVIL}
 SHORT_OWN = SHORT | {"Origin": "http://10.0.0.1:8001"}
@@ -73,7 +73,7 @@ def store() -> FakeStore:
 
 
 def node(store: FakeStore) -> TestClient:
-    """Return a client of a node that was told a name, and of one page that may ask."""
+    """Return a client of a node with one configured host name and one allowed origin."""
     browsers = OriginPolicy(["Node1.lan", "0.0.0.0"], [TOOLS], lambda: {"a.example", "*.svc.local"})  # noqa: S104
     return TestClient(create_app(store, origin_policy=browsers))
 
@@ -84,7 +84,7 @@ def node(store: FakeStore) -> TestClient:
         ("GET", "/kv/k", LOCAL, TYPED, 200),
         ("GET", "/kv/k", ADDRESS, SHORT, 200),
         ("GET", "/status", LOCAL, LINK, 200),
-        ("GET", "/kv/k", LOCAL, LINK, 403),  # a value would be a download, an error a page
+        ("GET", "/kv/k", LOCAL, LINK, 403),  # a value would download, an error would render
         ("GET", "/status", LOCAL, FRAME, 403),
         ("POST", "/leader", LOCAL, FORM, 403),
         ("POST", "/status", LOCAL, LINK, 403),
@@ -110,7 +110,6 @@ def node(store: FakeStore) -> TestClient:
 def test_a_page_may_ask_only_for_itself(
     store: FakeStore, method: str, path: str, host: str, headers: dict[str, str], status: int
 ) -> None:
-    """What is refused was not done."""
     before = store.values[b"k"]
     answer = node(store).simulate_request(
         method, path, headers=headers | {"Host": host}, body=b"2" if method == "PUT" else b""
@@ -145,7 +144,7 @@ def test_a_page_may_ask_only_for_itself(
 def test_browsers_have_to_know_the_node_by_a_name_of_its_own(
     store: FakeStore, host: str, status: int
 ) -> None:
-    """Or a page could have its own name mean this node, and be taken for the node's."""
+    """This prevents DNS rebinding. Programs may use any name."""
     for fields in (SHORT, SHORT | {"Accept-Language": "*"}, SHORT | {"Accept-Language": ""}, TYPED):
         answer = node(store).simulate_get("/kv/k", headers=fields | {"Host": host})
         assert answer.status_code == status
@@ -155,7 +154,7 @@ def test_browsers_have_to_know_the_node_by_a_name_of_its_own(
 
 
 def test_what_may_ask_may_see_the_answer(store: FakeStore) -> None:
-    """A page has the answer and its headers, errors too; for all others there is nothing."""
+    """They get them on errors too."""
     client = node(store)
     asked = SCRIPT | {"Origin": TOOLS, "Host": LOCAL}
     question = asked | {
@@ -177,7 +176,6 @@ def test_what_may_ask_may_see_the_answer(store: FakeStore) -> None:
 
 
 def test_programs_notice_nothing(store: FakeStore) -> None:
-    """Not a header more."""
     names = {name.lower() for name in node(store).simulate_get("/kv/k").headers}
     assert not {name for name in names if name.startswith(("access-control", "cross-origin"))}
 
@@ -208,7 +206,7 @@ def test_programs_notice_nothing(store: FakeStore) -> None:
     ],
 )
 def test_no_door_is_left_open(client: Client, server: Server, line: bytes, fields: bytes) -> None:
-    """Whichever path a request takes; and also where the same was asked before by a program."""
+    """Not even after a program has sent the same request."""
     host = b"" if b"Host" in fields else b"Host: localhost\r\n"
     request = b"%b\r\n%b%bContent-Length: 2\r\n\r\n{}"
     if b"PUT /kv/page HTTP/1.1" in line:
@@ -219,7 +217,7 @@ def test_no_door_is_left_open(client: Client, server: Server, line: bytes, field
 
 
 def test_node_js_is_answered_as_any_program(client: Client) -> None:
-    """Its ``fetch`` sends what else only browsers do; it takes the short path all the same."""
+    """Its ``fetch`` sends some browser headers, but still takes the fast path."""
     fields = "".join(f"{name}: {value}\r\n" for name, value in NODE_JS.items()).encode()
     answer = client.ask(b"PUT /kv/k HTTP/1.1\r\nHost: a.b\r\n%bContent-Length: 0\r\n\r\n" % fields)
     assert answer.status == 200

@@ -1,4 +1,4 @@
-"""Tokens on real connections: on the short path, and for whoever follows changes."""
+"""Authorization on real connections: the fast path, the Falcon path and watches."""
 
 from __future__ import annotations
 
@@ -15,24 +15,24 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[Server]:
-    """Give one that knows three users."""
+    """Yield a server with three users."""
     with serving({"TEST_USERS": "ann,bob,eve"}) as running:
         yield running
 
 
 def ask(client: Client, user: str, request: str, body: str = "", *, odd: bool = False) -> int:
-    """Ask as somebody, on the short path or the other; gives the status."""
+    """Send a request as a user and return the status. ``via_falcon`` avoids the fast path."""
     lines = [f"{request} HTTP/1.1", "Host: h", f"Content-Length: {len(body)}"]
     lines += [f"Authorization: Bearer {user}"] if user else []
     lines += ["TE: trailers"] if odd else []
     return client.ask("\r\n".join([*lines, "", body]).encode()).status
 
 
-@pytest.mark.parametrize("odd", [False, True])
+@pytest.mark.parametrize("via_falcon", [False, True])
 def test_each_request_of_a_connection_is_judged_by_its_own_token(
     client: Client, *, odd: bool
 ) -> None:
-    """A proxy sends those of many on one."""
+    """A proxy sends the requests of many users on one connection."""
     for user, other in (("ann", "bob"), ("bob", "ann"), ("ann", "bob")):
         assert ask(client, user, f"PUT /kv/{user}/k", "x", odd=odd) == 200
         assert ask(client, user, f"GET /kv/{user}/k", odd=odd) == 200
@@ -43,11 +43,11 @@ def test_each_request_of_a_connection_is_judged_by_its_own_token(
         assert ask(client, "", "GET /livez", odd=odd) == 200
 
 
-@pytest.mark.parametrize("odd", [False, True])
+@pytest.mark.parametrize("via_falcon", [False, True])
 def test_etcds_clients_are_refused_in_its_words_on_either_path(
     client: Client, *, odd: bool
 ) -> None:
-    """They look for the text, and ask again by the code."""
+    """They match the text, and decide on retries by the code."""
     for user, code, text in (("", 3, "user name is empty"), ("x", 16, "invalid auth token")):
         lines = ["POST /v3/kv/range HTTP/1.1", "Host: h", "Content-Length: 2"]
         lines += [f"Authorization: {user}"] if user else []
@@ -59,7 +59,6 @@ def test_etcds_clients_are_refused_in_its_words_on_either_path(
 
 
 def test_each_user_has_idempotency_keys_of_his_own(client: Client) -> None:
-    """Others may call their requests the same."""
     for user in ("ann", "bob", "eve"):
         fields = f"Host: h\r\nAuthorization: Bearer {user}\r\nIdempotency-Key: same"
         written = f"PUT /kv/{user}/once HTTP/1.1\r\n{fields}\r\nContent-Length: 1\r\n\r\nx".encode()
@@ -69,7 +68,7 @@ def test_each_user_has_idempotency_keys_of_his_own(client: Client) -> None:
 
 
 def test_what_was_taken_back_binds_with_the_next_request_of_a_connection() -> None:
-    """Also where the same token has been let in there all the time, whichever way it came."""
+    """Even if the connection has been using that token, on either path."""
     with (
         serving({"TEST_USERS": "ann,bob"}) as server,
         server.client() as ann,
@@ -86,7 +85,6 @@ def test_what_was_taken_back_binds_with_the_next_request_of_a_connection() -> No
 
 
 def test_who_loses_a_right_is_told_of_no_later_change() -> None:
-    """A watch that runs ends at once, and says why; so does a request that waits."""
     with (
         serving({"TEST_USERS": "ann,bob"}) as server,
         server.client() as writer,

@@ -1,4 +1,4 @@
-"""Capacity for what is large: in line, for a while."""
+"""The memory budget for large bodies: a FIFO queue with timeouts."""
 
 from __future__ import annotations
 
@@ -10,23 +10,22 @@ from anchor.api.net.body_budget import BodyBudget
 
 
 class Clock:
-    """Says what a test has set."""
+    """A clock that the test sets."""
 
     now = 0.0
 
     def __call__(self) -> float:
-        """Say it."""
         return self.now
 
 
 def take(capacity: BodyBudget, size: int, log: list[int]) -> None:
-    """Wait for capacity, and note who got it."""
+    """Wait for the budget and log the size that was admitted."""
     capacity.acquire(size, 5)
     log.append(size)
 
 
 def test_who_finds_no_room_waits_in_line() -> None:
-    """Nobody overtakes, not even where it would fit."""
+    """No request overtakes another, even if it would fit."""
     capacity, log = BodyBudget(100, Clock()), list[int]()
     capacity.acquire(60)
     waiting = [gevent.spawn(take, capacity, size, log) for size in (50, 10, 41)]
@@ -41,7 +40,7 @@ def test_who_finds_no_room_waits_in_line() -> None:
 
 
 def test_who_waits_too_long_is_refused() -> None:
-    """And whoever has no patience, at once; those behind get their turn."""
+    """The waiters behind it are then admitted. A timeout of zero rejects at once."""
     clock = Clock()
     capacity = BodyBudget(100, clock)
     capacity.acquire(60)
@@ -61,7 +60,6 @@ def test_who_waits_too_long_is_refused() -> None:
 
 
 def test_what_is_larger_than_all_room_gets_it_alone() -> None:
-    """Else it never would."""
     capacity = BodyBudget(100, Clock())
     capacity.acquire(300)
     with pytest.raises(Problem):

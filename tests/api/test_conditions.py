@@ -1,4 +1,4 @@
-"""Writes with conditions: once, and only if nothing changed. Reads with them, and as JSON."""
+"""Conditional and idempotent writes, conditional reads, and reads as JSON."""
 
 from __future__ import annotations
 
@@ -24,13 +24,11 @@ WRITES = ["PUT", "POST", "DELETE"]
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Return a store with the real state machine in it."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Return a client of an application around it."""
     return TestClient(create_app(store, Limits()))
 
 
@@ -41,7 +39,7 @@ def session(client: TestClient) -> str:
 
 
 def write(client: TestClient, method: str, body: bytes = b"v", /, **headers: str | int) -> Result:
-    """Write the key ``k``; names of headers have ``_`` for ``-``."""
+    """Write the key ``k``. An ``_`` in a header name stands for ``-``."""
     named = {name.replace("_", "-"): str(value) for name, value in headers.items()}
     return client.simulate_request(
         method, "/kv/k", headers=named, body=None if method == "DELETE" else body
@@ -49,7 +47,7 @@ def write(client: TestClient, method: str, body: bytes = b"v", /, **headers: str
 
 
 def etag_of(answer: Result) -> str | None:
-    """Return the ETag of an answer, as it stands."""
+    """Return a response's ETag header, with its quotes."""
     etag: str | None = answer.headers.get("etag")
     return etag
 
@@ -61,12 +59,11 @@ def etag_of(answer: Result) -> str | None:
 def test_a_write_sent_again_gets_its_first_answer(
     client: TestClient, store: FakeStore, session: str, method: str
 ) -> None:
-    """Marked as such, with the same ETag, and nothing changes, however often it is sent."""
     client.simulate_put("/kv/k", body=b"before")
     first = write(client, method, X_Session=session, X_Sequence=1)
     assert (first.status_code, first.content) == (200, b"OK")
     assert "x-replayed" not in first.headers
-    client.simulate_put("/kv/k", body=b"by somebody else")
+    client.simulate_put("/kv/k", body=b"by another client")
     before = store.content()
     for _ in range(3):
         again = write(client, method, X_Session=session, X_Sequence=1)
@@ -78,13 +75,11 @@ def test_a_write_sent_again_gets_its_first_answer(
 
 
 def test_put_and_post_are_one_request(client: TestClient, session: str) -> None:
-    """They do the same, so one may be sent again as the other."""
     assert write(client, "PUT", X_Session=session, X_Sequence=1).status_code == 200
     assert write(client, "POST", X_Session=session, X_Sequence=1).headers["x-replayed"] == "true"
 
 
 def test_sequences_follow_each_other_from_1(client: TestClient, store: FakeStore) -> None:
-    """Each session has its own."""
     for _ in range(2):
         session = client.simulate_post("/sessions").json["session"]
         for sequence in (1, 2, 3):
@@ -98,7 +93,7 @@ def test_sequences_follow_each_other_from_1(client: TestClient, store: FakeStore
 def test_a_gap_in_the_sequence_is_refused(
     client: TestClient, store: FakeStore, session: str, method: str
 ) -> None:
-    """409, nothing changes, and the one that was missing goes through after it."""
+    """Nothing changes, and the missing write succeeds afterwards."""
     for first, gap in ((1, 3), (2, 2**63 - 1)):
         before = store.content()
         if first == 1:
@@ -113,7 +108,7 @@ def test_a_gap_in_the_sequence_is_refused(
 def test_what_was_acknowledged_is_forgotten(
     client: TestClient, store: FakeStore, session: str
 ) -> None:
-    """409, and not applied anew; what was not acknowledged is answered still."""
+    """Retrying such a write gives 409. Unacknowledged results are still replayed."""
     for sequence in range(1, 6):
         write(client, "PUT", b"%d" % sequence, X_Session=session, X_Sequence=sequence)
     write(client, "PUT", b"6", X_Session=session, X_Sequence=6, X_Acked=4)
@@ -130,7 +125,6 @@ def test_what_was_acknowledged_is_forgotten(
 def test_a_session_remembers_its_last_answers(
     client: TestClient, store: FakeStore, session: str
 ) -> None:
-    """32 of them, acknowledged or not."""
     for sequence in range(1, MAX_CACHED_RESULTS + 2):
         write(client, "PUT", X_Session=session, X_Sequence=sequence)
     before = store.content()
@@ -144,7 +138,7 @@ def test_a_session_remembers_its_last_answers(
 def test_another_request_does_not_get_that_answer(
     client: TestClient, store: FakeStore, session: str, once: str
 ) -> None:
-    """422 for another value, another key, another method, another condition; nothing changes."""
+    """The value, key, method or condition may differ."""
     conditions: dict[str, str | int] = (
         {"X_Session": session, "X_Sequence": 1} if once == "session" else {"Idempotency_Key": "a"}
     )
@@ -172,7 +166,7 @@ def test_another_request_does_not_get_that_answer(
 def test_a_write_of_an_ended_session_is_never_done(
     client: TestClient, store: FakeStore, session: str, method: str, how: str
 ) -> None:
-    """410, also where it was done before and is sent again."""
+    """Even if it is a retry of an applied write."""
     assert write(client, method, X_Session=session, X_Sequence=1).status_code == 200
     if how == "time":
         store.clock_ms += 61_000
@@ -235,7 +229,6 @@ def test_conditions_that_make_no_sense_are_refused(
     conditions: dict[str, str],
     code: str,
 ) -> None:
-    """400 with a code of their own, and the store never hears of it."""
     store.asked.clear()
     named = {name: value.replace("SID", session) for name, value in conditions.items()}
     answer = write(client, method, **named)
@@ -245,14 +238,13 @@ def test_conditions_that_make_no_sense_are_refused(
 
 
 def test_the_highest_sequence_is_one(client: TestClient, session: str) -> None:
-    """2^63-1 is a sequence, if a far one; and so is what may be acknowledged below it."""
+    """2^63-1 is rejected only because of the gap."""
     top = 2**63 - 1
     answer = write(client, "PUT", X_Session=session, X_Sequence=top, X_Acked=top - 1)
     assert problem(answer) == (409, "sequence_gap")
 
 
 def test_a_refused_sequence_is_not_consumed(client: TestClient, session: str) -> None:
-    """A request with a mistake in it may be sent again without."""
     client.simulate_put("/kv/" + "k" * 5000, headers={"X-Session": session, "X-Sequence": "1"})
     write(client, "PUT", X_Session=session, X_Sequence=1, If_Match="x")
     answer = write(client, "PUT", X_Session=session, X_Sequence=1)
@@ -267,11 +259,10 @@ def test_a_refused_sequence_is_not_consumed(client: TestClient, session: str) ->
 def test_a_key_does_the_same_for_one_request(
     client: TestClient, store: FakeStore, method: str, key: str
 ) -> None:
-    """Its first answer, marked, and nothing changes."""
     client.simulate_put("/kv/k", body=b"before")
     first = write(client, method, Idempotency_Key=key)
     assert (first.status_code, "x-replayed" in first.headers) == (200, False)
-    client.simulate_put("/kv/k", body=b"by somebody else")
+    client.simulate_put("/kv/k", body=b"by another client")
     before = store.content()
     for _ in range(3):
         again = write(client, method, Idempotency_Key=key)
@@ -282,7 +273,7 @@ def test_a_key_does_the_same_for_one_request(
 
 
 def test_a_key_is_remembered_for_ten_minutes(client: TestClient, store: FakeStore) -> None:
-    """Of replicated time; after that it is a new request."""
+    """The time is the replicated clock."""
     write(client, "PUT", Idempotency_Key="a")
     store.clock_ms += IDEMPOTENCY_TTL_MS - 1
     assert write(client, "PUT", Idempotency_Key="a").headers["x-replayed"] == "true"
@@ -294,7 +285,6 @@ def test_a_key_is_remembered_for_ten_minutes(client: TestClient, store: FakeStor
 def test_too_many_keys_are_not_remembered(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """503, to be tried again, and the write is not done either."""
     monkeypatch.setattr(idempotency, "MAX_IDEMPOTENCY_KEYS", 1)
     write(client, "PUT", Idempotency_Key="a")
     before = store.content()
@@ -313,7 +303,7 @@ def test_too_many_keys_are_not_remembered(
 def test_a_write_happens_only_if_nothing_changed(
     client: TestClient, store: FakeStore, method: str
 ) -> None:
-    """412 with the current ETag once somebody else wrote; with that one it goes through."""
+    """The 412 carries the current ETag, with which the write succeeds."""
     stale = etag_of(client.simulate_put("/kv/k", body=b"1"))
     current = etag_of(client.simulate_put("/kv/k", body=b"2"))
     assert stale is not None
@@ -336,7 +326,6 @@ def test_a_write_happens_only_if_nothing_changed(
 def test_a_key_that_is_not_there_has_no_etag(
     client: TestClient, store: FakeStore, method: str
 ) -> None:
-    """412 without one, whatever was expected of it."""
     client.simulate_put("/kv/other", body=b"1")  # a store's first command begins its history
     before = store.content()
     for unmet in ("*", '"1"', '"0"', '""'):
@@ -349,13 +338,11 @@ def test_a_key_that_is_not_there_has_no_etag(
 
 @pytest.mark.parametrize("method", WRITES)
 def test_a_key_that_is_there_is_any_key(client: TestClient, method: str) -> None:
-    """``If-Match: *``."""
     client.simulate_put("/kv/k", body=b"1")
     assert write(client, method, If_Match="*").status_code == 200
 
 
 def test_only_one_creates(client: TestClient, store: FakeStore) -> None:
-    """``If-None-Match: *``: the other one is told what there is."""
     first = write(client, "PUT", b"mine", If_None_Match="*")
     assert first.status_code == 200
     second = write(client, "PUT", b"mine too", If_None_Match="*")
@@ -373,7 +360,7 @@ def test_a_412_is_an_answer_like_any_other(
     once: str,
     there: bool,  # noqa: FBT001
 ) -> None:
-    """It consumes its sequence, and is given again though the condition holds by now."""
+    """It consumes its sequence, and is replayed even if the condition holds by then."""
     conditions: dict[str, str | int] = (
         {"X_Session": session, "X_Sequence": 1} if once == "session" else {"Idempotency_Key": "a"}
     )
@@ -392,7 +379,7 @@ def test_a_412_is_an_answer_like_any_other(
     assert problem(again) == (412, "precondition_failed")
     assert etag_of(again) == etag_of(first)
     assert again.headers["x-replayed"] == "true"
-    assert again.headers["x-revision"] == first.headers["x-revision"]  # the one that it is as of
+    assert again.headers["x-revision"] == first.headers["x-revision"]  # the revision of the failure
     assert again.json == first.json
     assert store.content() == before
     if once == "session":
@@ -416,7 +403,7 @@ def test_conditions_wait_for_the_last_member_of_an_upgrade(
     method: str,
     conditions: dict[str, str],
 ) -> None:
-    """503, retryable, and the store is asked for no write; what was there before works as ever."""
+    """The error is retryable, and plain writes and conditional reads still work."""
     store.speaks_sessions = False
     store.asked.clear()
     named = {name: value.replace("SID", session) for name, value in conditions.items()}
@@ -435,7 +422,6 @@ def test_conditions_wait_for_the_last_member_of_an_upgrade(
 def test_what_the_node_says_of_a_write_is_passed_on(
     client: TestClient, store: FakeStore, session: str
 ) -> None:
-    """With conditions as without."""
     store.error = errors.CommitUnknown("x")
     for conditions in ({"X_Session": session, "X_Sequence": "1"}, {"If_Match": "*"}):
         assert problem(write(client, "PUT", **conditions)) == (504, "commit_unknown")
@@ -446,7 +432,7 @@ def test_what_the_node_says_of_a_write_is_passed_on(
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 def test_a_value_that_is_known_is_not_sent_again(client: TestClient, method: str) -> None:
-    """304 with the ETag and what every answer says, and without a body, its type or its length."""
+    """It has the usual headers but no body, Content-Type or Content-Length."""
     etag = etag_of(client.simulate_put("/kv/k", body=b"value"))
     for known in (f"{etag}", f"W/{etag}", f'"x", {etag}', "*"):
         answer = client.simulate_request(method, "/kv/k", headers={"If-None-Match": known})
@@ -467,7 +453,6 @@ def test_a_value_that_is_known_is_not_sent_again(client: TestClient, method: str
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 def test_a_read_may_expect_a_value(client: TestClient, method: str) -> None:
-    """412 if it is another one, with the ETag it has and how it was read."""
     etag = etag_of(client.simulate_put("/kv/k", body=b"value"))
     for met in (f"{etag}", f"W/{etag}", "*", f'"x",{etag}'):
         answer = client.simulate_request(method, "/kv/k", headers={"If-Match": met})
@@ -486,7 +471,7 @@ def test_a_read_may_expect_a_value(client: TestClient, method: str) -> None:
 @pytest.mark.parametrize("name", ["If-Match", "If-None-Match"])
 @pytest.mark.parametrize("value", ["*", '"5"'])
 def test_what_is_not_there_is_not_there(client: TestClient, name: str, value: str) -> None:
-    """RFC 9110 §13.2.1: 404 comes before all conditions."""
+    """RFC 9110 §13.2.1."""
     answer = client.simulate_get("/kv/k", headers={name: value})
     assert problem(answer) == (404, "not_found")
 
@@ -496,7 +481,6 @@ def test_what_is_not_there_is_not_there(client: TestClient, name: str, value: st
 def test_a_malformed_condition_of_a_read_is_refused(
     client: TestClient, store: FakeStore, name: str, value: str
 ) -> None:
-    """As of a write, and nothing is read."""
     answer = client.simulate_get("/kv/k", headers={name: value})
     assert problem(answer) == (400, "bad_etag")
     assert not store.asked
@@ -504,7 +488,7 @@ def test_a_malformed_condition_of_a_read_is_refused(
 
 @pytest.mark.parametrize("method", ["GET", "HEAD"])
 def test_a_key_is_given_as_json_to_those_who_ask(client: TestClient, method: str) -> None:
-    """With the same ETag, and under the same conditions."""
+    """The ETag and conditions are the same as for the raw value."""
     client.simulate_put("/kv/k%2F", body="é".encode())
     etag = etag_of(client.simulate_put("/kv/k%2F", body="ü".encode()))
     asked = {"Accept": "application/json"}
@@ -534,7 +518,6 @@ def test_a_key_is_given_as_json_to_those_who_ask(client: TestClient, method: str
 
 @pytest.mark.parametrize("accept", ["*/*", "application/json;q=0", "application/json;q=0.1, */*"])
 def test_a_value_is_given_as_it_is_to_all_others(client: TestClient, accept: str) -> None:
-    """Whatever curl and browsers send."""
     client.simulate_put("/kv/k", body=b"\xff")
     answer = client.simulate_get("/kv/k", headers={"Accept": accept})
     assert answer.content == b"\xff"
@@ -545,7 +528,6 @@ def test_a_value_is_given_as_it_is_to_all_others(client: TestClient, accept: str
 def test_fields_that_mean_nothing_to_a_read_are_passed_over(
     client: TestClient, store: FakeStore, method: str
 ) -> None:
-    """However malformed they are."""
     client.simulate_put("/kv/k", body=b"v")
     headers = {"X-Session": "x", "X-Sequence": "x", "X-Acked": "x", "Idempotency-Key": " x x"}
     before = store.content()
@@ -554,7 +536,6 @@ def test_fields_that_mean_nothing_to_a_read_are_passed_over(
 
 
 def test_a_write_is_not_answered_as_json(client: TestClient) -> None:
-    """What it accepts makes no difference to it."""
     answer = client.simulate_put("/kv/k", body=b"v", headers={"Accept": "application/json"})
     assert (answer.status_code, answer.content) == (200, b"OK")
 
@@ -563,12 +544,12 @@ def test_a_write_is_not_answered_as_json(client: TestClient) -> None:
     "key", ['"8e03978e 40d5"', '"a, b"', '"a \\"b\\" \\\\"', '"' + "k" * 253 + '"']
 )
 def test_a_key_in_quotes_may_have_blanks_and_commas(client: TestClient, key: str) -> None:
-    """As libraries write it that take the field for a string of RFC 9651."""
+    """Some libraries send it as an RFC 9651 string."""
     assert "x-replayed" not in write(client, "PUT", Idempotency_Key=key).headers
     assert write(client, "PUT", Idempotency_Key=key).headers["x-replayed"] == "true"
 
 
 def test_a_key_with_quotes_is_another_than_without(client: TestClient) -> None:
-    """What is remembered is what was sent: so it was when only the second was taken."""
+    """The key is used as sent, as in the versions that accepted only unquoted keys."""
     write(client, "PUT", Idempotency_Key="a")
     assert "x-replayed" not in write(client, "PUT", Idempotency_Key='"a"').headers

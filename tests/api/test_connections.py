@@ -1,4 +1,4 @@
-"""Deadlines, in time that the test makes pass."""
+"""Connection deadlines and batched sends, on a clock that the test advances."""
 
 from __future__ import annotations
 
@@ -25,12 +25,12 @@ from anchor.api.net.connections import (
 
 @pytest.fixture
 def connections() -> Connections:
-    """Return nobody yet."""
+    """Return an empty set of connections with short limits."""
     return Connections(Limits(send_timeout=2, min_bytes_per_second=1000, max_responses_bytes=100))
 
 
 def connect(connections: Connections) -> tuple[Connection, socket.socket]:
-    """Return a watched connection, and its client's end."""
+    """Return a registered connection and the client's socket."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         theirs = socket.create_connection(listener.getsockname())
         ours, _ = listener.accept()
@@ -42,14 +42,14 @@ def connect(connections: Connections) -> tuple[Connection, socket.socket]:
 
 
 def let_pass(connections: Connections, seconds: float) -> None:
-    """Sweep as often as it takes."""
+    """Advance the clock by sweeping."""
     for _ in range(round(seconds / SWEEP_SECONDS)):
         connections.sweep(SWEEP_SECONDS)
-    connections.sweep(1e-6)  # what ten tenths lack of a whole
+    connections.sweep(1e-6)  # makes up for rounding errors
 
 
 def test_a_wait_ends_when_its_time_is_up(connections: Connections) -> None:
-    """With the name of what did not come; one answer can still be sent."""
+    """The error names what was awaited, and one last response can be sent."""
     connection, client = connect(connections)
     connection.awaited = "the body"
     connection.set_timeout(1)
@@ -67,7 +67,7 @@ def test_a_wait_ends_when_its_time_is_up(connections: Connections) -> None:
 
 
 def test_what_arrives_after_the_deadline_does_not_count(connections: Connections) -> None:
-    """Otherwise the answer would depend on when the sweep came by."""
+    """Otherwise the result would depend on the timing of the sweep."""
     connection, client = connect(connections)
     connection.set_timeout(1)
     let_pass(connections, 1)
@@ -79,7 +79,7 @@ def test_what_arrives_after_the_deadline_does_not_count(connections: Connections
 
 
 def test_no_deadline_no_end(connections: Connections) -> None:
-    """While the store works nobody is late."""
+    """That is its state while the store handles the request."""
     connection, client = connect(connections)
     let_pass(connections, 100)
     client.sendall(b"there")
@@ -89,7 +89,6 @@ def test_no_deadline_no_end(connections: Connections) -> None:
 
 
 def test_a_send_that_nobody_reads_ends(connections: Connections) -> None:
-    """Both ways at once: there is nothing left to say."""
     connection, client = connect(connections)
     connection.set_send_deadline(100)
     let_pass(connections, 2)
@@ -101,7 +100,6 @@ def test_a_send_that_nobody_reads_ends(connections: Connections) -> None:
 
 
 def test_a_large_answer_may_take_longer(connections: Connections) -> None:
-    """By its size at the lowest rate."""
     connection, client = connect(connections)
     connection.set_send_deadline(100_000)
     expired = []
@@ -114,23 +112,21 @@ def test_a_large_answer_may_take_longer(connections: Connections) -> None:
 
 
 class Chatterbox:
-    """A socket whose client never stops to send."""
+    """A socket whose client never stops sending."""
 
     def __init__(self) -> None:
         self.pieces = 0
 
     def shutdown(self, how: int) -> None:
-        """That changes nothing."""
+        """Ignore the call."""
 
     def recv(self, size: int) -> bytes:
-        """Give more."""
         self.pieces += 1
-        assert self.pieces < 1000, "nobody else had a turn"
+        assert self.pieces < 1000, "no other greenlet ran"
         return bytes(size)
 
 
 def test_who_sends_on_after_an_answer_holds_nobody_up(connections: Connections) -> None:
-    """Others have their turns, and it ends."""
     connection, client = connect(connections)
     ours, chatterbox = connection.sock, Chatterbox()
     connection.sock = cast("socket.socket", chatterbox)
@@ -142,7 +138,6 @@ def test_who_sends_on_after_an_answer_holds_nobody_up(connections: Connections) 
 
 
 def test_answers_are_sent_together(connections: Connections) -> None:
-    """At the end of the hub's turn, or once there are enough of them."""
     together = [connect(connections) for _ in range(16)]
     few = together[:2]
     for connection, client in few:
@@ -162,7 +157,7 @@ def test_answers_are_sent_together(connections: Connections) -> None:
 
 
 def test_closing_leaves_nothing_unsent(connections: Connections) -> None:
-    """The answer may be about a write that is done."""
+    """It may acknowledge an applied write."""
     connection, client = connect(connections)
     connection.send_soon(b"done")
     connection.close()
@@ -173,7 +168,6 @@ def test_closing_leaves_nothing_unsent(connections: Connections) -> None:
 
 
 def test_an_answer_that_does_not_fit_is_finished_before_the_next(connections: Connections) -> None:
-    """As its client reads."""
     ours, theirs = green.socketpair()
     connection = Connection(ours, None, connections)
     connections.add(connection)
@@ -186,7 +180,7 @@ def test_an_answer_that_does_not_fit_is_finished_before_the_next(connections: Co
 
     conversation = gevent.spawn(converse)
     gevent.sleep(0)
-    theirs.sendall(b"next")  # the client has not read its answer, and asks again
+    theirs.sendall(b"next")  # pipelined before the response is read
     received = b""
     with gevent.Timeout(5):
         while len(received) < len(answer) + 3:
@@ -200,7 +194,6 @@ def test_an_answer_that_does_not_fit_is_finished_before_the_next(connections: Co
 def test_who_has_read_a_late_answer_may_be_idle_for_as_long_as_others(
     connections: Connections,
 ) -> None:
-    """And no longer."""
     ours, theirs = green.socketpair()
     connection = Connection(ours, None, connections)
     connections.add(connection)
@@ -208,7 +201,7 @@ def test_who_has_read_a_late_answer_may_be_idle_for_as_long_as_others(
     received = 0
     with gevent.Timeout(5):
         while received < 1 << 20:
-            assert connections.any_serving()  # a worker that stops waits for it
+            assert connections.any_serving()  # a stopping worker waits for it
             received += len(theirs.recv(1 << 20))
     gevent.idle()
     assert not connections.any_serving()
@@ -218,7 +211,6 @@ def test_who_has_read_a_late_answer_may_be_idle_for_as_long_as_others(
 
 
 def test_an_answer_that_nobody_takes_ends(connections: Connections) -> None:
-    """However it left, its client has so long to read it."""
     ours, theirs = green.socketpair()
     connection = Connection(ours, None, connections)
     connections.add(connection)
@@ -234,7 +226,6 @@ def test_an_answer_that_nobody_takes_ends(connections: Connections) -> None:
 
 
 def test_others_have_their_turns_while_many_end(connections: Connections) -> None:
-    """And who is heard in one of them does not end."""
     pairs = [connect(connections) for _ in range(3 * EXPIRY_BATCH_SIZE)]
     for connection, _ in pairs:
         connection.set_timeout(1)
@@ -246,7 +237,7 @@ def test_others_have_their_turns_while_many_end(connections: Connections) -> Non
         for connection in waiting:
             connection.set_timeout(1)
 
-    gevent.idle()  # many sockets were closed: the hub may take two turns for what that left to do
+    gevent.idle()  # lets the hub finish closing earlier tests' sockets
     gevent.spawn(have_a_turn)
     let_pass(connections, 1)
     assert len(seen) == 2 * EXPIRY_BATCH_SIZE
@@ -257,7 +248,7 @@ def test_others_have_their_turns_while_many_end(connections: Connections) -> Non
 
 
 def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Or whoever came with them would be given as much more."""
+    """Otherwise the remaining deadlines would be extended."""
     clock = count(step=SWEEP_SECONDS / 4)
     monkeypatch.setattr(
         "anchor.api.net.connections.time", SimpleNamespace(monotonic=clock.__next__)
@@ -276,7 +267,6 @@ def test_time_goes_on_while_many_are_ended(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 def test_a_pause_of_this_process_ages_nobody(connections: Connections) -> None:
-    """It could not have heard them."""
     connection, client = connect(connections)
     connection.set_timeout(1)
     connections.sweep(3600)
@@ -286,7 +276,7 @@ def test_a_pause_of_this_process_ages_nobody(connections: Connections) -> None:
 
 
 def test_large_answers_that_nobody_takes_have_a_limit(connections: Connections) -> None:
-    """The next one is refused before a byte of it is sent; small ones never are."""
+    """The next large one is rejected before any byte is sent. Small ones are unaffected."""
     connection, client = connect(connections)
     connections.response_budget.acquire(60)
     with pytest.raises(Problem) as raised:
@@ -301,7 +291,6 @@ def test_large_answers_that_nobody_takes_have_a_limit(connections: Connections) 
 
 
 def test_those_that_are_served_are_known(connections: Connections) -> None:
-    """So that a stop can wait for them."""
     connection, client = connect(connections)
     seen = [connections.any_serving()]
     connection.serving = True

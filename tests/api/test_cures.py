@@ -1,4 +1,4 @@
-"""What people send instead of lines of JSON: the answer names the cause and the cure."""
+"""The error for an import that is not NDJSON names the format and how to convert it."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ GOOD = '{"key": "a", "value": "ä"}\n'
 
 
 def answered(body: bytes) -> tuple[int, str]:
-    """Send a body; give the status and the detail."""
+    """Import a body and return the status and the error detail."""
     headers = {"Content-Type": "application/x-ndjson"}
     answer = TestClient(create_app(FakeStore())).simulate_post("/kv", body=body, headers=headers)
     return answer.status_code, answer.json.get("detail", "")
@@ -32,29 +32,29 @@ def answered(body: bytes) -> tuple[int, str]:
     ],
 )
 def test_what_editors_add_does_not_matter(body: bytes) -> None:
-    """A byte-order mark, also of each file that was put in, Windows line ends, an end without."""
+    """Also a BOM in the middle of concatenated files, and a missing final newline."""
     assert answered(body)[0] == 200
 
 
 @pytest.mark.parametrize(
-    ("body", "said"),
+    ("body", "hint"),
     [
         (GOOD.encode("utf-16"), "it is UTF-16, as Windows writes it; save the file as UTF-8"),
         (GOOD.encode("utf-16-le"), "it is UTF-16, as Windows writes it; save the file as UTF-8"),
         (GOOD.encode("utf-16-be"), "it is UTF-16, as Windows writes it; save the file as UTF-8"),
-        (b"\x7fELF\2\1\1\0\0\0\0\0\0\0", "it is no text; `anchor.pyz import --help` says what"),
-        (b"etcdctl-check-datascale\xd3\0\x17\x80", "it is no text; `anchor.pyz import --help`"),
+        (b"\x7fELF\2\1\1\0\0\0\0\0\0\0", "it is not text; `anchor.pyz import --help` lists"),
+        (b"etcdctl-check-datascale\xd3\0\x17\x80", "it is not text; `anchor.pyz import --help`"),
         (GOOD.encode("cp1252"), "it is not UTF-8; save the file as UTF-8"),
         (b'[{"key": "a", "value": "1"}]', "it is a JSON array; "),
         (b'[\n{"key": "a", "value": "1"}\n]', "it is a JSON array; "),
-        (b'{\n  "key": "a",\n  "value": "1"\n}', "it goes on over several lines; "),
+        (b'{\n  "key": "a",\n  "value": "1"\n}', "it spans several lines; "),
         (b"export A=1\nB=2", "it looks like a .env file; "),
         (b"A = 1", "it looks like a .env file; "),
         (b"key,value\na,1", "it looks like a table; "),
         (b"key;value\na;1", "it looks like a table; "),
         (b"Key , Value\na , 1", "it looks like a table; "),
-        (b'{"key": "a", "value": "1",}', "there is a comma too many"),
-        (b'{"key": "a", "value": "1"},', "there is a comma too many"),
+        (b'{"key": "a", "value": "1",}', "there is a trailing comma"),
+        (b'{"key": "a", "value": "1"},', "there is a trailing comma"),
         (b"```json", "JSON has neither comments nor fences; leave that line out"),
         (b"# keys", "JSON has neither comments nor fences; leave that line out"),
         (b'{"key": "a"}', 'there is no "value"'),
@@ -66,8 +66,11 @@ def test_what_editors_add_does_not_matter(body: bytes) -> None:
         (b'{"header": {}, "kvs": [], "count": 0}', "it is what etcdctl prints; "),
         (b'"ClusterID" : 7\n"Key" : "a"\n"Value" : "1"', "it looks like etcdctl's fields; "),
         (b'{"app/a": "1", "app/b": 2}', "it is an object of many keys; "),
-        (b'{"key": "a", "value": "1"}\r{"key": "b"}\r', "its lines end as on old Macs; save it"),
-        (b"key,value\ra,1\r", "its lines end as on old Macs; save it"),
+        (
+            b'{"key": "a", "value": "1"}\r{"key": "b"}\r',
+            "it has old Mac (CR) line endings; save it",
+        ),
+        (b"key,value\ra,1\r", "it has old Mac (CR) line endings; save it"),
         (b'{"key": "a", "value": "1"}{"key": "b"}', "it has several objects; curl keeps "),
         ("{\u201ckey\u201d: \u201ca\u201d}".encode(), "JSON is written with plain double quotes"),
         (b"{'key': 'a', 'value': '1'}", "JSON is written with plain double quotes"),
@@ -79,7 +82,6 @@ def test_what_editors_add_does_not_matter(body: bytes) -> None:
     ],
 )
 def test_what_cannot_be_taken_says_what_it_is_and_what_helps(body: bytes, said: str) -> None:
-    """In the words of those who have the file before them."""
     status, detail = answered(body)
     assert status == 400
     assert detail.startswith("line 1: it is not ")
@@ -97,7 +99,6 @@ def test_what_cannot_be_taken_says_what_it_is_and_what_helps(body: bytes, said: 
     ],
 )
 def test_the_cure_makes_it_right(body: bytes) -> None:
-    """The jq line that the answer has is one that can be copied."""
     _, detail = answered(body)
     command = "jq" + detail.partition(": jq")[2].partition(" (")[0]
     made = subprocess.run(["sh", "-c", command], input=body, capture_output=True, check=True)

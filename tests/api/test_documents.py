@@ -1,4 +1,4 @@
-"""A key as a JSON document: who gets one, and what is in it."""
+"""The JSON representation of a key, and the Accept headers that select it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,6 @@ from anchor.fsm import KeyValue
     ],
 )  # fmt: skip
 def test_json_is_given_to_those_who_name_it(accept: str) -> None:
-    """And do not like the raw value better."""
     assert wants_json(accept.encode())
 
 
@@ -44,19 +43,17 @@ def test_json_is_given_to_those_who_name_it(accept: str) -> None:
     ],
 )  # fmt: skip
 def test_others_get_the_value_as_it_is(accept: str) -> None:
-    """Also those who take anything, who name it with no weight, or whose wish is malformed."""
     assert not wants_json(accept.encode())
 
 
 @given(st.binary(max_size=80) | st.text("aplicton/js;q=0.1,* \t", max_size=60).map(str.encode))
 def test_no_wish_is_an_error(accept: bytes) -> None:
-    """RFC 9110 §12.5.1: one that cannot be honoured may be disregarded."""
+    """RFC 9110 §12.5.1 allows a server to disregard it."""
     assert wants_json(accept) in {True, False}
 
 
 @given(st.binary(max_size=40) | st.text(max_size=20).map(lambda text: text.encode(errors="ignore")))
 def test_bytes_come_back_out_of_a_document(content: bytes) -> None:
-    """As text where they are text, whatever it is; else in base 64."""
     parsed = json.loads(encode_key_json(content, KeyValue(content, 3, 7, 4, 3, 7)))
     assert set(parsed) == {
         "key", "key_encoding", "value", "encoding", "create_index", "mod_index", "version",
@@ -74,7 +71,7 @@ def test_bytes_come_back_out_of_a_document(content: bytes) -> None:
 
 
 def test_key_and_value_are_encoded_each_for_itself() -> None:
-    """One may be text where the other is not; a surrogate in UTF-8's clothing is not."""
+    """An encoded surrogate is not valid UTF-8."""
     parsed = json.loads(encode_key_json("é\0".encode(), KeyValue(b"\xed\xa0\x80", 1, 1, 1, 1, 1)))
     assert (parsed["key"], parsed["key_encoding"]) == ("é\0", "utf-8")
     assert (parsed["value"], parsed["encoding"]) == ("7aCA", "base64")

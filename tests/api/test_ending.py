@@ -1,4 +1,4 @@
-"""Keys that end, as clients ask for them and are told."""
+"""Key expiry through the HTTP API: TTLs and keys attached to sessions."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.api.fakes import FakeStore
 from tests.api.test_two_paths import plain
 
 if TYPE_CHECKING:
-    from falcon.testing import Result as Answer
+    from falcon.testing import Result as Response
 
     from tests.api.serving import Server
 
@@ -28,41 +28,40 @@ UNKNOWN = "f" * 16
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Give an empty store."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Give a client of the application around it, which has room for two sessions."""
+    """Return a client of an application that allows two sessions."""
     return TestClient(create_app(store, Limits(max_sessions=2)))
 
 
 def opened(client: TestClient, ttl_seconds: int = 60) -> str:
-    """Open a session."""
+    """Open a session and return its id."""
     body = json.dumps({"ttl_seconds": ttl_seconds})
     return str(client.simulate_post("/sessions", body=body).json["session"])
 
 
-def put(client: TestClient, query: str, key: str = "k", **headers: str) -> Answer:
+def put(client: TestClient, query: str, key: str = "k", **headers: str) -> Response:
     """Write a key."""
     target = f"/kv/{key}?{quote(query, '=&')}"
     return client.simulate_put(target, body="v", headers=headers, extras={"RAW_URI": target})
 
 
-def ends(client: TestClient) -> Any:  # noqa: ANN401 - as JSON has it
-    """Say when the key ``k`` does, by its document."""
+def ends(client: TestClient) -> Any:
+    """Return the ``ends`` field of the key ``k``."""
     return client.simulate_get("/kv/k", headers=JSON).json.get("ends")
 
 
 def pass_time(client: TestClient, store: FakeStore, seconds: int) -> None:
-    """Let the leader's clock go on, and say so with a write of another key."""
+    """Advance the leader's clock, and replicate it by writing another key."""
     store.clock_ms += seconds * 1000
     assert client.simulate_put("/kv/other", body="").status_code == 200
 
 
 def told(store: FakeStore) -> list[dict[str, object]]:
-    """All that a watch tells of the key ``k``."""
+    """Return all watch events of the key ``k``."""
     form = ChangeFormat(chunked=False)
     lines = b"".join(
         b"".join(form.changes(changes))
@@ -74,7 +73,7 @@ def told(store: FakeStore) -> list[dict[str, object]]:
 def test_a_key_with_a_ttl_ends_so_long_after_it_was_written_last(
     client: TestClient, store: FakeStore
 ) -> None:
-    """Its document says when; a watch tells that it ended."""
+    """Its JSON shows the time left, and a watch reports the expiry."""
     assert put(client, "ttl=15s").status_code == 200
     store.clock_ms += 5000
     assert ends(client) == {"ttl_seconds": 15, "seconds_left": 10.0}
@@ -92,7 +91,7 @@ def test_a_key_with_a_ttl_ends_so_long_after_it_was_written_last(
 def test_a_key_ends_with_its_session_of_which_only_the_number_is_told(
     client: TestClient, store: FakeStore
 ) -> None:
-    """The rest of its id is a secret."""
+    """Responses show only the session's number, because the rest of the id is a secret."""
     session = opened(client)
     answer = put(client, f"session={session}")
     assert answer.status_code == 200
@@ -106,7 +105,6 @@ def test_a_key_ends_with_its_session_of_which_only_the_number_is_told(
 
 
 def test_a_write_that_says_nothing_makes_a_key_that_stays(client: TestClient) -> None:
-    """Whatever it was before."""
     put(client, "ttl=15s")
     client.simulate_put("/kv/k", body="v")
     assert ends(client) is None
@@ -116,7 +114,6 @@ def test_a_write_that_says_nothing_makes_a_key_that_stays(client: TestClient) ->
     "ttl", ["0", "0s", "-5", "-5s", "5 minutes", "8761h", "1e9", "", "500ms", "1d", "99999999999s"]
 )
 def test_a_ttl_that_is_none_is_refused_with_what_is_taken(client: TestClient, ttl: str) -> None:
-    """In a query, a line and a transaction."""
     line = json.dumps({"key": "k", "value": "v", "ttl": ttl})
     transaction = json.dumps({"then": [{"put": "k", "value": "v", "ttl": ttl}]})
     for answer in (
@@ -125,14 +122,14 @@ def test_a_ttl_that_is_none_is_refused_with_what_is_taken(client: TestClient, tt
         client.simulate_post("/txn", body=transaction),
     ):
         assert (answer.status_code, answer.json["code"]) == (400, "bad_request")
-        assert "from 1s to 8760h, like 15s or 5m" in answer.json["detail"]
+        assert "from 1s to 8760h, such as 15s or 5m" in answer.json["detail"]
     assert client.simulate_get("/kv/k").status_code == 404
 
 
 @pytest.mark.parametrize(
-    ("query", "said"),
+    ("query", "detail"),
     [
-        (f"ttl=5s&session={'0' * 32}", "not by both"),
+        (f"ttl=5s&session={'0' * 32}", "but not both"),
         ("session=me", "32 hexadecimal digits"),
         ("lease=5", "there are ttl, session"),
         ("", "give either ttl or session"),
@@ -140,7 +137,6 @@ def test_a_ttl_that_is_none_is_refused_with_what_is_taken(client: TestClient, tt
     ],
 )
 def test_what_makes_no_sense_is_refused(client: TestClient, query: str, said: str) -> None:
-    """And nothing is written."""
     answer = put(client, query)
     assert answer.status_code == 400
     assert said in answer.json["detail"]
@@ -151,10 +147,7 @@ def test_what_makes_no_sense_is_refused(client: TestClient, query: str, said: st
 def test_nothing_is_written_with_a_session_that_is_not_there(
     client: TestClient, store: FakeStore, where: str
 ) -> None:
-    """404 if it never was, 410 if it has ended: as for the writes of a session.
-
-    But by codes of their own, or a client would take its own session for lost and try for ever.
-    """
+    """The codes start with ``key_``, or a client would conclude that its own session is lost."""
     ended = opened(client)
     client.simulate_delete(f"/sessions/{ended}")
     never = UNKNOWN + ended[16:]
@@ -184,7 +177,7 @@ def test_nothing_is_written_with_a_session_that_is_not_there(
 
 
 def test_a_line_that_cannot_be_done_says_where_the_load_got_to(client: TestClient) -> None:
-    """What came before is done; what came behind may be, and does no harm twice."""
+    """Earlier lines are applied. Later ones may be, and are safe to resend."""
     session = opened(client)
     lines = [
         {"key": "a", "value": "v", "ttl": "5m"},
@@ -203,7 +196,7 @@ def test_a_line_that_cannot_be_done_says_where_the_load_got_to(client: TestClien
 
 
 def test_a_write_in_a_session_may_hold_a_key_with_it(client: TestClient) -> None:
-    """Sent again it gives the same answer; with another ttl it is another request."""
+    """A retry with another TTL counts as a different request."""
     session = opened(client)
     place = {"X-Session": session, "X-Sequence": "1", "X-Acked": "0"}
     for replayed in (None, "true"):
@@ -218,7 +211,6 @@ def test_a_write_in_a_session_may_hold_a_key_with_it(client: TestClient) -> None
 
 
 def test_a_full_session_says_so(client: TestClient, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A key more than it may hold is refused."""
     monkeypatch.setattr(expiry, "MAX_ATTACHED", AttachedKeys(0, 0))
     session = opened(client)
     answer = put(client, f"session={session}")
@@ -228,7 +220,6 @@ def test_a_full_session_says_so(client: TestClient, monkeypatch: pytest.MonkeyPa
 
 
 def test_where_all_sessions_hold_keys_there_is_no_room_for_one_more(client: TestClient) -> None:
-    """None of them is dropped for it."""
     for key in "ab":
         assert put(client, f"session={opened(client)}", key).status_code == 200
     answer = client.simulate_post("/sessions")
@@ -239,7 +230,6 @@ def test_where_all_sessions_hold_keys_there_is_no_room_for_one_more(client: Test
 
 
 def test_a_transaction_says_what_its_keys_end_by(client: TestClient, store: FakeStore) -> None:
-    """And reads it."""
     body = {"then": [{"put": "k", "value": "v", "ttl": "1m"}, {"get": "k"}]}
     answer = client.simulate_post("/txn", body=json.dumps(body))
     assert answer.json["results"][1]["ends"] == {"ttl_seconds": 60}
@@ -251,7 +241,7 @@ def test_a_transaction_says_what_its_keys_end_by(client: TestClient, store: Fake
 
 
 def test_an_export_leaves_out_what_ends(client: TestClient) -> None:
-    """An import would make it stay."""
+    """An import would make them permanent."""
     put(client, "ttl=15s")
     client.simulate_put("/kv/stays", body="v")
     lines = client.simulate_get("/kv", headers={"Accept": "application/x-ndjson"}).text.splitlines()
@@ -260,7 +250,6 @@ def test_an_export_leaves_out_what_ends(client: TestClient) -> None:
 
 @pytest.mark.parametrize("where", ["query", "line", "transaction"])
 def test_until_all_members_know_of_it_no_key_ends(where: str) -> None:
-    """What the others could not read is not written."""
     store = FakeStore()
     store.speaks_history = False
     client = TestClient(create_app(store))
@@ -279,7 +268,6 @@ def test_until_all_members_know_of_it_no_key_ends(where: str) -> None:
 
 
 def test_a_real_server_takes_a_write_of_a_key_that_ends(server: Server) -> None:
-    """Between others, on one connection."""
     with server.client() as client:
         for target, value in (("k?ttl=15s", b"ends"), ("stays", b"stays")):
             assert client.ask(plain("PUT", target, value)).status == 200
@@ -292,7 +280,7 @@ def test_a_real_server_takes_a_write_of_a_key_that_ends(server: Server) -> None:
 
 
 def test_a_listing_says_which_keys_end(client: TestClient, store: FakeStore) -> None:
-    """And when, as their documents do; of the past, only by what."""
+    """At an earlier revision, it shows the TTL but not the time left."""
     put(client, "ttl=15s")
     client.simulate_put("/kv/stays", body="v")
     revision = store.revision

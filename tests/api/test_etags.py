@@ -1,4 +1,4 @@
-"""Entity tags: what is read of them, and what of that a key has to be."""
+"""Parsing and matching of entity tags."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ blanks = st.sampled_from([b"", b" ", b"\t ", b"  "])
 
 
 def code_of(if_match: bytes | None, if_none_match: bytes | None) -> str:
-    """Return the code with which a write on these conditions is refused."""
+    """Return the error code for a write with these headers."""
     with pytest.raises(Problem) as refused:
         parse_write_condition(if_match, if_none_match)
     assert refused.value.status == 400
@@ -34,7 +34,7 @@ def code_of(if_match: bytes | None, if_none_match: bytes | None) -> str:
 @example(b"," * 4000)
 @example(b'"a"' + b" " * 4000 + b"x")
 def test_whatever_is_sent_is_tags_or_a_problem(value: bytes) -> None:
-    """No other exception, and no time that grows with the square of its length."""
+    """There is no other exception, and no quadratic running time."""
     refused: list[tuple[int, str]] = []
     for parsed in (
         lambda: parse_etags(value, "If-Match"),
@@ -53,7 +53,6 @@ def test_whatever_is_sent_is_tags_or_a_problem(value: bytes) -> None:
 def test_a_list_gives_back_its_tags_weak_or_not(
     listed: list[tuple[bool, bytes]], data: st.DataObject
 ) -> None:
-    """Whatever stands between them, and however many elements are empty."""
     value = data.draw(st.sampled_from([b"", b",", b" ,\t,"]))
     for number, (weak, tag) in enumerate(listed):
         between = data.draw(st.sampled_from([b",", b", ,", b",,"])) if number else b""
@@ -64,7 +63,6 @@ def test_a_list_gives_back_its_tags_weak_or_not(
 
 @given(st.lists(st.integers(1, 2**63 - 1), min_size=1, max_size=MAX_TAGS))
 def test_a_condition_is_made_of_the_indexes_in_a_list(indexes: list[int]) -> None:
-    """All of them, in order."""
     condition = parse_write_condition(b", ".join(b'"%d"' % index for index in indexes), None)
     assert condition is not None
     assert condition.mod_indexes == tuple(indexes)
@@ -81,7 +79,6 @@ def test_a_condition_is_made_of_the_indexes_in_a_list(indexes: list[int]) -> Non
     ],
 )  # fmt: skip
 def test_what_is_no_list_of_tags_is_refused(value: bytes) -> None:
-    """With a code of its own, for reads and writes."""
     assert code_of(value, None) == "bad_etag"
     with pytest.raises(Problem) as refused:
         parse_read_conditions(ConditionHeaders(if_none_match=value))
@@ -89,7 +86,7 @@ def test_what_is_no_list_of_tags_is_refused(value: bytes) -> None:
 
 
 def test_a_list_may_be_long_but_not_endless() -> None:
-    """Each tag would travel to all members."""
+    """Each tag is replicated to all members."""
     assert parse_write_condition(b",".join([b'"5"'] * MAX_TAGS), None) is not None
     assert code_of(b",".join([b'"5"'] * (MAX_TAGS + 1)), None) == "bad_etag"
 
@@ -100,7 +97,7 @@ def test_a_list_may_be_long_but_not_endless() -> None:
      b'"\xb2"', b'"-5"', b'"5_0"', b'W/"x", "y"'],
 )  # fmt: skip
 def test_a_tag_that_no_key_can_have_matches_none(value: bytes) -> None:
-    """Nor a key that is not there."""
+    """Not even a missing key."""
     condition = parse_write_condition(value, None)
     assert condition is not None
     assert not any(condition.holds(mod_index) for mod_index in (0, 1, 5, 50, 10**19))
@@ -108,7 +105,7 @@ def test_a_tag_that_no_key_can_have_matches_none(value: bytes) -> None:
 
 @pytest.mark.parametrize("value", [b'W/"5"', b'"4", W/"5"', b'W/"5","6"'])
 def test_a_tag_that_a_proxy_has_weakened_is_the_same(value: bytes) -> None:
-    """Else whoever writes through a proxy that compresses would be refused for ever."""
+    """Otherwise writes through a compressing proxy would always fail."""
     condition = parse_write_condition(value, None)
     assert condition is not None
     assert condition.holds(5)
@@ -116,7 +113,6 @@ def test_a_tag_that_a_proxy_has_weakened_is_the_same(value: bytes) -> None:
 
 
 def test_a_star_means_any_and_none() -> None:
-    """Of a write: there, or not there."""
     there, absent = parse_write_condition(b"*", None), parse_write_condition(None, b"*")
     assert there is not None
     assert absent is not None
@@ -126,7 +122,6 @@ def test_a_star_means_any_and_none() -> None:
 
 
 def test_a_write_has_one_condition() -> None:
-    """Both at once make no sense, whatever they say; and If-None-Match is * or nothing."""
     assert code_of(b"*", b"*") == "conflicting_conditions"
     assert code_of(b'"5"', b"x") == "conflicting_conditions"
     for value in (b'"5"', b'W/"5"', b"", b"*,*", b'*, "5"'):
@@ -159,7 +154,7 @@ def test_a_read_is_wanted_or_not_or_refused(
     if_none_match: bytes | None,
     wanted: bool | None,  # noqa: FBT001
 ) -> None:
-    """RFC 9110 §13.2.2: If-Match first, then If-None-Match. None: 412."""
+    """RFC 9110 §13.2.2: If-Match comes first. ``wanted`` is None for 412."""
     conditions = parse_read_conditions(ConditionHeaders(if_match, if_none_match))
     assert conditions is not None
     if wanted is None:

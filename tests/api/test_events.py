@@ -1,4 +1,4 @@
-"""``/events``: what happened, at once, as soon as it does, and for ever."""
+"""``/events`` as a list, a long poll and a stream."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def store() -> FakeStore:
-    """A node to which two things have happened."""
+    """Return a store with two events."""
     store = FakeStore()
     store.events.emit("node", "started")
     store.events.emit("election", "became leader of term 3", term=3)
@@ -32,12 +32,11 @@ def store() -> FakeStore:
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Ask it."""
     return TestClient(create_app(store))
 
 
 def ask(client: TestClient, **query: object) -> dict[str, Any]:
-    """Ask, and read what is answered."""
+    """Request ``/events`` and return the JSON response."""
     answer: Result = client.simulate_get("/events", params=query, headers={"Host": "h"})
     assert answer.status_code == 200
     found: dict[str, Any] = answer.json
@@ -45,7 +44,6 @@ def ask(client: TestClient, **query: object) -> dict[str, Any]:
 
 
 def test_events_are_told_from_a_number_on(client: TestClient, store: FakeStore) -> None:
-    """``next`` is what to ask with the next time."""
     found = ask(client)
     assert [event["message"] for event in found["events"]] == ["started", "became leader of term 3"]
     assert found["events"][1]["term"] == 3
@@ -58,7 +56,6 @@ def test_events_are_told_from_a_number_on(client: TestClient, store: FakeStore) 
 def test_a_wait_is_answered_as_soon_as_something_happens(
     client: TestClient, store: FakeStore
 ) -> None:
-    """Long before its time is up."""
     asking = gevent.spawn(ask, client, since=store.events.last_number, wait=60)
     gevent.idle()
     assert not asking.ready()
@@ -71,7 +68,6 @@ def test_a_wait_is_answered_as_soon_as_something_happens(
     "query", ["since=x", "since=-1", "wait=soon", "wait=", "since=", "since=" + "9" * 30]
 )
 def test_what_is_no_number_is_refused(client: TestClient, query: str) -> None:
-    """With what is wrong."""
     answer = client.simulate_get("/events", query_string=query, headers={"Host": "h"})
     assert (answer.status_code, answer.json["code"]) == (400, "bad_request")
 
@@ -79,7 +75,6 @@ def test_what_is_no_number_is_refused(client: TestClient, query: str) -> None:
 def test_a_stream_goes_on_until_the_node_stops(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """What there is, then what comes, and a sign of life in between."""
     monkeypatch.setattr(events_of_the_api, "KEEP_ALIVE_SECONDS", 0.001)
     first = store.events.after(0)[0].number
     stream = EventStream(store.events, first, Subscriber(Subscribers(store.events), {}))
@@ -96,7 +91,6 @@ def test_a_stream_goes_on_until_the_node_stops(
 
 
 def test_a_client_that_is_back_goes_on_where_it_was(client: TestClient, store: FakeStore) -> None:
-    """A browser says so by itself, though it repeats the first question."""
     store.events.end()
     headers = {"Host": "h", "Accept": "text/event-stream"}
     assert client.simulate_get("/events", headers=headers).text.count("data: ") == 2
@@ -109,7 +103,7 @@ def test_a_client_that_is_back_goes_on_where_it_was(client: TestClient, store: F
 def test_only_so_many_may_wait(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Who asks without waiting is answered all the same, and who leaves makes room."""
+    """Requests that do not wait are still served, and a finished wait frees its slot."""
     monkeypatch.setattr(subscribers, "MAX_SUBSCRIBERS", 1)
     last = store.events.last_number
     waiting = gevent.spawn(ask, client, since=last, wait=60)
@@ -131,7 +125,6 @@ def test_only_so_many_may_wait(
 def test_who_hangs_up_is_not_waited_for(
     store: FakeStore, monkeypatch: pytest.MonkeyPatch, accept: str
 ) -> None:
-    """Or everybody's places would be taken by those who have left."""
     monkeypatch.setattr(subscribers, "DISCONNECT_POLL_SECONDS", 0.01)
     app, happenings = create_app(store), EventsResource(store)
     app.add_route("/again", happenings)
@@ -144,7 +137,7 @@ def test_who_hangs_up_is_not_waited_for(
             headers={"Host": "h", "Accept": accept},
             extras={"gunicorn.socket": ours},
         )
-        theirs.send(b"GET ")  # more may come, and is for later
+        theirs.send(b"GET ")  # a pipelined request, which must stay unread
         gevent.sleep(0.05)
         assert (happenings.subscribers.count, listening.ready()) == (1, False)
         assert ours.recv(4) == b"GET "
@@ -155,7 +148,6 @@ def test_who_hangs_up_is_not_waited_for(
 
 
 def test_head_of_a_stream_does_not_wait(client: TestClient) -> None:
-    """There is nothing to send."""
     headers = {"Host": "h", "Accept": "text/event-stream"}
     assert client.simulate_head("/events", headers=headers).status_code == 200
     assert client.simulate_head("/events?wait=60", headers={"Host": "h"}).status_code == 200

@@ -1,4 +1,4 @@
-"""Whether a node is fit to serve: for machines by the status, for people with reasons."""
+"""The health and version endpoints."""
 
 from __future__ import annotations
 
@@ -13,18 +13,16 @@ from tests.api.fakes import FakeStore
 
 @pytest.fixture
 def store() -> FakeStore:
-    """A node that leads."""
+    """Return the store of a leader."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Ask it."""
     return TestClient(create_app(store), headers={"Host": "h"})
 
 
 def test_a_node_that_is_fit_says_ok(client: TestClient) -> None:
-    """And nothing else, unless it is asked to."""
     for path in ("/livez", "/readyz"):
         answer = client.simulate_get(path)
         assert (answer.status_code, answer.text) == (200, "OK")
@@ -33,7 +31,6 @@ def test_a_node_that_is_fit_says_ok(client: TestClient) -> None:
 
 
 def test_a_node_that_is_not_says_why(client: TestClient, store: FakeStore) -> None:
-    """All that is wrong; the code is that of the first."""
     store.checks = [
         Check("membership", True, "this node is a voter"),
         Check("leader", False, "no leader is known here", "no_leader"),
@@ -58,7 +55,7 @@ def test_a_node_that_is_not_says_why(client: TestClient, store: FakeStore) -> No
 def test_who_is_out_of_the_cluster_need_not_be_asked_again(
     client: TestClient, store: FakeStore, code: str
 ) -> None:
-    """It will not be fit before a person does something about it."""
+    """It needs an operator."""
     store.checks = [Check("membership", False, "why", code)]
     answer = client.simulate_get("/readyz")
     assert (answer.status_code, answer.json["code"], answer.json["retryable"]) == (503, code, False)
@@ -66,14 +63,13 @@ def test_who_is_out_of_the_cluster_need_not_be_asked_again(
 
 
 def test_the_version_is_told(client: TestClient) -> None:
-    """With the protocols it speaks, for whoever brings a cluster up to date."""
     found = client.simulate_get("/version").json
     assert found["version"] == VERSION
     assert found["oldest_protocol"] <= found["newest_protocol"]
 
 
 def test_etcds_clients_find_a_version_they_know(client: TestClient) -> None:
-    """Digits and dots only; the API's path depends on it."""
+    """Clients of etcd choose the API path by it."""
     found = client.simulate_get("/version").json
     for name in ("etcdserver", "etcdcluster"):
         major, minor, _ = map(int, found[name].split("."))
@@ -81,7 +77,7 @@ def test_etcds_clients_find_a_version_they_know(client: TestClient) -> None:
 
 
 def test_health_is_told_as_etcd_tells_it(client: TestClient, store: FakeStore) -> None:
-    """Byte by byte: there are probes that look for a piece of the text."""
+    """Some probes search for a substring."""
     answer = client.simulate_get("/health")
     assert (answer.status_code, answer.text) == (200, '{"health":"true","reason":""}')
     store.leader_id = None

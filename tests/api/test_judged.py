@@ -1,4 +1,4 @@
-"""What stands between all routes and the node: nothing of a node gets past it unjudged."""
+"""Every operation of the store is authorized by the wrapper."""
 
 from __future__ import annotations
 
@@ -54,13 +54,13 @@ JUDGED: dict[str, Callable[[AuthorizedStore], object]] = {
         encode_command(Transaction((), (Put(KEY, b"x"),))), frozenset({KEY}), 1.0
     ),
 }
-"""What is asked for keys, each time for some below ``app/``."""
+"""A call of each method that accesses keys, all under ``app/``."""
 
 JUDGED_ELSEWHERE = {
-    "keys_of_session",  # by the keys that it has
+    "keys_of_session",  # by the session's keys
     "replaced_at",  # see below
-    "watches",  # has a judge of its own
-    # Their routes say what they need.
+    "watches",  # has its own wrapper
+    # These are authorized per route.
     "events",
     "figures",
     "health",
@@ -90,20 +90,18 @@ ABOUT_NO_KEY = {
 
 @pytest.fixture
 def door() -> Iterator[Door]:
-    """Give a node that judges."""
     yield Door()
     current_caller.set(NO_CALLER)
 
 
 def test_it_is_known_of_all_that_a_node_does_who_may_have_it_done() -> None:
-    """Or the next thing that it learns tells everybody all."""
+    """Otherwise a new method could be added without authorization."""
     there = {name for kind in Store.__mro__ for name in vars(kind) if not name.startswith("_")}
     assert there == JUDGED.keys() | JUDGED_ELSEWHERE | ABOUT_NO_KEY
 
 
 @pytest.mark.parametrize("name", JUDGED)
 def test_nobody_has_anything_done_with_keys_of_others(door: Door, name: str) -> None:
-    """By no way that leads to a node; whoever may has it done."""
     before = door.store.content()
     door.judge.authorize(b"stranger", "")
     with pytest.raises(Forbidden):
@@ -114,7 +112,7 @@ def test_nobody_has_anything_done_with_keys_of_others(door: Door, name: str) -> 
 
 
 def test_what_was_replaced_is_told_to_who_may_read_it(door: Door) -> None:
-    """Others hear that it has changed: they may have changed it."""
+    """A write-only user still sees which key changed."""
     door.judge.authorize(b"sender", "")
     door.judged.write(encode_put(KEY, b"new"), KEY, 1.0)
     assert door.judged.replaced_at(door.store.revision) == [(KEY, None)]
@@ -123,12 +121,12 @@ def test_what_was_replaced_is_told_to_who_may_read_it(door: Door) -> None:
     assert before
 
 
-# ----------------------------------------------------------------- rights that are taken back
+# ----------------------------------------------------------------- revoked permissions
 
 
 @pytest.fixture
 def losing_rights(door: Door) -> Door:
-    """Give a door whose writer loses all rights right after what he does."""
+    """Return an application whose writer loses all permissions right after each transaction."""
     transact = door.store.transact
 
     def transact_and_revoke(
@@ -145,7 +143,7 @@ def losing_rights(door: Door) -> Door:
 def test_nobody_is_told_that_nothing_was_done_because_he_lost_a_right_since(
     losing_rights: Door,
 ) -> None:
-    """He would do it again. Where it only read, that is so, and he is told why."""
+    """The client would retry it. A read-only transaction is reported as denied."""
     for operations, told in (
         ([{"put": "app/k", "value": "new"}, {"get": "app/k"}], (409, "sequence_forgotten")),
         ([{"get": "app/k"}], (403, "forbidden")),
@@ -160,7 +158,7 @@ def test_nobody_is_told_that_nothing_was_done_because_he_lost_a_right_since(
 def test_no_write_is_judged_for_ever_where_rights_change_all_the_time(
     door: Door, method: str, path: str
 ) -> None:
-    """On a slow link the leader may know newer ones each time: it ends, and nothing was done."""
+    """On a slow link, the leader may have newer permissions at every attempt."""
 
     def sent_back(*_: object) -> Result:
         raise PermissionsChanged("rights have changed meanwhile; nothing was written")
@@ -169,20 +167,19 @@ def test_no_write_is_judged_for_ever_where_rights_change_all_the_time(
     door.store.transact = sent_back  # type: ignore[method-assign, assignment]
     answer = door.ask("writer", method, path)
     assert (answer.status_code, answer.json["code"]) == (503, "rights_changed")
-    assert (
-        to_etcd_error(PermissionsChanged("")).code is Code.RESOURCE_EXHAUSTED
-    )  # as where nothing is done
+    # This is the gRPC code for "not applied".
+    assert to_etcd_error(PermissionsChanged("")).code is Code.RESOURCE_EXHAUSTED
 
 
 def test_who_lost_a_right_since_is_told_what_he_has_deleted(losing_rights: Door) -> None:
-    """And not that it was all: who goes on is refused then."""
+    """It also reports that keys may remain. The next request is denied."""
     answer = losing_rights.ask("writer", "DELETE", "/kv?prefix=app/")
     assert (answer.json["deleted"], answer.json["next"]) == (1, "app/")
     assert losing_rights.ask("writer", "DELETE", "/kv?prefix=app/").status_code == 403
 
 
 def test_nor_is_a_client_of_etcds(losing_rights: Door) -> None:
-    """Some log in anew by themselves, and send it once more."""
+    """Some clients would log in again and resend it."""
     etcd = etcd_service(losing_rights.judged, Limits(request_timeout=1.0))
     look = pb.RequestOp(request_range=pb.RangeRequest(key=KEY))
     write = pb.RequestOp(request_put=pb.PutRequest(key=KEY, value=b"new"))

@@ -20,30 +20,28 @@ from tests.api.fakes import FakeStore
 from tests.api.test_two_paths import plain
 
 if TYPE_CHECKING:
-    from falcon.testing import Result as Answer
+    from falcon.testing import Result as Response
 
     from tests.api.serving import Server
 
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Give an empty store."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Give a client of the application around it."""
     return TestClient(create_app(store))
 
 
-def ask(client: TestClient, method: str, target: str) -> Answer:
-    """Send a target as it stands."""
+def ask(client: TestClient, method: str, target: str) -> Response:
+    """Send a request with this raw target."""
     return client.simulate_request(method, target, extras={"RAW_URI": target})
 
 
 def test_a_key_is_read_as_it_was(client: TestClient) -> None:
-    """With the revision that the answer is as of, also where it was not there."""
+    """X-Revision names that revision, also on errors."""
     for value in (b"1", b"2"):
         client.simulate_put("/kv/k", body=value)
     client.simulate_delete("/kv/k")
@@ -91,7 +89,7 @@ def test_a_key_is_read_as_it_was(client: TestClient) -> None:
 def test_a_query_is_known_or_refused(
     client: TestClient, query: str, status: int, code: str
 ) -> None:
-    """What follows the question mark is never a part of the key."""
+    """A query is never treated as part of the key."""
     for _ in range(3):
         client.simulate_put("/kv/k", body=b"v")
     client.simulate_post("/compact", body='{"revision": 3}')
@@ -101,7 +99,6 @@ def test_a_query_is_known_or_refused(
 
 
 def test_nothing_is_written_under_a_name_with_a_question_mark_in_it(client: TestClient) -> None:
-    """Unless that is escaped."""
     assert ask(client, "PUT", "/kv/what?").status_code == 400
     assert ask(client, "PUT", "/kv/what?wait=5").status_code == 400
     assert ask(client, "DELETE", "/kv/what?wait=5").status_code == 400
@@ -112,7 +109,7 @@ def test_nothing_is_written_under_a_name_with_a_question_mark_in_it(client: Test
     ("seen", "status"), [("{etag}", 304), ('"1"', 200), (None, 200)], ids=["same", "other", "none"]
 )
 def test_the_time_being_up_is_an_answer(server: Server, seen: str | None, status: int) -> None:
-    """304 for who knows what is there."""
+    """That is 304 if the client has the current ETag."""
     with server.client() as client:
         etag = client.ask(plain("PUT", "wait", b"v")).headers["etag"]
         known = () if seen is None else (f"If-None-Match: {seen.format(etag=etag)}",)
@@ -122,7 +119,6 @@ def test_the_time_being_up_is_an_answer(server: Server, seen: str | None, status
 
 
 def test_who_says_since_when_it_waits_is_told_what_it_missed(client: TestClient) -> None:
-    """Made, changed or deleted before the question came."""
     client.simulate_put("/kv/other", body=b"v")  # makes revision 2
     client.simulate_put("/kv/k", body=b"v")
     client.simulate_put("/kv/k", body=b"w")
@@ -138,7 +134,7 @@ def test_who_says_since_when_it_waits_is_told_what_it_missed(client: TestClient)
 @pytest.mark.parametrize("known", [True, False])
 @pytest.mark.parametrize("happens", ["made", "changed", "deleted", "others change", "the end"])
 def test_who_waits_for_a_key_is_answered_when_it_changes(known: bool, happens: str) -> None:  # noqa: FBT001
-    """Also when it is made, and when it is deleted; what else changes is nothing to it."""
+    """Changes to other keys do not end it."""
     store = FakeStore()
     write = partial(store.write, key=b"k", timeout_seconds=1.0)
     if happens != "made":

@@ -1,4 +1,4 @@
-"""Who holds which lock, and who waits, as ``GET /locks`` tells it."""
+"""``GET /locks``."""
 
 from __future__ import annotations
 
@@ -19,30 +19,29 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def client() -> TestClient:
-    """Give a client of the application around an empty store."""
     return TestClient(create_app(FakeStore()))
 
 
 def stand_in_line(client: TestClient, name: str, value: str = "v") -> str:
-    """Do what a lock does; returns the session."""
+    """Join a lock's queue as a client does, and return the session id."""
     session = opened(client)
     operation = {"put": f"{name}/{session[:16]}", "value": value, "session": session}
     assert client.simulate_post("/txn", body=json.dumps({"then": [operation]})).status_code == 200
     return session
 
 
-def locks(client: TestClient, query: str = "") -> Any:  # noqa: ANN401 - as JSON has it
-    """List them."""
+def locks(client: TestClient, query: str = "") -> Any:
+    """Return the JSON response of ``/locks``."""
     return client.simulate_get("/locks", query_string=query).json
 
 
 def names(client: TestClient, query: str = "") -> list[str]:
-    """List them by name."""
+    """Return the names of the listed locks."""
     return [lock["name"] for lock in locks(client, query)["locks"]]
 
 
 def test_a_lock_is_told_with_who_holds_it_and_who_waits_in_order(client: TestClient) -> None:
-    """By what they say of themselves, with their tokens, and when their sessions end."""
+    """Each has its value, fencing token and session expiry."""
     sessions = [stand_in_line(client, "jobs/nightly", who) for who in ("ann", "bob", "cid")]
     answer = client.simulate_get("/locks")
     (lock,) = answer.json["locks"]
@@ -64,7 +63,6 @@ def test_a_lock_is_told_with_who_holds_it_and_who_waits_in_order(client: TestCli
 
 
 def test_what_ends_with_a_session_and_stands_in_no_line_is_no_lock(client: TestClient) -> None:
-    """However it is called, and however many keys the session has."""
     session = opened(client)
     for key in ("workers/8", f"workers/{'0' * 16}", "z", session[:16]):
         put(client, f"session={session}", key)
@@ -75,7 +73,6 @@ def test_what_ends_with_a_session_and_stands_in_no_line_is_no_lock(client: TestC
 
 
 def test_locks_are_listed_a_page_at_a_time(client: TestClient) -> None:
-    """In the order of their names, as keys are."""
     for name in ("b/2", "a", "b/1", "c"):
         stand_in_line(client, name)
     assert names(client) == ["a", "b/1", "b/2", "c"]
@@ -87,14 +84,12 @@ def test_locks_are_listed_a_page_at_a_time(client: TestClient) -> None:
 
 
 def test_a_long_value_is_left_to_who_reads_the_key(client: TestClient) -> None:
-    """So an answer stays small, whatever they say of themselves."""
     stand_in_line(client, "a", "x" * MAX_VALUE_BYTES)
     stand_in_line(client, "b", "x" * (MAX_VALUE_BYTES + 1))
     assert [lock["holder"]["value"] is None for lock in locks(client)["locks"]] == [False, True]
 
 
 def test_locks_are_as_fresh_as_asked() -> None:
-    """As a read."""
     store = FakeStore()
     client = TestClient(create_app(store))
     answer = client.simulate_get("/locks", headers={"X-Consistency": "stale"})

@@ -1,4 +1,4 @@
-"""``/kv`` itself: many keys in one request."""
+"""``/kv``: listing, export and bulk import."""
 
 from __future__ import annotations
 
@@ -23,24 +23,21 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Return a store that can be told to fail."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Return a client of an application around it."""
     return TestClient(create_app(store))
 
 
 def put_all(client: TestClient, *keys: str) -> None:
-    """Write some keys."""
     for key in keys:
         assert client.simulate_put(f"/kv/{key}", body=b"value").status_code == 200
 
 
-def listed(client: TestClient, query: str = "") -> Any:  # noqa: ANN401 - as JSON has it
-    """List keys."""
+def listed(client: TestClient, query: str = "") -> Any:
+    """Return the JSON response of a listing."""
     answer = client.simulate_get("/kv", query_string=query)
     assert answer.status_code == 200
     return answer.json
@@ -50,7 +47,7 @@ def listed(client: TestClient, query: str = "") -> Any:  # noqa: ANN401 - as JSO
 
 
 def test_keys_are_listed_in_order(client: TestClient) -> None:
-    """Each with its indexes and size; what is no text in base64; with the index they are of."""
+    """Binary keys are in base64."""
     put_all(client, "b", "a", "%FF")
     answer = client.simulate_get("/kv")
     assert answer.json == {
@@ -81,7 +78,6 @@ def test_keys_are_listed_in_order(client: TestClient) -> None:
 
 
 def test_pages_follow_each_other(client: TestClient) -> None:
-    """``next`` goes into ``after``, and is null with the last one."""
     put_all(client, "a", "b", "c")
     first = listed(client, "limit=2")
     assert [entry["key"] for entry in first["entries"]] == ["a", "b"]
@@ -93,7 +89,7 @@ def test_pages_follow_each_other(client: TestClient) -> None:
 
 
 def test_a_delimiter_shows_where_keys_go_on(client: TestClient) -> None:
-    """Like directories; parameters are bytes, escaped as in forms."""
+    """Parameters are form-encoded bytes."""
     put_all(client, "a%20b/1", "a%20b/c/2", "a%20b/c/3", "z")
     assert listed(client, "prefix=a%20b/&delimiter=%2F")["entries"][1] == {
         "prefix": "a b/c/",
@@ -110,12 +106,10 @@ def test_a_delimiter_shows_where_keys_go_on(client: TestClient) -> None:
     ["limit=0", "limit=1001", "limit=x", "limit=", "prefx=a", "prefix=a&prefix=b", "prefix=%zz"],
 )
 def test_a_listing_that_makes_no_sense_is_refused(client: TestClient, query: str) -> None:
-    """Not guessed."""
     assert problem(client.simulate_get("/kv", query_string=query)) == (400, "bad_request")
 
 
 def test_a_listing_is_as_fresh_as_asked(client: TestClient, store: FakeStore) -> None:
-    """As a read."""
     client.simulate_get("/kv", headers={"X-Consistency": "stale"})
     assert store.asked[-1][3].value == "stale"  # type: ignore[attr-defined]
     answer = client.simulate_get("/kv", headers={"X-Consistency": "fresh"})
@@ -126,7 +120,6 @@ def test_a_listing_is_as_fresh_as_asked(client: TestClient, store: FakeStore) ->
 
 
 def test_all_entries_come_as_lines(client: TestClient, store: FakeStore) -> None:
-    """In the form that they can be loaded in, whatever the bytes; as of one index."""
     put_all(client, "a/%FF", "a/%0A%22", "a", "b")
     client.simulate_put("/kv/a/%00", body=b"\x80")
     answer = client.simulate_get("/kv?prefix=a/", headers={"Accept": "text/plain, " + NDJSON})
@@ -145,27 +138,26 @@ def test_all_entries_come_as_lines(client: TestClient, store: FakeStore) -> None
 
 
 def test_an_export_is_asked_for_by_prefix_alone(client: TestClient) -> None:
-    """It has no pages."""
     answer = client.simulate_get("/kv?limit=5", headers={"Accept": NDJSON})
     assert problem(answer) == (400, "bad_request")
 
 
-# --------------------------------------------------------------------------- loading
+# --------------------------------------------------------------------------- bulk import
 
 
 def loaded(client: TestClient, *lines: str, **headers: str) -> Result:
-    """Send lines."""
+    """Import these lines."""
     body = "\n".join(lines).encode()
     return client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON, **headers})
 
 
 def line(key: str, value: str = "v") -> str:
-    """Write a key."""
+    """Return the line that sets a key."""
     return json.dumps({"key": key, "value": value})
 
 
 def test_lines_are_done_in_order(client: TestClient, store: FakeStore) -> None:
-    """Whatever they do to the same key, and however often: they need no entries of their own."""
+    """Lines for the same key may share one log entry."""
     lines = [line("a", "1"), line("b"), line("a", "ä"), '{"delete": "b"}', line("c")]
     answer = loaded(client, *lines)
     assert answer.json == {"lines_done": 5, "deleted": 1}
@@ -179,7 +171,6 @@ def test_lines_are_done_in_order(client: TestClient, store: FakeStore) -> None:
 
 
 def test_a_line_may_have_any_bytes(client: TestClient, store: FakeStore) -> None:
-    """In base64; fields in any order, blanks, empty lines and carriage returns do not matter."""
     answer = loaded(
         client,
         '{"value": "/w==", "encoding": "base64", "key": "/2s=", "key_encoding": "base64"}',
@@ -195,7 +186,6 @@ def test_a_line_may_have_any_bytes(client: TestClient, store: FakeStore) -> None
 
 
 def test_empty_lines_are_counted_and_cost_nothing(client: TestClient, store: FakeStore) -> None:
-    """Blocks of nothing else are passed over at once."""
     body = b"\n" * 200_000 + line("a").encode() + b"\n \r\n" * 1000
     answer = client.simulate_post("/kv", body=body, headers={"Content-Type": NDJSON})
     assert answer.json == {"lines_done": 202_000, "deleted": 0}
@@ -203,7 +193,6 @@ def test_empty_lines_are_counted_and_cost_nothing(client: TestClient, store: Fak
 
 
 def test_many_lines_make_few_entries(client: TestClient, store: FakeStore) -> None:
-    """Of a bounded size each."""
     loaded(client, *(line(f"{i}") for i in range(2 * ENTRY_LINES + 1)))
     loaded(client, *(line(f"{i}", "v" * (ENTRY_BYTES // 2)) for i in range(2)))
     counts = [count for what, count, _ in store.asked if what == "write_all"]
@@ -211,7 +200,7 @@ def test_many_lines_make_few_entries(client: TestClient, store: FakeStore) -> No
 
 
 @pytest.mark.parametrize(
-    ("bad", "code", "said"),
+    ("bad", "code", "detail"),
     [
         ("{", "bad_request", "line 3: it is not JSON: "),
         (
@@ -233,9 +222,13 @@ def test_many_lines_make_few_entries(client: TestClient, store: FakeStore) -> No
         ('{"key": "a", "value": "", "value": "b"}', "bad_request", "line 3: it is not {"),
         ('{"key": "a", "key": "b"}', "bad_request", "line 3: it is not {"),
         ('{"delete": "a", "value": ""}', "bad_request", "line 3: it is not {"),
-        ('{"key": "\\ud800", "value": ""}', "bad_request", "line 3: there is text that UTF-8"),
+        ('{"key": "\\ud800", "value": ""}', "bad_request", "line 3: the text cannot be"),
         ('{"delete": "a", "key_encoding": "hex"}', "bad_request", "line 3: an encoding is"),
-        ('{"delete": "a", "key_encoding": "base64"}', "bad_request", "line 3: there is text that"),
+        (
+            '{"delete": "a", "key_encoding": "base64"}',
+            "bad_request",
+            "line 3: the text is not valid",
+        ),
         ('{"key": "", "value": ""}', "bad_request", "line 3: the key is empty"),
         ('{"delete": "' + 5000 * "a" + '"}', "key_too_large", "line 3: the key has 5000 bytes"),
         (line("a", 2000 * "a"), "value_too_large", "line 3: a value may have at most 1000 bytes"),
@@ -246,7 +239,6 @@ def test_many_lines_make_few_entries(client: TestClient, store: FakeStore) -> No
 def test_what_comes_before_a_bad_line_is_done_and_nothing_after(
     store: FakeStore, bad: str, code: str, said: str
 ) -> None:
-    """The answer names the line."""
     client = TestClient(create_app(store, Limits(max_value_bytes=1000)))
     answer = loaded(client, line("1"), line("2"), bad, *(line("3") for _ in range(3000)))
     problem_of = answer.json
@@ -259,7 +251,7 @@ def test_what_comes_before_a_bad_line_is_done_and_nothing_after(
 def test_a_load_that_is_not_committed_says_how_far_it_got(
     client: TestClient, store: FakeStore, error: type[NodeError], unknown: int
 ) -> None:
-    """What is certainly done, how much more perhaps is; nothing behind a gap is done."""
+    """Nothing after the failed batch is applied."""
     tries = 0
 
     def fail_in_third(_key: bytes) -> None:
@@ -278,7 +270,6 @@ def test_a_load_that_is_not_committed_says_how_far_it_got(
 
 
 def test_a_load_asks_for_nothing_but_writes(client: TestClient, store: FakeStore) -> None:
-    """What would be ignored is refused."""
     assert problem(loaded(client, line("a"), **{"If-Match": "*"})) == (501, "not_implemented")
     assert problem(loaded(client, line("a"), **{"X-Session": "1"})) == (501, "not_implemented")
     answer = client.simulate_post("/kv", body=line("a").encode())
@@ -291,7 +282,6 @@ def test_a_load_asks_for_nothing_but_writes(client: TestClient, store: FakeStore
 @pytest.mark.parametrize("value", ['\u00e9\n"\\\0' * 299_999, b"\xff\0a" * 299_999, b"\xff"])
 @pytest.mark.parametrize("key", [b"k", b'","value":""', b"\xff"])
 def test_a_long_line_is_written_in_parts_that_make_the_same(key: bytes, value: str | bytes) -> None:
-    """Each takes little time; a client cannot tell."""
     entry = key, value if isinstance(value, bytes) else value.encode()
     parts = list(write_line(entry))
     assert b"".join(parts) == write_lines([entry])

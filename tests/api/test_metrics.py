@@ -1,4 +1,4 @@
-"""``/metrics``: what the node measures and what its front door counts, as Prometheus reads it."""
+"""``/metrics``, parsed as Prometheus parses it."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ GET = b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n"
 
 
 def scrape(client: Client) -> dict[tuple[str, ...], float]:
-    """All samples, by their names and the values of their labels."""
+    """Return all samples, keyed by name and label values."""
     answer = client.ask(GET % b"/metrics")
     assert answer.status == 200
     assert answer.headers["content-type"].startswith("text/plain; version=0.0.4")
@@ -29,7 +29,6 @@ def scrape(client: Client) -> dict[tuple[str, ...], float]:
 
 
 def test_figures_of_every_kind_are_written(client: Client) -> None:
-    """A histogram has all its buckets, each with what is below it."""
     found = scrape(client)
     assert found["anchor_server_term",] == 3
     assert found["anchor_server_events_total", "disk"] == 0
@@ -43,7 +42,7 @@ def test_figures_of_every_kind_are_written(client: Client) -> None:
 
 
 def test_answers_are_counted_by_route_and_status(server: Server, client: Client) -> None:
-    """Whichever way they take; no key, and nothing else that a client makes up, is a label."""
+    """Both paths count, and nothing that a client chooses becomes a label."""
     asked = {
         ("/kv/{key}", "200"): b"PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx",
         ("/kv/{key}", "404"): GET % b"/kv/made-up",
@@ -66,7 +65,6 @@ def test_answers_are_counted_by_route_and_status(server: Server, client: Client)
 
 
 def test_connections_and_listeners_are_counted(server: Server, client: Client) -> None:
-    """While they are there."""
     names = ("anchor_http_connections", "anchor_http_event_listeners")
     before = scrape(client)
     with server.client() as listener:
@@ -75,7 +73,6 @@ def test_connections_and_listeners_are_counted(server: Server, client: Client) -
 
 
 def test_promtool_has_nothing_to_say(client: Client) -> None:
-    """Names, types and help are as they should be."""
     text = client.ask(GET % b"/metrics").body
     result = subprocess.run(
         [promtool(), "check", "metrics"], input=text, capture_output=True, check=False

@@ -1,4 +1,4 @@
-"""Whose sessions, leases and idempotency keys are: by every door, as each kind of caller."""
+"""Ownership of sessions, leases and idempotency keys, over HTTP and the etcd API."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.api.callers import LINES, Door
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from falcon.testing import Result as Answer
+    from falcon.testing import Result as Response
 
 BOTH = prefix_range(b"app/"), prefix_range(b"own/")
 
 
 class Doors(Door):
-    """The door of HTTP, and that of etcd's clients. ``writer`` and ``other`` may write the same."""
+    """Adds the etcd API. The users ``writer`` and ``other`` have the same permissions."""
 
     def __init__(self, policy: Policy | None = None) -> None:
         super().__init__(policy)
@@ -35,7 +35,7 @@ class Doors(Door):
         self.etcd = etcd_service(self.judged, Limits(request_timeout=1.0))
 
     def call(self, user: str, name: str, request: object) -> object:
-        """Do one of etcd's calls; gives the code if it fails."""
+        """Make an etcd call as a user; return the response or the error code."""
         self.judge.authorize(user.encode(), "")
         try:
             return getattr(self.etcd, name)(request)
@@ -43,7 +43,7 @@ class Doors(Door):
             return error.code
 
     def renew(self, user: str, lease: int) -> int:
-        """Keep a lease alive; gives its time to live."""
+        """Renew a lease and return its TTL."""
         self.judge.authorize(user.encode(), "")
         answers: list[pb.LeaseKeepAliveResponse] = []
         requests = iter((pb.LeaseKeepAliveRequest(ID=lease),))
@@ -51,30 +51,29 @@ class Doors(Door):
         return answers[0].TTL
 
     def grant_lease(self, user: str, lease: int = 0) -> int:
-        """Have one made; gives its number."""
+        """Grant a lease and return its id."""
         answer = self.call(user, "lease_grant", pb.LeaseGrantRequest(TTL=60, ID=lease))
         assert isinstance(answer, pb.LeaseGrantResponse)
         return answer.ID
 
     def open(self, user: str | None) -> str:
-        """Open a session; gives its id."""
+        """Open a session and return its id."""
         return str(self.ask(user, "POST", "/sessions").json["session"])
 
 
 @pytest.fixture
 def doors() -> Iterator[Doors]:
-    """Give one whose users have no more rights than they need."""
     yield Doors()
     current_caller.set(NO_CALLER)
 
 
 def txn(session: str) -> str:
-    """Write a transaction that has a key end with a session, if it is not there yet."""
+    """Return a transaction that attaches a key to a session in its ``else`` branch."""
     put = {"put": "own/t", "value": "x", "session": session}
     return json.dumps({"if": [{"key": "own/t", "version": 0}], "then": [], "else": [put]})
 
 
-IN_SESSION: dict[str, Callable[[Doors, str, str], Answer]] = {
+IN_SESSION: dict[str, Callable[[Doors, str, str], Response]] = {
     "keepalive": lambda d, user, s: d.ask(user, "POST", f"/sessions/{s}/keepalive"),
     "put": lambda d, user, s: d.ask(user, "PUT", f"/kv/own/k?session={s}", "x"),
     "a line": lambda d, user, s: d.ask(
@@ -96,7 +95,7 @@ IN_SESSION: dict[str, Callable[[Doors, str, str], Answer]] = {
 
 @pytest.mark.parametrize("how", IN_SESSION)
 def test_a_session_is_its_owners_alone_whoever_knows_its_id(doors: Doors, how: str) -> None:
-    """Also for who may write all the same keys. Who is refused has changed nothing."""
+    """Knowing its id and having the same key permissions is not enough."""
     session = doors.open("writer")
     before = doors.store.content()
     for user in ("other", "stranger"):
@@ -132,7 +131,7 @@ CALLS: dict[str, Callable[[int], object]] = {
 def test_a_lease_is_its_owners_alone_though_all_may_know_its_number(
     doors: Doors, name: str, chosen: int
 ) -> None:
-    """Whoever chose it."""
+    """This holds whether the client or the server chose its id."""
     lease = doors.grant_lease("writer", chosen)
     before = doors.store.content()
     for user in ("other", "stranger"):
@@ -144,7 +143,7 @@ def test_a_lease_is_its_owners_alone_though_all_may_know_its_number(
 
 
 def test_a_keepalive_of_anothers_lease_does_nothing_and_ends_no_stream(doors: Doors) -> None:
-    """It is answered as for one that is not there: all leases of a client share its stream."""
+    """It is treated as a missing lease, because all leases of a client share one stream."""
     lease, own = doors.grant_lease("writer"), doors.grant_lease("other")
     before = doors.store.machine.session(lease), doors.store.machine.session(own)
     doors.judge.authorize(b"other", "")
@@ -159,7 +158,7 @@ def test_a_keepalive_of_anothers_lease_does_nothing_and_ends_no_stream(doors: Do
 
 
 def test_what_a_lease_holds_is_told_to_its_owner_and_how_long_it_lasts_to_all(doors: Doors) -> None:
-    """Who may read a key learns that from the key; DNS servers ask for it as well."""
+    """The TTL is public because DNS servers request it, and readers see it on the key."""
     doors.let_in("writer", Permissions((), (BOTH[0],)))
     lease = doors.grant_lease("writer")
     doors.call("writer", "put", pb.PutRequest(key=b"app/secret", lease=lease))
@@ -175,12 +174,12 @@ def test_what_a_lease_holds_is_told_to_its_owner_and_how_long_it_lasts_to_all(do
             )
     assert {told[user, False][0] for user, _ in told} == {60}  # type: ignore[index]
     assert told["writer", True] == told["admin", True] == [b"app/secret", 60]
-    assert told["other", True] == [b"app/secret", 60]  # it may read it
+    assert told["other", True] == [b"app/secret", 60]  # it has read permission
     assert told["stranger", True] is Code.PERMISSION_DENIED
 
 
 def test_who_lists_leases_sees_his_own_and_those_of_nobody(doors: Doors) -> None:
-    """The administrator sees all."""
+    """An administrator lists all."""
     leases = {user: doors.grant_lease(user) for user in ("writer", "other")}
     nobodys = OpenSession(60_000, 5, 100, 9)
     doors.store.write(encode_command(nobodys), None, 1)
@@ -196,7 +195,6 @@ def test_who_lists_leases_sees_his_own_and_those_of_nobody(doors: Doors) -> None
 
 
 def test_an_owner_can_end_what_an_administrator_has_added_to(doors: Doors) -> None:
-    """And what he wrote himself, though the right to it was taken back."""
     lease = doors.grant_lease("writer")
     doors.call("writer", "put", pb.PutRequest(key=b"app/w", lease=lease))
     doors.call("admin", "put", pb.PutRequest(key=b"admins", lease=lease))
@@ -206,11 +204,11 @@ def test_an_owner_can_end_what_an_administrator_has_added_to(doors: Doors) -> No
     assert {b"app/w", b"admins"}.isdisjoint(doors.store.values)
 
 
-# ----------------------------------------------------------------- opened before users were known
+# ----------------------------------------------------------------- sessions without an owner
 
 
 def test_a_session_of_nobody_goes_on_for_who_knows_all_of_its_id() -> None:
-    """A program that was there before its cluster became secure keeps its lock."""
+    """A program keeps its lock when authentication is enabled."""
     doors = Doors(Policy(is_permissive=True))
     session = doors.open(None)
     assert doors.ask(None, "PUT", f"/kv/app/lock?session={session}", "x").status_code == 200
@@ -219,13 +217,13 @@ def test_a_session_of_nobody_goes_on_for_who_knows_all_of_its_id() -> None:
         assert IN_SESSION[how](doors, "stranger", session).status_code == 200, how
     refused = IN_SESSION["delete"](doors, "stranger", session)
     assert refused.status_code == 403
-    assert "app/lock" not in refused.text  # nobody is told what lies in it
+    assert "app/lock" not in refused.text  # the error must not reveal its keys
     assert IN_SESSION["delete"](doors, "writer", session).status_code == 200
 
 
 @pytest.mark.parametrize("name", [*CALLS, "keepalive"])
 def test_a_lease_of_nobody_is_for_who_may_write_all_that_it_holds(name: str) -> None:
-    """Its number is no secret: nobody else keeps it, or has a key end with it."""
+    """Its id is not a secret."""
     doors = Doors(Policy(is_permissive=True))
     current_caller.set(NO_CALLER)
     doors.judge.authorize(None, "")
@@ -243,7 +241,7 @@ def test_a_lease_of_nobody_is_for_who_may_write_all_that_it_holds(name: str) -> 
 
 
 def test_a_session_of_nobody_that_http_opened_is_not_used_by_its_number(doors: Doors) -> None:
-    """The rest of its id is a secret. Its owner may, where there is one."""
+    """The rest of its id is a secret. An owner may use the number."""
     current_caller.set(NO_CALLER)
     opened = Doors(Policy(is_permissive=True))
     number = int(opened.open(None)[:16], 16)
@@ -253,11 +251,10 @@ def test_a_session_of_nobody_that_http_opened_is_not_used_by_its_number(doors: D
     assert (doors.renew("writer", own), doors.renew("other", own)) == (60, 0)
 
 
-# ----------------------------------------------------------------- a node that is behind
+# ----------------------------------------------------------------- a lagging node
 
 
 def test_a_node_that_is_behind_lets_nobody_use_what_it_has_not_heard_of(doors: Doors) -> None:
-    """It asks, before it says anything of a session."""
 
     def opened_meanwhile(_key: bytes) -> None:
         doors.store.before = lambda _: None
@@ -271,7 +268,6 @@ def test_a_node_that_is_behind_lets_nobody_use_what_it_has_not_heard_of(doors: D
 
 
 def test_a_number_that_was_free_is_nobody_elses_way_into_a_later_lease(doors: Doors) -> None:
-    """What was judged is done, and not what has that number by then."""
     free = [9, 8]
     write = doors.store.write
 
@@ -295,7 +291,6 @@ def test_a_number_that_was_free_is_nobody_elses_way_into_a_later_lease(doors: Do
 def test_a_node_that_is_behind_takes_no_lease_for_a_later_one_of_that_number(
     doors: Doors, name: str, now: str
 ) -> None:
-    """It ended, and its number is in use again: what counts is whose it is now."""
     doors.grant_lease("writer", 9)
     old, look = doors.store.machine.session(9), doors.store.session
     for command in (CloseSession(9), OpenSession(60_000, 5, 100, 9, now.encode())):
@@ -320,7 +315,7 @@ def test_a_node_that_is_behind_takes_no_lease_for_a_later_one_of_that_number(
 def test_a_request_asks_the_leader_once_about_all_sessions_that_it_names(
     doors: Doors, how: str
 ) -> None:
-    """To ask for each line of a load would take thousands of times as long."""
+    """Catching up for each line would make an import thousands of times slower."""
     sessions = [doors.open("writer") for _ in range(3)]
     for session in sessions:
         doors.ask("admin", "DELETE", f"/sessions/{session}")
@@ -338,7 +333,7 @@ def test_a_request_asks_the_leader_once_about_all_sessions_that_it_names(
 
 # ----------------------------------------------------------------- idempotency keys
 
-BY_KEY: dict[str, Callable[[Doors, str | None, str], Answer]] = {
+BY_KEY: dict[str, Callable[[Doors, str | None, str], Response]] = {
     "a write": lambda d, user, value: d.ask(
         user, "PUT", "/kv/own/k", value, Idempotency_Key="order-7"
     ),
@@ -355,14 +350,13 @@ BY_KEY: dict[str, Callable[[Doors, str | None, str], Answer]] = {
 }
 
 
-def is_replay(answer: Answer) -> bool:
-    """Whether it is that to an earlier copy of the request."""
+def is_replay(answer: Response) -> bool:
+    """Return whether this is the stored response to an earlier attempt."""
     return answer.headers.get("x-replayed") == "true"
 
 
 @pytest.mark.parametrize("how", BY_KEY)
 def test_an_idempotency_key_is_its_users_alone(doors: Doors, how: str) -> None:
-    """Others call their requests the same, and are told nothing of his."""
     ask = BY_KEY[how]
     doors.ask("writer", "PUT", "/kv/own/k", "0")
     for user, value in (("writer", "1"), ("other", "1"), ("admin", "2")):
@@ -378,7 +372,6 @@ def test_an_idempotency_key_is_its_users_alone(doors: Doors, how: str) -> None:
 def test_a_retry_that_is_under_way_when_rights_begin_to_bind_is_known(
     how: str, *, becomes_secure: bool
 ) -> None:
-    """And when they cease to."""
     doors = Doors(Policy(is_permissive=becomes_secure))
     doors.ask("writer", "PUT", "/kv/own/k", "0")
     assert not is_replay(BY_KEY[how](doors, "writer", "1"))
@@ -388,7 +381,6 @@ def test_a_retry_that_is_under_way_when_rights_begin_to_bind_is_known(
 
 
 def test_a_retry_may_bring_a_token_that_its_first_try_did_not() -> None:
-    """As it does where the client was told meanwhile."""
     doors = Doors(Policy(is_permissive=True))
     assert BY_KEY["a write"](doors, None, "1").status_code == 200
     doors.judge.access.policy = Policy()

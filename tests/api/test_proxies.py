@@ -1,4 +1,4 @@
-"""What stands between clients and a node: proxies that speak HTTP/1.0, balancers, many clients."""
+"""Behaviour behind HTTP/1.0 proxies and load balancers, and with many clients."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ EXPORT = b"GET /kv HTTP/1.0\r\nHost: h\r\nAccept: application/x-ndjson\r\n\r\n"
 
 
 def received(client: Client) -> bytes:
-    """All that comes until the server closes the connection; a reset raises."""
+    """Read until the server closes the connection. A reset raises."""
     pieces = []
     while piece := client.sock.recv(1 << 16):
         pieces.append(piece)
@@ -25,7 +25,7 @@ def received(client: Client) -> bytes:
 
 
 def test_lines_that_break_off_cannot_be_taken_for_all(client: Client, server: Server) -> None:
-    """HTTP/1.0 has no other end than that of the connection, so a broken one is a reset."""
+    """A normal close would look like a complete response."""
     client.ask(put("a", b"1"))
     with server.client() as whole:
         whole.send(EXPORT)
@@ -40,7 +40,6 @@ def test_lines_that_break_off_cannot_be_taken_for_all(client: Client, server: Se
 
 @pytest.mark.parametrize("how", ["kill", "too slow"])
 def test_nor_can_those_of_a_node_that_is_killed_or_gives_up(how: str) -> None:
-    """The kernel ends the connections of a dead process, and does so with a reset too."""
     with (
         serving(send_timeout=0.4, min_bytes_per_second=1 << 30) as server,
         server.client() as client,
@@ -62,14 +61,14 @@ def test_nor_can_those_of_a_node_that_is_killed_or_gives_up(how: str) -> None:
     "lines", [("Connection: TE, close", "TE: trailers"), ("Connection: te", "Connection: Close")]
 )
 def test_a_connection_is_closed_if_any_option_says_so(client: Client, lines: list[str]) -> None:
-    """RFC 9112 §9.6: wherever in the list it stands."""
+    """RFC 9112 §9.6."""
     answer = client.ask(get("none", *lines))
     assert answer.headers["connection"] == "close"
     assert client.at_end()
 
 
 def test_a_value_and_its_document_have_one_tag_and_are_told_apart() -> None:
-    """By Vary, for whatever caches on the way (RFC 9110 §12.5.5)."""
+    """RFC 9110 §12.5.5."""
     with serving() as server, server.client() as client:
         client.ask(put("k", b"v"))
         raw, document = client.ask(get()), client.ask(get("k", "Accept: application/json"))
@@ -79,7 +78,6 @@ def test_a_value_and_its_document_have_one_tag_and_are_told_apart() -> None:
 
 
 def test_who_asks_nothing_makes_room_where_places_are_scarce() -> None:
-    """An idle connection may be kept for long, but not while others find no place."""
     with serving(max_connections=8, crowded_idle_timeout=0.2) as server:
         idle = [server.client() for _ in range(8)]
         assert {client.ask(get("none")).status for client in idle} == {404}
@@ -90,9 +88,9 @@ def test_who_asks_nothing_makes_room_where_places_are_scarce() -> None:
 
 
 def test_more_connections_than_open_files_cost_one_line() -> None:
-    """No traceback for each; and whoever comes when there is room again is served."""
+    """Clients are served again once descriptors are free."""
     with serving({"TEST_OPEN_FILES": "64"}) as server, ExitStack() as crowd:
-        # All at once, or the first would have been sent away before the last are there.
+        # Connect all at once, or the first would be rejected before the last arrive.
         os.kill(server.worker_pid, signal.SIGSTOP)
         first, *_, last = [crowd.enter_context(server.client()) for _ in range(100)]
         os.kill(server.worker_pid, signal.SIGCONT)
@@ -105,7 +103,6 @@ def test_more_connections_than_open_files_cost_one_line() -> None:
 
 
 def test_the_first_page_says_what_is_here(client: Client) -> None:
-    """In a few lines that can be copied."""
     answer = client.ask(request("GET", "/"))
     assert answer.status == 200
     assert answer.headers["content-type"].startswith("text/plain")

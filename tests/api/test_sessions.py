@@ -1,4 +1,4 @@
-"""Sessions as resources: opened, kept, closed, and told apart when they are not there."""
+"""Opening, renewing and closing sessions over HTTP, and the errors for missing ones."""
 
 from __future__ import annotations
 
@@ -24,13 +24,11 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Return a store with the real state machine in it."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Return a client of an application around it."""
     return TestClient(create_app(store, Limits(request_timeout=1.5, max_sessions=3)))
 
 
@@ -42,12 +40,11 @@ def opened(client: TestClient, body: str = "") -> str:
 
 
 def kept(client: TestClient, session: str) -> int:
-    """Return the status with which a session is kept."""
+    """Renew a session and return the status."""
     return client.simulate_post(f"/sessions/{session}/keepalive").status_code
 
 
 def test_a_session_is_opened(client: TestClient, store: FakeStore) -> None:
-    """201, its id and its ttl, not to be cached; the store is asked once."""
     answer = client.simulate_post("/sessions")
     assert answer.status_code == 201
     assert set(answer.json) == {"session", "ttl_seconds"}
@@ -60,7 +57,6 @@ def test_a_session_is_opened(client: TestClient, store: FakeStore) -> None:
 
 
 def test_two_sessions_are_never_the_same(client: TestClient) -> None:
-    """Neither in their numbers nor in what is left to chance."""
     one, other = opened(client), opened(client)
     assert one[:16] != other[:16]
     assert one[16:24] == other[16:24] == f"{cluster_digest('c1u57e4'):08x}"
@@ -76,7 +72,6 @@ def test_two_sessions_are_never_the_same(client: TestClient) -> None:
     ],
 )  # fmt: skip
 def test_a_session_lives_as_long_as_asked(client: TestClient, body: str, ttl: str) -> None:
-    """From a second to a day, in seconds, with or without a fraction."""
     answer = client.simulate_post("/sessions", body=body)
     assert answer.status_code == 201
     assert answer.text.endswith(f'"ttl_seconds": {ttl}}}\n')
@@ -98,14 +93,13 @@ def test_a_session_lives_as_long_as_asked(client: TestClient, body: str, ttl: st
 def test_a_session_that_makes_no_sense_is_not_opened(
     client: TestClient, store: FakeStore, body: str
 ) -> None:
-    """400 that says why, and the store never hears of it."""
     answer = client.simulate_post("/sessions", body=body)
     assert problem(answer) == (400, "bad_request")
     assert not store.asked
 
 
 def test_a_session_that_is_kept_does_not_end(client: TestClient, store: FakeStore) -> None:
-    """Each keepalive starts its ttl anew, and an empty object says as little as nothing."""
+    """The body may be empty or ``{}``."""
     session = opened(client, '{"ttl_seconds": 10}')
     for body in ("", "{}", ""):
         store.clock_ms += 9_900
@@ -119,7 +113,6 @@ def test_a_session_that_is_kept_does_not_end(client: TestClient, store: FakeStor
 
 
 def test_a_write_keeps_a_session_as_well(client: TestClient, store: FakeStore) -> None:
-    """There is no need to say so beside."""
     session = opened(client, '{"ttl_seconds": 10}')
     for sequence in range(1, 4):
         store.clock_ms += 9_900
@@ -128,7 +121,7 @@ def test_a_write_keeps_a_session_as_well(client: TestClient, store: FakeStore) -
 
 
 def test_keepalive_takes_no_body(client: TestClient, store: FakeStore) -> None:
-    """Least of all a ttl that it would not heed."""
+    """In particular a TTL, which it would ignore."""
     session = opened(client)
     store.asked.clear()
     for body in ('{"ttl_seconds": 5}', "[]", "x"):
@@ -138,7 +131,6 @@ def test_keepalive_takes_no_body(client: TestClient, store: FakeStore) -> None:
 
 
 def test_a_session_is_closed_also_twice(client: TestClient, store: FakeStore) -> None:
-    """200 OK, so that it is safe to ask again; then it is gone."""
     session = opened(client)
     for _ in range(2):
         answer = client.simulate_delete(f"/sessions/{session}")
@@ -149,7 +141,7 @@ def test_a_session_is_closed_also_twice(client: TestClient, store: FakeStore) ->
 
 
 def test_the_session_unused_for_longest_makes_room(client: TestClient) -> None:
-    """``--max-sessions`` bounds them, here at 3; what was kept is not the longest unused."""
+    """The limit here is 3."""
     first, second, third = (opened(client) for _ in range(3))
     assert kept(client, first) == 200
     fourth = opened(client)
@@ -164,7 +156,6 @@ def test_the_session_unused_for_longest_makes_room(client: TestClient) -> None:
     ],
 )  # fmt: skip
 def test_a_malformed_id_is_no_session(client: TestClient, store: FakeStore, session: str) -> None:
-    """400, whatever is asked, and the store never hears of it."""
     for answer in (
         client.simulate_post(f"/sessions/{session}/keepalive"),
         client.simulate_delete(f"/sessions/{session}"),
@@ -175,12 +166,11 @@ def test_a_malformed_id_is_no_session(client: TestClient, store: FakeStore, sess
 
 
 def test_an_id_may_be_written_in_capitals(client: TestClient) -> None:
-    """They are hexadecimal digits as well."""
     assert kept(client, opened(client).upper()) == 200
 
 
 def made_up(store: FakeStore, *, index: int, cluster_id: str | None = None) -> str:
-    """Return the id of a session that was never opened, at an index of the log."""
+    """Return the id that a session opened at this log index could have had."""
     mark = cluster_digest(store.cluster_id if cluster_id is None else cluster_id)
     return str(SessionId(index << 20 | 5, mark << 32 | 77))
 
@@ -202,7 +192,6 @@ def test_a_session_that_is_not_there_is_told_apart(
     cluster_id: str | None,
     expected: tuple[int, str],
 ) -> None:
-    """Of another cluster, of an entry that is yet to come, or ended: for all that name it."""
     store.advance_to(9)
     session = made_up(store, index=index, cluster_id=cluster_id)
     client.simulate_put("/kv/other", body=b"1")  # a store's first command begins its history
@@ -227,22 +216,19 @@ def test_a_session_that_is_not_there_is_told_apart(
 def test_the_index_of_an_id_is_compared_to_the_last_applied_one(
     client: TestClient, store: FakeStore
 ) -> None:
-    """One that is just about to come is unknown; the one that was just applied has ended."""
     store.advance_to(9)
-    for index, expected in ((10, 410), (12, 404)):  # asking is an entry too
+    for index, expected in ((10, 410), (12, 404)):  # each request adds an entry
         session = made_up(store, index=index)
         assert client.simulate_post(f"/sessions/{session}/keepalive").status_code == expected
 
 
 def test_a_node_is_told_how_many_sessions_there_may_be() -> None:
-    """By its settings."""
     settings = Settings("node1", 1, Path("x"), max_sessions=7)
     assert Limits.from_settings(settings).max_sessions == 7
     assert Limits().max_sessions == 10_000
 
 
 def test_a_session_with_another_token_is_not_this_one(client: TestClient) -> None:
-    """Whoever has merely guessed its number gets nowhere near it."""
     session = opened(client)
     guessed = session[:24] + f"{int(session[24:], 16) ^ 1:08x}"
     assert kept(client, guessed) == 410
@@ -253,7 +239,7 @@ def test_a_session_with_another_token_is_not_this_one(client: TestClient) -> Non
 def test_a_restored_session_works_under_another_clusters_id(
     client: TestClient, store: FakeStore
 ) -> None:
-    """Only one that is not found is asked where it is from."""
+    """The cluster part of the id is checked only if the session is missing."""
     session, other = opened(client), opened(client)
     client.simulate_delete(f"/sessions/{other}")
     store.cluster_id = "restored"
@@ -264,7 +250,7 @@ def test_a_restored_session_works_under_another_clusters_id(
 
 
 def test_no_session_is_opened_outside_of_a_cluster(client: TestClient, store: FakeStore) -> None:
-    """It would be marked as somebody else's."""
+    """Its id would mark it as foreign."""
     store.cluster_id = ""
     answer = client.simulate_post("/sessions")
     assert problem(answer) == (503, "no_leader")
@@ -275,7 +261,6 @@ def test_no_session_is_opened_outside_of_a_cluster(client: TestClient, store: Fa
 def test_sessions_wait_for_the_last_member_of_an_upgrade(
     client: TestClient, store: FakeStore
 ) -> None:
-    """503, retryable, and the store is asked for no write."""
     session = opened(client)
     store.speaks_sessions = False
     store.asked.clear()
@@ -293,7 +278,6 @@ def test_sessions_wait_for_the_last_member_of_an_upgrade(
 def test_a_node_that_has_just_started_finds_out_what_the_members_speak(
     client: TestClient, store: FakeStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """By a read, which waits until it knows what is committed; then it does what was asked."""
     store.speaks_sessions = False
     read = store.read
 
@@ -306,7 +290,6 @@ def test_a_node_that_has_just_started_finds_out_what_the_members_speak(
 
 
 def test_what_the_node_says_of_a_session_is_passed_on(client: TestClient, store: FakeStore) -> None:
-    """Its own errors come first."""
     session = opened(client)
     store.error = errors.CommitUnknown("x")
     for answer in (
@@ -332,7 +315,6 @@ def test_what_the_node_says_of_a_session_is_passed_on(client: TestClient, store:
 def test_a_wrong_method_is_told_the_right_one(
     client: TestClient, method: str, path: str, allow: str
 ) -> None:
-    """405 with Allow."""
     answer = client.simulate_request(method, path)
     assert problem(answer) == (405, "method_not_allowed")
     assert answer.headers["allow"] == allow
@@ -340,11 +322,9 @@ def test_a_wrong_method_is_told_the_right_one(
 
 @pytest.mark.parametrize("path", ["/sessions/", "/sessions//keepalive", "/sessions/x/y"])
 def test_other_paths_are_no_route(client: TestClient, path: str) -> None:
-    """404, and nothing is guessed."""
     assert problem(client.simulate_post(path)) == (404, "not_found")
 
 
 def test_an_id_reads_as_it_was_written() -> None:
-    """Leading zeros included."""
     for session in (SessionId(0, 0), SessionId(1 << 20, 5), SessionId(2**64 - 1, 2**64 - 1)):
         assert parse_session_id(str(session).encode()) == session

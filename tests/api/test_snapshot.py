@@ -1,4 +1,4 @@
-"""``GET /snapshot``: a long answer, in pieces, each with a deadline."""
+"""``GET /snapshot``: a chunked response with a deadline for each chunk."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ HEAD = b"%s /snapshot%s HTTP/1.1\r\nHost: h\r\n%s\r\n"
 
 
 def asked(method: bytes = b"GET", query: bytes = b"", fields: bytes = b"") -> bytes:
-    """Make a request."""
+    """Return the bytes of a request."""
     return HEAD % (method, query, fields)
 
 
 def read_chunks(client: Client) -> tuple[str, list[bytes]]:
-    """Read an answer in chunks: its head, and the chunks."""
+    """Read a chunked response and return its head and chunks."""
     reader = client.sock.makefile("rb")
     head = b""
     while not head.endswith(b"\r\n\r\n"):
@@ -34,7 +34,7 @@ def read_chunks(client: Client) -> tuple[str, list[bytes]]:
 
 
 def test_it_comes_in_chunks_and_says_what_it_is(client: Client) -> None:
-    """With its entry and consistency; the connection serves what follows."""
+    """The connection can be reused afterwards."""
     client.send(asked())
     head, chunks = read_chunks(client)
     assert head.startswith("HTTP/1.1 200 OK\r\n")
@@ -53,7 +53,6 @@ def test_it_comes_in_chunks_and_says_what_it_is(client: Client) -> None:
 
 
 def test_head_begins_no_transfer(client: Client) -> None:
-    """It says what would come, and no length, as nobody knows one."""
     answer = client.ask(asked(b"HEAD"), head=True)
     assert answer.status == 200
     assert answer.headers["x-applied-index"] == "7"
@@ -62,7 +61,6 @@ def test_head_begins_no_transfer(client: Client) -> None:
 
 
 def test_it_can_be_content_with_less(client: Client) -> None:
-    """As a read can; nonsense is refused, and so is any other method."""
     client.send(asked(fields=b"X-Consistency: stale\r\n"))
     assert "X-Consistency: stale" in read_chunks(client)[0]
     refused = client.ask(asked(fields=b"X-Consistency: fresh\r\n"))
@@ -72,7 +70,6 @@ def test_it_can_be_content_with_less(client: Client) -> None:
 
 
 def test_a_backup_that_cannot_begin_is_a_problem(client: Client) -> None:
-    """No leader, too many at once: whatever the node says, in the usual form."""
     client.ask(b"PUT /kv/refuse-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
     refused = client.ask(asked())
     assert (refused.status, refused.problem["code"]) == (503, "overloaded")
@@ -80,24 +77,25 @@ def test_a_backup_that_cannot_begin_is_a_problem(client: Client) -> None:
 
 
 def test_what_goes_wrong_on_the_way_breaks_the_answer_off(server: Server) -> None:
-    """Without its last chunk, so that nobody takes it for whole; the log has one line."""
     with server.client() as client:
         client.ask(b"PUT /kv/break-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
         client.send(asked())
         received = b""
-        with suppress(ConnectionResetError):  # as good as an end
+        with suppress(ConnectionResetError):  # a reset also counts as the end
             while piece := client.sock.recv(1 << 16):
                 received += piece
         assert received.count(b"1") >= PIECE_BYTES
         assert not received.endswith(b"0\r\n\r\n")
     with server.client() as client:
         client.ask(b"DELETE /kv/break-backups HTTP/1.1\r\nHost: h\r\n\r\n")
-    assert eventually(lambda: "ERROR an answer broke off: the disk failed" in server.log)
+    assert eventually(
+        lambda: "ERROR a streamed response was aborted: the disk failed" in server.log
+    )
     assert not any("Traceback" in line for line in server.log)
 
 
 def test_a_client_that_takes_nothing_is_cut_off() -> None:
-    """It holds what the backup sees; others are served meanwhile."""
+    """It would keep the backup's state alive. Other clients are served meanwhile."""
     with (
         serving(send_timeout=1.0, min_bytes_per_second=10_000_000) as server,
         server.client() as slow,
@@ -112,7 +110,6 @@ def test_a_client_that_takes_nothing_is_cut_off() -> None:
 
 
 def test_a_client_that_goes_away_is_not_waited_for(server: Server) -> None:
-    """What its backup held is let go of."""
     with server.client() as other:
         other.ask(b"PUT /kv/endless-backups HTTP/1.1\r\nHost: h\r\nContent-Length: 0\r\n\r\n")
         with server.client() as client:
@@ -124,7 +121,7 @@ def test_a_client_that_goes_away_is_not_waited_for(server: Server) -> None:
 
 
 def open_backups(client: Client) -> int:
-    """Ask how many backups are open."""
+    """Return the number of open backups."""
     body = client.ask(b"GET /status HTTP/1.1\r\nHost: h\r\n\r\n").body
     found: int = json.loads(body)["open_backups"]
     return found

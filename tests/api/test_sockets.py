@@ -1,4 +1,4 @@
-"""What a real server does with real bytes: framing, deadlines, hostility."""
+"""A real server with raw bytes: HTTP framing, malformed requests and deadlines."""
 
 from __future__ import annotations
 
@@ -35,7 +35,6 @@ def request(method: str, target: str, *lines: str) -> bytes:
 
 
 def test_a_value_is_written_and_read_on_one_connection(client: Client) -> None:
-    """Requests follow each other on a connection that stays open."""
     assert client.ask(put("k", b"v\r\n\0")).body == b"OK"
     answer = client.ask(get())
     assert (answer.status, answer.body) == (200, b"v\r\n\0")
@@ -43,7 +42,7 @@ def test_a_value_is_written_and_read_on_one_connection(client: Client) -> None:
 
 
 def test_an_answer_leaves_in_one_piece(server: Server) -> None:
-    """Head and body of a plain answer arrive together: two small sends would meet Nagle."""
+    """Two small sends would be delayed by Nagle's algorithm."""
     with server.client() as client:
         client.ask(put("k", b"value"))
         client.send(get())
@@ -51,7 +50,7 @@ def test_an_answer_leaves_in_one_piece(server: Server) -> None:
 
 
 def test_pipelined_requests_are_answered_in_order(client: Client) -> None:
-    """Whatever path each of them takes, also with a body in chunks between them."""
+    """They may take different paths, and one may have a chunked body."""
     chunked = request("PUT", "/kv/b", "Transfer-Encoding: chunked") + b"3\r\ntwo\r\n0\r\n\r\n"
     client.send(
         put("a", b"one") + chunked + get("a") + get("b") + request("GET", "/status") + get("a")
@@ -63,7 +62,7 @@ def test_pipelined_requests_are_answered_in_order(client: Client) -> None:
 
 
 def test_a_thousand_pipelined_requests_are_all_answered(client: Client) -> None:
-    """A turn given to others in between loses nothing."""
+    """Yielding between them loses none."""
     client.ask(put("k", b"v"))
     client.send(get() * 1000)
     assert all(client.read().body == b"v" for _ in range(1000))
@@ -71,7 +70,6 @@ def test_a_thousand_pipelined_requests_are_all_answered(client: Client) -> None:
 
 @pytest.mark.parametrize("cut", [1, 3, 10, 20, 40, 52, 60])
 def test_a_request_may_arrive_in_pieces(client: Client, cut: int) -> None:
-    """Wherever it is cut."""
     whole = put("pieces", b"0123456789")
     client.send(whole[:cut])
     time.sleep(0.02)
@@ -81,7 +79,6 @@ def test_a_request_may_arrive_in_pieces(client: Client, cut: int) -> None:
 
 
 def test_the_largest_value_is_taken_on_both_paths(client: Client) -> None:
-    """A value of exactly the limit is no error, in one piece and in chunks."""
     value = bytes(range(256)) * (MIB // 256)
     assert client.ask(put("big", value)).status == 200
     assert client.ask(get("big")).body == value
@@ -91,7 +88,6 @@ def test_the_largest_value_is_taken_on_both_paths(client: Client) -> None:
 
 
 def test_head_answers_as_get_does_but_without_the_body(client: Client) -> None:
-    """The length is that of the body that a GET would get."""
     client.ask(put("k", b"value"))
     answer = client.ask(request("HEAD", "/kv/k"), head=True)
     assert answer.headers["content-length"] == "5"
@@ -101,7 +97,6 @@ def test_head_answers_as_get_does_but_without_the_body(client: Client) -> None:
 
 
 def test_http_1_0_is_served_and_closed(client: Client) -> None:
-    """As its clients expect, and without Host."""
     client.ask(put("k", b"value"))
     answer = client.ask(b"GET /kv/k HTTP/1.0\r\n\r\n")
     assert (answer.status, answer.body) == (200, b"value")
@@ -109,14 +104,13 @@ def test_http_1_0_is_served_and_closed(client: Client) -> None:
 
 
 def test_a_later_version_of_http_1_is_taken_for_ours(client: Client) -> None:
-    """RFC 9110 §6.2: with all that ours demands, and no claim to speak theirs."""
+    """RFC 9110 §6.2."""
     answer = client.ask(b"GET /kv/none HTTP/1.5\r\nHost: h\r\n\r\n")
     assert answer.head.startswith(b"HTTP/1.1 404 ")
     assert client.ask(b"GET /kv/none HTTP/1.9\r\n\r\n").status == 400
 
 
 def test_what_follows_the_last_request_does_not_reset_its_answer(server: Server) -> None:
-    """A client that goes on after ``Connection: close`` still gets to read what it asked for."""
     for line in ("A: b", "TE: x"):
         with server.client() as client:
             client.send(get("none", "Connection: close", line))
@@ -127,14 +121,13 @@ def test_what_follows_the_last_request_does_not_reset_its_answer(server: Server)
 
 
 def test_connection_close_is_honoured(client: Client) -> None:
-    """The answer says so too."""
     answer = client.ask(get("k", "Connection: close"))
     assert answer.headers["connection"] == "close"
     assert client.at_end()
 
 
 def test_a_body_on_a_read_is_passed_over(client: Client) -> None:
-    """And is not taken for the next request."""
+    """It must not be parsed as the next request."""
     client.ask(put("k", b"value"))
     with_body = get("k", "Content-Length: 60") + get("smuggled").ljust(60, b"x")
     assert client.ask(with_body).body == b"value"
@@ -142,7 +135,6 @@ def test_a_body_on_a_read_is_passed_over(client: Client) -> None:
 
 
 def test_a_large_body_on_a_read_closes_the_connection(client: Client) -> None:
-    """It is not worth reading."""
     answer = client.ask(get("k", "Content-Length: 10000000"))
     assert answer.headers["connection"] == "close"
     assert client.at_end()
@@ -154,7 +146,7 @@ def test_absolute_targets_are_understood(client: Client) -> None:
     assert client.ask(request("GET", "http://h/kv/k")).body == b"value"
 
 
-# --------------------------------------------------------------------------- refusals
+# --------------------------------------------------------------------------- invalid requests
 
 
 @pytest.mark.parametrize(
@@ -209,7 +201,6 @@ def test_absolute_targets_are_understood(client: Client) -> None:
     ],
 )
 def test_what_makes_no_sense_is_refused(server: Server, payload: bytes, status: int) -> None:
-    """With the right status, as a problem, and without harm to the next client."""
     answer = server.ask(payload)
     assert answer.status == status, answer
     assert answer.headers["content-type"] == "application/problem+json"
@@ -222,13 +213,12 @@ def test_what_makes_no_sense_is_refused(server: Server, payload: bytes, status: 
 def test_a_key_over_the_limit_is_too_large_however_long(
     server: Server, length: int, form: bytes
 ) -> None:
-    """Not only where the head still fits into what is read of one."""
     answer = server.ask(b"GET %s HTTP/1.1\r\nHost: h\r\n\r\n" % (form % (b"k" * length)))
     assert (answer.status, answer.problem["code"]) == (400, "key_too_large")
 
 
 def test_forwarding_headers_move_nothing(server: Server) -> None:
-    """Gunicorn would believe a local proxy that moves the root of all paths."""
+    """By default, Gunicorn lets a local proxy change the root of all paths."""
     for line in ("SCRIPT_NAME: /kv", "SCRIPT-NAME: /kv", "PATH_INFO: /x", "X-Forwarded-Proto: x"):
         assert server.ask(request("GET", "/status", line)).status == 200
 
@@ -236,7 +226,7 @@ def test_forwarding_headers_move_nothing(server: Server) -> None:
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
 @pytest.mark.parametrize("size", [256, 4096, 4097, 8190, 10_000, 30_000])
 def test_an_endless_idempotency_key_is_named_as_such(server: Server, line: str, size: int) -> None:
-    """On either path, and beyond what Gunicorn takes for a field; of a read it is just too long."""
+    """This holds on both paths and beyond Gunicorn's header limit. A read only gets 431."""
     key = f"Idempotency-Key: {'k' * size}"
     for method in ("PUT", "POST", "DELETE"):
         answer = server.ask(request(method, "/kv/never", line, key))
@@ -249,7 +239,6 @@ def test_an_endless_idempotency_key_is_named_as_such(server: Server, line: str, 
 
 
 def test_a_declared_length_over_the_limit_is_refused_unread(client: Client) -> None:
-    """413 comes before a byte of it was sent, and the connection closes."""
     answer = client.ask(request("PUT", "/kv/k", f"Content-Length: {MAX_VALUE_BYTES + 1}"))
     assert (answer.status, answer.problem["code"]) == (413, "value_too_large")
     assert answer.headers["connection"] == "close"
@@ -257,7 +246,6 @@ def test_a_declared_length_over_the_limit_is_refused_unread(client: Client) -> N
 
 
 def test_an_endless_chunked_body_is_cut_off(client: Client) -> None:
-    """As soon as the limit is passed; the client gets to read why, though it still sends."""
     client.send(request("PUT", "/kv/k", "Transfer-Encoding: chunked"))
     chunk = b"10000\r\n" + b"x" * 0x10000 + b"\r\n"
     for _ in range(MAX_VALUE_BYTES // 0x10000 + 1):
@@ -266,14 +254,13 @@ def test_an_endless_chunked_body_is_cut_off(client: Client) -> None:
 
 
 def test_the_answer_survives_what_is_still_being_sent(client: Client) -> None:
-    """Closing on unread bytes would reset the connection and lose the answer."""
+    """Closing with unread input would reset the connection and lose the response."""
     client.send(request("PUT", "/kv/k", f"Content-Length: {8 * MIB}"))
     client.send(b"x" * (4 * MIB))
     assert client.read().status == 413
 
 
 def test_continue_is_sent_when_the_body_is_wanted(client: Client) -> None:
-    """And only then."""
     expecting = request("PUT", "/kv/k", "Content-Length: 5", "Expect: 100-continue")
     assert client.ask(expecting).status == 100
     assert client.ask(b"value").status == 200
@@ -285,7 +272,6 @@ def test_continue_is_sent_when_the_body_is_wanted(client: Client) -> None:
 
 
 def test_a_body_on_impossible_terms_is_not_wanted(client: Client) -> None:
-    """What is refused for its head is refused before the body is sent."""
     conditions = ("X-Session: x", "X-Sequence: 1", "Expect: 100-continue")
     answer = client.ask(request("PUT", "/kv/k", "Content-Length: 5", *conditions))
     assert (answer.status, answer.problem["code"]) == (400, "bad_session")
@@ -293,7 +279,6 @@ def test_a_body_on_impossible_terms_is_not_wanted(client: Client) -> None:
 
 
 def test_a_session_is_opened_used_and_closed(client: Client) -> None:
-    """On one connection, with bodies in one piece and in chunks."""
     opening = request("POST", "/sessions", "Content-Length: 20") + b'{"ttl_seconds": 9.5}'
     answer = client.ask(opening)
     assert (answer.status, answer.problem["ttl_seconds"]) == (201, 9.5)
@@ -317,7 +302,7 @@ def test_a_session_is_opened_used_and_closed(client: Client) -> None:
 
 
 def test_a_body_unasked_for_after_expect_is_not_the_next_request(client: Client) -> None:
-    """The client might send it or not: the connection closes."""
+    """The client may or may not send the body."""
     expecting = request("PUT", "/kv/%zz", "Content-Length: 20", "Expect: 100-continue")
     answer = client.ask(expecting)
     assert (answer.status, answer.headers["connection"]) == (400, "close")
@@ -335,7 +320,6 @@ def test_a_body_unasked_for_after_expect_is_not_the_next_request(client: Client)
 def test_a_slow_body_runs_out_of_time(
     impatient_server: Server, hurried_client: Client, head: bytes
 ) -> None:
-    """One byte now and then is not enough: 408, and nothing is stored."""
     hurried_client.send(head)
     answers: list[int] = []
 
@@ -357,7 +341,6 @@ def test_a_slow_body_runs_out_of_time(
 
 
 def test_a_slow_chunked_body_runs_out_of_time(hurried_client: Client) -> None:
-    """The same for chunks."""
     hurried_client.send(request("PUT", "/kv/slow", "Transfer-Encoding: chunked") + b"5\r\nab")
     answer = hurried_client.read()
     assert (answer.status, answer.problem["code"]) == (408, "request_timeout")
@@ -367,34 +350,32 @@ def test_a_slow_chunked_body_runs_out_of_time(hurried_client: Client) -> None:
     "payload", [b"G", b"GET /kv/k HTTP/1.1\r\nHost", b"GET /st HTTP/1.1\r\nA:"]
 )
 def test_a_slow_head_runs_out_of_time(hurried_client: Client, payload: bytes) -> None:
-    """From its first byte on."""
+    """The timeout starts at its first byte."""
     assert hurried_client.ask(payload).status == 408
     assert hurried_client.at_end()
 
 
 def test_a_slow_request_behind_another_is_told_so(hurried_client: Client) -> None:
-    """Its predecessor's answer was not the last word."""
     hurried_client.send(get("none") + b"GET /kv/")
     assert hurried_client.read().status == 404
     assert hurried_client.read().status == 408
 
 
 def test_an_idle_connection_is_closed_without_a_word(hurried_client: Client) -> None:
-    """Whoever sees it close may send the request again: there was none."""
+    """A client that sees the close may safely resend its request."""
     hurried_client.ask(get())
     assert hurried_client.at_end()
 
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
 def test_a_slow_store_is_not_the_clients_fault(hurried_client: Client, line: str) -> None:
-    """The deadline for the body ends with the body, on either path."""
     assert hurried_client.ask(put("sleep-1.5", b"value", line)).status == 200
     assert hurried_client.ask(get("none")).status == 404
 
 
 @pytest.mark.parametrize("line", ["A: b", "TE: trailers"])
 def test_who_ends_a_body_early_is_told_so(server: Server, line: str) -> None:
-    """If it still listens; on either path, and after what else was wrong with the request."""
+    """Other errors in the request take precedence."""
     for key, told in (("torn", "ended after 3 of 9 bytes"), ("%zz", "two hexadecimal digits")):
         with server.client() as client:
             client.send(request("PUT", f"/kv/{key}", "Content-Length: 9", line) + b"abc")
@@ -406,7 +387,6 @@ def test_who_ends_a_body_early_is_told_so(server: Server, line: str) -> None:
 
 
 def test_a_truncated_body_is_not_stored(server: Server) -> None:
-    """A client that dies in the middle has written nothing."""
     for head in ("Content-Length: 20", "Transfer-Encoding: chunked"):
         with server.client() as client:
             client.send(request("PUT", "/kv/torn", head) + b"a\r\n0123")
@@ -416,7 +396,6 @@ def test_a_truncated_body_is_not_stored(server: Server) -> None:
 
 
 def test_others_are_served_meanwhile(server: Server) -> None:
-    """Slow, endless and idle clients cost nobody else anything."""
     crowd = [server.client() for _ in range(50)]
     for number, client in enumerate(crowd):
         client.send([b"", b"GET /k", request("PUT", "/kv/k", "Content-Length: 9")][number % 3])
@@ -429,7 +408,6 @@ def test_others_are_served_meanwhile(server: Server) -> None:
 
 
 def test_a_client_that_does_not_read_is_let_go() -> None:
-    """Its answers are not kept for ever."""
     with (
         serving(send_timeout=0.3, min_bytes_per_second=100 * MIB) as server,
         server.client() as client,
@@ -445,7 +423,6 @@ def test_a_client_that_does_not_read_is_let_go() -> None:
 
 
 def test_too_many_connections_are_turned_away() -> None:
-    """Those that are there already go on."""
     with serving(max_connections=3) as server:
         crowd = [server.client() for _ in range(3)]
         assert all(client.ask(get("none")).status == 404 for client in crowd)
@@ -462,10 +439,9 @@ def test_too_many_connections_are_turned_away() -> None:
 
 @pytest.mark.parametrize("head", ["Content-Length: 600000", "Transfer-Encoding: chunked"])
 def test_bodies_together_have_a_limit(head: str) -> None:
-    """What is large waits for its turn, for a while; what is small does not."""
     with serving(max_bodies_bytes=MIB, request_timeout=0.5) as server, server.client() as first:
         first.send(request("PUT", "/kv/a", "Content-Length: 900000") + b"x" * 500_000)
-        assert server.ask(get("none")).status == 404  # who came before has been heard
+        assert server.ask(get("none")).status == 404  # ensures that the first request was read
         with server.client() as second:
             chunk = b"927c0\r\n" if "chunked" in head else b""
             answer = second.ask(request("PUT", "/kv/b", head) + chunk + b"x" * 500_000)
@@ -479,7 +455,6 @@ def test_bodies_together_have_a_limit(head: str) -> None:
 
 
 def test_lines_that_break_off_are_not_taken_for_all(client: Client) -> None:
-    """Those that arrived whole are done, and the answer says so."""
     head = request("POST", "/kv", "Content-Type: application/x-ndjson", "Content-Length: 1000")
     client.send(head + b'{"key":"broken/1","value":""}\n{"key":"broken/2","val')
     client.sock.shutdown(socket.SHUT_WR)
@@ -489,7 +464,6 @@ def test_lines_that_break_off_are_not_taken_for_all(client: Client) -> None:
 
 
 def test_a_failing_request_gives_nothing_away(server: Server) -> None:
-    """A bug here is 500 and a line in the log, on either path."""
     for extra in ((), ("Expect: 100-continue",)):
         answer = server.ask(get("bug", *extra))
         assert (answer.status, answer.problem["code"]) == (500, "internal")

@@ -1,4 +1,4 @@
-"""The port for clients, encrypted."""
+"""TLS on the client port."""
 
 from __future__ import annotations
 
@@ -28,31 +28,30 @@ PUT = b"PUT /kv/a HTTP/1.1\r\nHost: h\r\nContent-Length: 1\r\n\r\nx"
 
 @pytest.fixture(scope="module", name="directory")
 def made_directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Make certificates for a node and a user."""
+    """Create certificates for a node and a user."""
     return made_in(tmp_path_factory.mktemp("secure") / "s", "node1", users=("bob",))
 
 
 @pytest.fixture(scope="module", name="server")
 def encrypted_server(directory: Path) -> Iterator[Server]:
-    """Serve, taking encrypted connections alone."""
+    """Yield a server that accepts only TLS."""
     with serving({"TEST_SECURE": str(directory / "node1")}) as server:
         yield server
 
 
 def trusting(directory: Path) -> ssl.SSLContext:
-    """What a client needs to know: names are compared, as ever."""
+    """Return a client context that trusts the CA and verifies host names."""
     return ssl.create_default_context(cafile=directory / "ca.crt")
 
 
 def connect(server: Server, context: ssl.SSLContext) -> Client:
-    """Connect as a client of HTTP does."""
+    """Return a client with a TLS connection."""
     client = server.client()
     client.sock = context.wrap_socket(client.sock, server_hostname="localhost")
     return client
 
 
 def test_a_person_is_told_to_encrypt(server: Server, directory: Path) -> None:
-    """What the first page shows can be typed as it is."""
     with connect(server, trusting(directory)) as client:
         page = client.ask(b"GET / HTTP/1.1\r\nHost: localhost:1\r\n\r\n")
     assert b"curl https://localhost:1/kv/greeting" in page.body
@@ -62,7 +61,6 @@ def test_a_person_is_told_to_encrypt(server: Server, directory: Path) -> None:
 def test_all_ways_of_a_request_go_over_it(
     server: Server, directory: Path, version: ssl.TLSVersion
 ) -> None:
-    """The short one, Gunicorn's, and back, on one connection."""
     context = trusting(directory)
     context.minimum_version = context.maximum_version = version
     value = bytes(range(256)) * 4000
@@ -80,16 +78,15 @@ def test_all_ways_of_a_request_go_over_it(
 
 
 def test_plain_http_is_told_where_to_go(server: Server) -> None:
-    """In one line that a person can read, and then it is over."""
     with server.client() as client:
         refused = client.ask(GET)
         assert refused.status == 400
-        assert refused.body == b"this port speaks TLS: https://a.example:1\n"
+        assert refused.body == b"this port requires TLS: https://a.example:1\n"
         assert client.at_end()
 
 
 def test_who_encrypts_where_nobody_does_is_told_in_plain_http() -> None:
-    """At once: what Go's clients make of it is a clear line."""
+    """Go clients turn that into a clear message."""
     incoming, hello = ssl.MemoryBIO(), ssl.MemoryBIO()
     asking = ssl.create_default_context().wrap_bio(incoming, hello, server_hostname="localhost")
     with pytest.raises(ssl.SSLWantReadError):
@@ -97,14 +94,13 @@ def test_who_encrypts_where_nobody_does_is_told_in_plain_http() -> None:
     with serving() as server, server.client() as client:
         refused = client.ask(hello.read())
         assert refused.status == 400
-        assert "speaks plain HTTP" in str(refused.problem["detail"])
+        assert "serves plain HTTP" in str(refused.problem["detail"])
         assert client.at_end()
 
 
 def test_what_was_broken_before_and_other_old_ways_are_refused(
     server: Server, directory: Path
 ) -> None:
-    """TLS 1.1, and ciphers that keep nothing secret once the key is lost."""
     for version, ciphers in (("TLSv1_1", "ALL:@SECLEVEL=0"), ("TLSv1_2", "ECDHE-ECDSA-AES128-SHA")):
         context = trusting(directory)
         old = pytest.warns(DeprecationWarning, match="TLSv1_1 is deprecated")
@@ -116,27 +112,26 @@ def test_what_was_broken_before_and_other_old_ways_are_refused(
 
 
 def test_a_scanner_finds_nothing_to_complain_about(server: Server) -> None:
-    """It tries all versions, ciphers and groups, and what was broken before."""
     scanner = require_packages("bookworm", "sslscan") / "usr/bin/sslscan"
     report = subprocess.run(
         [scanner, "--xml=-", f"127.0.0.1:{server.port}"],
         capture_output=True, check=True, timeout=60,
     ).stdout  # fmt: skip
-    found = ET.fromstring(report)  # noqa: S314 - it is our own scanner's
+    found = ET.fromstring(report)  # noqa: S314 - our own scanner's output
     enabled = {each.get("version") for each in found.iter("protocol") if each.get("enabled") == "1"}
     assert enabled == {"1.2", "1.3"}
     strengths = {
         (each.get("sslversion"), each.get("strength")) for each in found.iter("cipher")
-    }  # the latter is what it calls all of TLS 1.3
+    }  # sslscan rates all TLS 1.3 ciphers "acceptable"
     assert strengths == {("TLSv1.2", "strong"), ("TLSv1.3", "acceptable")}
     assert {each.get("vulnerable") for each in found.iter("heartbleed")} == {"0"}
     assert {each.get("supported") for each in found.iter("renegotiation")} == {"0"}
 
 
 def test_nobody_makes_a_node_reckon_for_long(server: Server, directory: Path) -> None:
-    """As the groups of TLS 1.3 do that have no curve: a handshake would cost 20 ms."""
+    """Such a handshake would cost 20 ms."""
     if shutil.which("openssl") is None:
-        pytest.skip("there is no openssl here, and Python cannot ask for such a group")
+        pytest.skip("needs openssl, because Python cannot request such a group")
     answer = subprocess.run(
         ["openssl", "s_client", "-connect", f"127.0.0.1:{server.port}", "-groups", "ffdhe8192",
          "-CAfile", str(directory / "ca.crt")],
@@ -147,7 +142,7 @@ def test_nobody_makes_a_node_reckon_for_long(server: Server, directory: Path) ->
 
 
 def test_http_1_is_preferred_and_grpc_gets_http_2(server: Server, directory: Path) -> None:
-    """``curl`` offers both, and HTTP/2 is for etcd's clients alone."""
+    """``curl`` offers both, and HTTP/2 is only for gRPC."""
     for offered, chosen in ((["h2", "http/1.1"], "http/1.1"), (["h2"], "h2"), ([], None)):
         context = trusting(directory)
         if offered:
@@ -160,7 +155,6 @@ def test_http_1_is_preferred_and_grpc_gets_http_2(server: Server, directory: Pat
 def test_a_users_certificate_is_taken_and_a_strangers_is_not(
     server: Server, directory: Path, tmp_path: Path
 ) -> None:
-    """None is needed; one that is shown has to be good."""
     context = trusting(directory)
     context.load_cert_chain(directory / "user-bob/client.crt", directory / "user-bob/client.key")
     with connect(server, context) as client:
@@ -169,12 +163,11 @@ def test_a_users_certificate_is_taken_and_a_strangers_is_not(
     stranger = made_in(tmp_path / "other", "node1", users=("bob",)) / "user-bob"
     context = trusting(directory)
     context.load_cert_chain(stranger / "client.crt", stranger / "client.key")
-    with pytest.raises(OSError), connect(server, context) as client:  # noqa: PT011 - TLS 1.3 tells late
+    with pytest.raises(OSError), connect(server, context) as client:  # noqa: PT011 - TLS 1.3 reports it after the handshake
         client.ask(GET)
 
 
 def test_a_permissive_port_takes_both(directory: Path) -> None:
-    """The first byte tells them apart."""
     environ = {"TEST_SECURE": str(directory / "node1"), "TEST_PERMISSIVE": "1"}
     with serving(environ) as server:
         with connect(server, trusting(directory)) as client:
@@ -184,7 +177,6 @@ def test_a_permissive_port_takes_both(directory: Path) -> None:
 
 
 def test_nonsense_that_begins_as_a_handshake_harms_nobody(server: Server, directory: Path) -> None:
-    """Nor does what goes on as nonsense, once it is encrypted."""
     rng = random.Random(3)
     with connect(server, trusting(directory)) as friend:
         for _ in range(100):
@@ -205,7 +197,6 @@ def test_nonsense_that_begins_as_a_handshake_harms_nobody(server: Server, direct
 def test_handshakes_that_never_end_are_ended_and_harm_nobody(
     server: Server, directory: Path
 ) -> None:
-    """Those that say nothing, and those that stop in the middle."""
     with connect(server, trusting(directory)) as friend, contextlib.ExitStack() as stack:
         began = time.monotonic()
         silent = [stack.enter_context(server.client(timeout_seconds=30)) for _ in range(200)]
@@ -215,6 +206,6 @@ def test_handshakes_that_never_end_are_ended_and_harm_nobody(
         for client in silent:
             with contextlib.suppress(ConnectionResetError):
                 assert client.at_end()
-        assert time.monotonic() - began >= 4  # not at once: the way may be long
+        assert time.monotonic() - began >= 4  # not at once: the link may be slow
         assert friend.ask(GET).status
         assert isinstance(friend.sock, socket.socket)

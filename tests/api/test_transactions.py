@@ -13,29 +13,27 @@ from anchor.fsm import MAX_SCANNED_KEYS
 from tests.api.fakes import FakeStore
 
 if TYPE_CHECKING:
-    from falcon.testing import Result as Answer
+    from falcon.testing import Result as Response
 
 
 @pytest.fixture
 def store() -> FakeStore:
-    """Give an empty store."""
     return FakeStore()
 
 
 @pytest.fixture
 def client(store: FakeStore) -> TestClient:
-    """Give a client of the application around it."""
     return TestClient(create_app(store))
 
 
-def transact(client: TestClient, **fields: object) -> Answer:
-    """Send a transaction; ``if_`` and ``else_`` are words of Python."""
+def transact(client: TestClient, **fields: object) -> Response:
+    """Send a transaction. ``if_`` and ``else_`` stand for ``if`` and ``else``."""
     body = {name.rstrip("_"): value for name, value in fields.items()}
     return client.simulate_post("/txn", body=json.dumps(body))
 
 
-def done(client: TestClient, **fields: object) -> Any:  # noqa: ANN401 - as JSON has it
-    """Have it done."""
+def done(client: TestClient, **fields: object) -> Any:
+    """Send a transaction that must get 200, and return the JSON response."""
     answer = transact(client, **fields)
     assert answer.status_code == 200, answer.text
     assert answer.headers["x-revision"] == str(answer.json["revision"])
@@ -43,7 +41,7 @@ def done(client: TestClient, **fields: object) -> Any:  # noqa: ANN401 - as JSON
 
 
 def test_a_lock_is_taken_once(client: TestClient, store: FakeStore) -> None:
-    """A key that is not there has version 0."""
+    """A missing key has version 0."""
     take = {
         "if_": [{"key": "lock", "version": 0}],
         "then": [{"put": "lock", "value": "me"}, {"put": "owner", "value": "me"}],
@@ -79,14 +77,13 @@ def test_conditions_are_about_numbers_and_the_value(
     condition: dict[str, object],
     holds: bool,  # noqa: FBT001
 ) -> None:
-    """Several fields have to hold all."""
+    """If a comparison has several fields, all must hold."""
     for value in (b"old", b"new"):
         client.simulate_put("/kv/k", body=value)
     assert done(client, if_=[{"key": "k", **condition}])["succeeded"] == holds
 
 
 def test_what_is_read_in_a_transaction_is_as_of_its_place(client: TestClient) -> None:
-    """After what was done before it, and before what comes behind."""
     client.simulate_put("/kv/a", body=b"old")
     client.simulate_put("/kv/p/b", body=b"old")
     then = [
@@ -97,12 +94,12 @@ def test_what_is_read_in_a_transaction_is_as_of_its_place(client: TestClient) ->
     assert [each["value"] for each in results if "get" in each] == ["old", "new", "old", None, None]
     assert results[4] == {"delete": "p/", "deleted": 1}
     client.simulate_delete("/kv/a")
-    for _ in range(2):  # what changes nothing has no revision of its own
+    for _ in range(2):  # a transaction without changes creates no revision
         assert done(client, then=[{"get": "a"}, {"delete": "a"}])["results"][0]["value"] is None
 
 
 def test_a_transaction_with_an_idempotency_key_is_done_once(client: TestClient) -> None:
-    """And answered alike, whatever happened since; until what it read is forgotten."""
+    """Retries get the same response until the values that it read are compacted."""
     body = json.dumps({"then": [{"put": "a", "value": "1"}, {"get": "a"}]})
     answers = []
     for _ in range(2):
@@ -116,7 +113,7 @@ def test_a_transaction_with_an_idempotency_key_is_done_once(client: TestClient) 
 
 
 @pytest.mark.parametrize(
-    ("fields", "place"),
+    ("fields", "position"),
     [
         ({"then": [{"put": "a", "value": "1"}, {"put": "a", "value": "2"}]}, "then[1]"),
         ({"then": [{"delete": "a", "prefix": True}, {"put": "ab", "value": "2"}]}, "then[1]"),
@@ -142,7 +139,6 @@ def test_a_transaction_with_an_idempotency_key_is_done_once(client: TestClient) 
 def test_what_makes_no_sense_is_refused_with_its_place(
     client: TestClient, store: FakeStore, fields: dict[str, object], place: str
 ) -> None:
-    """And nothing has happened."""
     client.simulate_put("/kv/a", body=b"before")
     before = store.content()
     answer = transact(client, **fields)
@@ -153,7 +149,6 @@ def test_what_makes_no_sense_is_refused_with_its_place(
 
 @pytest.mark.parametrize("body", ["[]", "{", '{"then": [], "then": []}'])
 def test_a_transaction_is_one_json_object(client: TestClient, body: str) -> None:
-    """Whatever else it is."""
     assert client.simulate_post("/txn", body=body).status_code == 400
 
 
@@ -161,7 +156,7 @@ def test_a_transaction_is_one_json_object(client: TestClient, body: str) -> None
 def test_what_is_asked_in_a_query_is_not_passed_over(
     client: TestClient, store: FakeStore, path: str
 ) -> None:
-    """Whoever tries ``dry_run=true`` would not expect it to be done."""
+    """A client that sends ``dry_run=true`` does not expect a write."""
     body = '{"then": [{"put": "a", "value": "1"}]}' if path == "/txn" else '{"revision": 1}'
     answer = client.simulate_post(path, body=body, query_string="dry_run=true")
     assert (answer.status_code, answer.json["code"]) == (400, "bad_request")
@@ -171,7 +166,7 @@ def test_what_is_asked_in_a_query_is_not_passed_over(
 def test_a_prefix_is_deleted_as_much_at_a_time_as_one_command_may(
     client: TestClient, store: FakeStore
 ) -> None:
-    """A revision each time; ``next`` says that there is more."""
+    """Each batch is one revision, and ``next`` shows that keys remain."""
     lines = "".join(f'{{"key": "old/{i:05}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
     headers = {"Content-Type": "application/x-ndjson"}
     assert client.simulate_post("/kv", body=lines, headers=headers).status_code == 200
@@ -194,7 +189,6 @@ def test_a_prefix_is_deleted_as_much_at_a_time_as_one_command_may(
 def test_all_keys_are_deleted_only_if_that_is_said(
     client: TestClient, store: FakeStore, query: str
 ) -> None:
-    """Who forgot the prefix keeps them."""
     client.simulate_put("/kv/a", body=b"v")
     assert client.simulate_delete("/kv", query_string=query).status_code == 400
     assert store.values
@@ -204,7 +198,7 @@ def test_all_keys_are_deleted_only_if_that_is_said(
 def test_a_transaction_that_would_do_too_much_does_nothing(
     client: TestClient, store: FakeStore
 ) -> None:
-    """No command may hold an election up."""
+    """Applying it could take long enough to cause an election."""
     lines = "".join(f'{{"key": "{i}", "value": ""}}\n' for i in range(MAX_SCANNED_KEYS + 1))
     client.simulate_post("/kv", body=lines, headers={"Content-Type": "application/x-ndjson"})
     then = [{"delete": str(digit), "prefix": True} for digit in range(10)]
@@ -219,7 +213,6 @@ def test_a_transaction_that_would_do_too_much_does_nothing(
      ('{"revision": 1.5}', "bad_request"), ("{}", "bad_request")],
 )  # fmt: skip
 def test_only_what_was_is_forgotten(client: TestClient, body: str, code: str) -> None:
-    """And a revision is a whole number."""
     client.simulate_put("/kv/a", body=b"v")
     answer = client.simulate_post("/compact", body=body)
     assert (answer.status_code, answer.json["code"]) == (400, code)
@@ -234,7 +227,7 @@ def test_only_what_was_is_forgotten(client: TestClient, body: str, code: str) ->
 def test_what_an_older_member_does_not_know_waits_until_all_are_new(
     client: TestClient, store: FakeStore, method: str, path: str, query: str
 ) -> None:
-    """What is old goes on working meanwhile."""
+    """Plain reads and writes still work."""
     store.speaks_history = False
     assert client.simulate_put("/kv/a", body=b"v").status_code == 200
     body = '{"revision": 1}' if path == "/compact" else "{}"

@@ -1,4 +1,4 @@
-"""Who has to change something before a cluster is secure."""
+"""Warnings about clients that rely on permissive mode."""
 
 from __future__ import annotations
 
@@ -13,24 +13,22 @@ if TYPE_CHECKING:
 
 
 def test_each_place_is_named_now_and_then(caplog: pytest.LogCaptureFixture) -> None:
-    """Not for each request that comes from there."""
     now = 5.0
-    unready = PermissiveModeWarner("brings no token", lambda: now)
+    unready = PermissiveModeWarner("sends no token", lambda: now)
     for now in (5.0, 6.0, 5.0 + REPEAT_SECONDS):  # noqa: B007 - the clock reads it
         for place in ("10.0.0.1", "10.0.0.2"):
             unready.warn(place)
     said = [record.getMessage().partition(" yet")[0] for record in caplog.records]
-    assert said == ["10.0.0.1 brings no token", "10.0.0.2 brings no token"] * 2
+    assert said == ["10.0.0.1 sends no token", "10.0.0.2 sends no token"] * 2
 
 
 def test_who_brings_no_token_is_named_while_that_is_allowed(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """But not probes, which never need one."""
     door = Door(Policy(is_permissive=True))
     for user, path in ((None, "/livez"), ("reader", "/kv/app/k")):
         door.ask(user, "GET", path)
     assert "token yet" not in caplog.text
     door.ask(None, "GET", "/kv/app/k")
     current_caller.set(NO_CALLER)
-    assert "brings no token yet" in caplog.text
+    assert "sends no token yet" in caplog.text

@@ -1,4 +1,4 @@
-"""Users and tokens, as an administrator makes them; and what a node says of itself."""
+"""User and token administration, and the access records that a node maintains itself."""
 
 from __future__ import annotations
 
@@ -20,18 +20,16 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def door() -> Iterator[Door]:
-    """Give one that knows some users."""
     yield Door()
     current_caller.set(NO_CALLER)
 
 
 def ask(door: Door, method: str, path: str, content: object = None) -> Result:
-    """Ask as the administrator."""
+    """Send a request as the administrator."""
     return door.ask("admin", method, path, "" if content is None else json.dumps(content))
 
 
 def test_a_token_is_told_once_and_works_at_once(door: Door) -> None:
-    """With the rights that it was made with; what is kept is its hash."""
     grants = {"read": [{"prefix": "app/"}], "write": [{"key": "app/k"}]}
     answer = ask(door, "POST", "/users/billing/tokens", grants)
     assert answer.status_code == 201
@@ -50,7 +48,6 @@ def test_a_token_is_told_once_and_works_at_once(door: Door) -> None:
 
 
 def test_a_second_token_gives_the_same_rights_or_none_is_made(door: Door) -> None:
-    """To change a user's rights by the way would be a surprise."""
     assert ask(door, "POST", "/users/reader/tokens").status_code == 201
     same = {"read": [{"prefix": "app/"}]}
     assert ask(door, "POST", "/users/reader/tokens", same).status_code == 201
@@ -60,7 +57,6 @@ def test_a_second_token_gives_the_same_rights_or_none_is_made(door: Door) -> Non
 
 
 def test_a_token_that_is_taken_back_is_as_any_wrong_one(door: Door) -> None:
-    """The user's others still work, until the user is gone."""
     answer = ask(door, "POST", "/users/reader/tokens").json
     assert ask(door, "DELETE", f"/tokens/{answer['id']}").status_code == 200
     assert door.ask(answer["token"], "GET", "/kv/app/k").status_code == 401
@@ -72,7 +68,7 @@ def test_a_token_that_is_taken_back_is_as_any_wrong_one(door: Door) -> None:
 
 
 def test_rights_of_a_running_user_are_granted_and_revoked(door: Door) -> None:
-    """Each as it was given: what was not given cannot be taken back, and nothing happens."""
+    """Revoking something that was not granted rejects the whole change."""
     both = {"grant": {"write": [{"prefix": "app/"}]}, "revoke": {"read": [{"prefix": "app/"}]}}
     assert ask(door, "POST", "/users/reader", both).status_code == 200
     assert door.ask("reader", "GET", "/kv/app/k").status_code == 403
@@ -86,7 +82,7 @@ def test_rights_of_a_running_user_are_granted_and_revoked(door: Door) -> None:
 def test_an_administrator_who_is_removed_meanwhile_changes_nothing_more(
     door: Door, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A change that has to be worked out anew is judged anew, too: or he would let himself in."""
+    """Otherwise an administrator who was just removed could create a new account."""
     write = door.store.write
 
     def be_second(command: bytes, key: bytes | None, timeout_seconds: float) -> object:
@@ -100,7 +96,6 @@ def test_an_administrator_who_is_removed_meanwhile_changes_nothing_more(
 
 
 def test_the_last_administrator_stays(door: Door) -> None:
-    """Whichever way it would go."""
     mine = ask(door, "GET", "/users/admin").json["tokens"][0]["id"]
     for method, path, content in (
         ("DELETE", "/users/admin", None),
@@ -122,17 +117,20 @@ def test_the_last_administrator_stays(door: Door) -> None:
         ("/users/a/tokens", {"read": [{"key": ""}]}, "empty"),
         ("/users/a/tokens", {"reads": []}, "there is no field"),
         ("/users/a", {"grant": 5}, "not a JSON object"),
-        ("/users/a", {"grant": {"read": [{"prefix": "?", "encoding": "base64"}]}}, "no base64"),
+        (
+            "/users/a",
+            {"grant": {"read": [{"prefix": "?", "encoding": "base64"}]}},
+            "not valid base64",
+        ),
     ],
 )
 def test_what_makes_no_sense_is_named(door: Door, path: str, content: object, detail: str) -> None:
-    """And nothing is done."""
     answer = ask(door, "POST", path, content)
     assert (answer.status_code, detail in answer.json["detail"]) == (400, True), answer.text
 
 
 def introduce(door: Door, policy: Policy, token: bytes = b"") -> AccessReconciler:
-    """Give what a node says of itself with this policy, and this token in its folder."""
+    """Return the reconciler of a node with this policy and this administrator token."""
     members = {"members": [{"id": "node1"}, {"id": "node2"}]}
     door.store.members = lambda: members  # type: ignore[method-assign]
     door.judge.access.policy = policy
@@ -142,7 +140,7 @@ def introduce(door: Door, policy: Policy, token: bytes = b"") -> AccessReconcile
 
 
 def test_the_token_of_a_nodes_folder_makes_an_administrator_once(door: Door) -> None:
-    """One that was taken back does not come again; a new one is the way back in."""
+    """A revoked one does not return, but a new one is registered."""
     introduction = introduce(door, Policy(), b"first")
     introduction.poll()
     assert door.ask("first", "GET", "/users").status_code == 200
@@ -155,11 +153,10 @@ def test_the_token_of_a_nodes_folder_makes_an_administrator_once(door: Door) -> 
 
 
 def test_a_cluster_without_an_administrator_says_what_to_do(door: Door) -> None:
-    """Once: its certificates came from elsewhere, and nobody has made a token."""
     introduction = introduce(door, Policy())
     introduction.poll()
     door.set_access(USER + b"admin", b"")
-    for _ in range(4):  # another node may be about to enter one
+    for _ in range(4):  # another node may be about to register one
         introduction.poll()
     assert not door.store.events.after(0)
     for _ in range(4):
@@ -169,7 +166,6 @@ def test_a_cluster_without_an_administrator_says_what_to_do(door: Door) -> None:
 
 
 def test_who_is_faster_than_the_next_look_is_let_in(door: Door) -> None:
-    """The administrator, with the token of the node's folder; and is not told that it is wrong."""
     door.judge.on_unknown_token = introduce(door, Policy(), b"first").register_if_admin
     assert door.ask("other", "GET", "/users").status_code == 401
     door.store.speaks_history = False
@@ -181,7 +177,7 @@ def test_who_is_faster_than_the_next_look_is_let_in(door: Door) -> None:
 
 
 def test_a_cluster_is_open_until_its_last_member_runs_without_that(door: Door) -> None:
-    """Members say so themselves; of one that is gone the others do."""
+    """Each member maintains its own record, and the others delete that of a removed member."""
     gate = door.judge.access
     introduce(door, Policy(is_permissive=True)).poll()
     assert gate.accounts.permissive_nodes == {"node1"}
@@ -193,6 +189,6 @@ def test_a_cluster_is_open_until_its_last_member_runs_without_that(door: Door) -
     assert not gate.accounts.permissive_nodes
     said = [event.message for event in door.store.events.after(0) if event.kind == "node"]
     assert said == [
-        "whoever brings no token may do everything, on every node: node1 runs permissive",
-        "rights bind from here on: no member runs permissive",
+        "clients without a token have full access on every node: node1 runs permissive",
+        "authorization is now enforced: no member is permissive",
     ]

@@ -1,4 +1,4 @@
-"""``GET /watch``, on real connections."""
+"""``GET /watch`` on real connections."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ _open: list[tuple[HTTPConnection, HTTPResponse]] = []
 
 @pytest.fixture(autouse=True)
 def _close_all() -> Iterator[None]:
-    """Leave no connection open."""
+    """Close all connections after each test."""
     yield
     while _open:
         hang_up()
@@ -54,7 +54,7 @@ def hang_up() -> None:
 
 
 def watch(server: Server, query: str = "", **headers: str) -> HTTPResponse:
-    """Begin to follow changes; the answer's head is here then."""
+    """Start a watch and return once its response head has arrived."""
     connection = HTTPConnection("127.0.0.1", server.port, timeout=60)
     connection.request("GET", f"/watch?{query}", headers=headers)
     _open.append((connection, connection.getresponse()))
@@ -62,7 +62,7 @@ def watch(server: Server, query: str = "", **headers: str) -> HTTPResponse:
 
 
 def changes(answer: HTTPResponse, count: int) -> list[dict[str, Any]]:
-    """Read so many changes."""
+    """Read this many change events."""
     found: list[dict[str, Any]] = []
     while len(found) < count:
         line = json.loads(answer.readline())
@@ -72,12 +72,11 @@ def changes(answer: HTTPResponse, count: int) -> list[dict[str, Any]]:
 
 
 def put(client: Client, key: str, value: bytes = b"v") -> int:
-    """Write a key; give the revision."""
+    """Write a key and return the revision."""
     return int(client.ask(plain("PUT", key, value)).headers["x-revision"])
 
 
 def test_changes_are_told_as_they_happen_and_from_an_earlier_one_on(server: Server) -> None:
-    """Those of the keys that are followed, in order, with what each replaced."""
     with server.client() as client:
         first = put(client, "app/a", b"1")
         following = [
@@ -102,7 +101,6 @@ def test_changes_are_told_as_they_happen_and_from_an_earlier_one_on(server: Serv
 
 
 def test_changes_are_told_to_browsers(server: Server) -> None:
-    """Who comes back with the last id misses nothing."""
     with server.client() as client:
         first = put(client, "a")
         second = put(client, "a")
@@ -117,7 +115,6 @@ def test_changes_are_told_to_browsers(server: Server) -> None:
 
 
 def test_a_revision_that_is_not_there_yet_is_waited_for(server: Server) -> None:
-    """What comes before it is not told."""
     with server.client() as client:
         first = put(client, "a")
         answer = watch(server, f"since={first + 2}")
@@ -130,14 +127,14 @@ def test_a_revision_that_is_not_there_yet_is_waited_for(server: Server) -> None:
 def followed(
     store: FakeStore, since: int, form: ChangeFormat, owner: WatchResource | None = None
 ) -> Iterator[BufferedReader]:
-    """Follow the key ``a`` in this process; give what is told."""
+    """Watch the key ``a`` in this process, and yield a reader for the stream."""
     ours, theirs = green.socketpair()
     limits = Limits()
     owner = owner or WatchResource(store, limits, WatchLimit(9))
     watcher = HttpWatcher(owner, store, WatchScope(KEY_PREFIX + b"a"), form, since)
 
     def serve() -> None:
-        with ours, suppress(OSError):  # as for any connection
+        with ours, suppress(OSError):  # as the server does
             watcher.serve(Connection(ours, None, Connections(limits)))
 
     serving = gevent.spawn(serve)
@@ -151,7 +148,7 @@ def followed(
 
 
 def write(store: FakeStore, key: bytes, value: bytes = b"v") -> int:
-    """Write a key; give the revision."""
+    """Write a key and return the revision."""
     store.write(encode_put(key, value), key, 1)
     return store.revision
 
@@ -159,7 +156,6 @@ def write(store: FakeStore, key: bytes, value: bytes = b"v") -> int:
 def test_who_waits_for_a_revision_hears_that_the_node_is_there(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """And nothing of what is before it, nor that this was told."""
     monkeypatch.setattr(watching, "PROGRESS_SECONDS", 0.01)
     store = FakeStore()
     since = write(store, b"a") + 1
@@ -170,7 +166,7 @@ def test_who_waits_for_a_revision_hears_that_the_node_is_there(
         assert json.loads(told.readline())["revision"] == since + 1
     since += 2
     with followed(store, since, ChangeFormat(as_events=True, chunked=False)) as told:
-        sign = [b":\n", b"id: %d\n" % since]  # no event, as no empty line follows
+        sign = [b":\n", b"id: %d\n" % since]  # not an event, since no empty line follows
         assert [told.readline() for _ in range(6)] == sign * 3
         write(store, b"a")
         while (line := told.readline()) in sign:
@@ -181,7 +177,6 @@ def test_who_waits_for_a_revision_hears_that_the_node_is_there(
 def test_who_is_told_nothing_of_a_long_past_hears_how_far_that_goes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Of other keys there may be much to pass over."""
     monkeypatch.setattr(watching, "PROGRESS_SECONDS", 0.0)
     store = FakeStore()
     last = write(store, b"b")
@@ -190,7 +185,7 @@ def test_who_is_told_nothing_of_a_long_past_hears_how_far_that_goes(
 
 
 def test_who_reads_slowly_gets_all_and_holds_nobody_up(server: Server) -> None:
-    """More than any buffer on the way takes."""
+    """The changes exceed all socket buffers."""
     with server.client() as client:
         answer = watch(server)
         first = put(client, "a")
@@ -202,7 +197,7 @@ def test_who_reads_slowly_gets_all_and_holds_nobody_up(server: Server) -> None:
 
 
 def test_what_many_slow_readers_lack_is_made_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    """There is room here for what one of them lacks; and all get the same, told or read."""
+    """The cache holds the batch of only one of the slow watchers."""
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     store = FakeStore()
     since = write(store, b"a")
@@ -221,7 +216,7 @@ def test_what_many_slow_readers_lack_is_made_again(monkeypatch: pytest.MonkeyPat
         told = [bytearray() for _ in readers]
         for value in values:
             behind = list(zip(readers, told, strict=True))
-            while behind:  # each takes a little in turn
+            while behind:  # each reads a little in turn
                 for reader, lines in behind:
                     lines.extend(reader.readline(100_000))
                 behind = [each for each in behind if not each[1].endswith(b"\n")]
@@ -232,20 +227,20 @@ def test_what_many_slow_readers_lack_is_made_again(monkeypatch: pytest.MonkeyPat
 def test_who_is_cut_off_from_the_past_in_a_line_is_told_no_more(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """It comes back, and hears then that the rest is forgotten."""
+    """The client learns of the compaction when it reconnects."""
     monkeypatch.setattr(unsynced, "MAX_CACHE_BYTES", 1)
     store = FakeStore()
     write(store, b"a", b"x" * 2_000_000)
     slow, other = ChangeFormat(chunked=False), ChangeFormat(previous=True, chunked=False)
     owner = WatchResource(store, Limits(), WatchLimit(9))
     with followed(store, 1, slow, owner) as told, followed(store, 1, other, owner) as more:
-        assert told.read(1) == more.read(1) == b"{"  # the other has taken the room
+        assert told.read(1) == more.read(1) == b"{"  # the second has evicted the first's batch
         monkeypatch.setattr(store.watches, "changes_after", Mock(side_effect=Compacted(9)))
         assert b"\n" not in told.read()
 
 
 def test_what_is_forgotten_cannot_be_followed(server: Server) -> None:
-    """At the beginning, and for who was too slow: it is told from where on it can."""
+    """Both a new and a slow watcher get an error, with the oldest revision."""
     with server.client() as client:
         slow, last = watch(server), 0
         for _ in range(40):
@@ -264,7 +259,6 @@ def test_what_is_forgotten_cannot_be_followed(server: Server) -> None:
 
 
 def test_a_stopping_node_says_so() -> None:
-    """So that clients go on with another."""
     with serving() as server:
         answer = watch(server)
         with server.client() as client:
@@ -277,7 +271,7 @@ def test_a_stopping_node_says_so() -> None:
 
 
 def test_a_browser_is_told_to_come_back_where_nobody_leads() -> None:
-    """Anything but 200 would be the end for it; and the answer says what any answer says."""
+    """It would not reconnect after any other status."""
     store = FakeStore()
     store.watches.cancel_all(NoLeader("no leader is known here"))
     client = TestClient(create_app(store))
@@ -289,7 +283,7 @@ def test_a_browser_is_told_to_come_back_where_nobody_leads() -> None:
 
 
 def test_only_so_many_may_follow_and_who_hangs_up_makes_room() -> None:
-    """Others find a place on the node all the same."""
+    """Other requests are still served at the limit."""
     with serving(max_connections=8) as server, server.client() as client:
         put(client, "a")
         following = [watch(server) for _ in range(6)]
@@ -312,13 +306,11 @@ def test_only_so_many_may_follow_and_who_hangs_up_makes_room() -> None:
     "query", ["since=-1", "since=x", "key=a&prefix=b", "key=", "previous=1", "what=a"]
 )
 def test_what_makes_no_sense_is_refused(server: Server, query: str) -> None:
-    """Before anything is told."""
     answer = watch(server, query)
     assert (answer.status, json.loads(answer.read())["code"]) == (400, "bad_request")
 
 
 def test_old_clients_follow_until_the_connection_ends(server: Server) -> None:
-    """HTTP/1.0 knows no chunks."""
     with server.client() as client, server.client() as old:
         put(client, "a")
         old.send(b"GET /watch HTTP/1.0\r\n\r\n")

@@ -1,4 +1,4 @@
-"""Folders as ``secure new`` makes them."""
+"""Certificate directories and CAs for tests."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 def made_in(directory: Path, *node_ids: str, users: tuple[str, ...] = ()) -> Path:
-    """Make a folder for these nodes and users."""
+    """Create a directory as ``secure new`` does, for these nodes and users."""
     pki_directory.create(directory, dict.fromkeys(node_ids, ()))
     if users:
         pki_directory.add(directory, {}, users)
@@ -28,13 +28,13 @@ def made_in(directory: Path, *node_ids: str, users: tuple[str, ...] = ()) -> Pat
 
 
 def files_in(path: Path) -> CredentialFiles:
-    """The files of a node's folder, or of a user's."""
+    """Return the credential files in a node's or user's directory."""
     certificate, key = USER_FILES if (path / USER_FILES[0]).exists() else NODE_FILES
     return CredentialFiles(path / certificate, path / key, path / CA_FILE, path / ADMIN_HASH_FILE)
 
 
 def below_a_root() -> tuple[CertificateAuthority, bytes]:
-    """Make an authority that another one vouches for; gives the other one's certificate too."""
+    """Return an intermediate CA and the PEM certificate of its root."""
     root, issuing = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     above, below = _certificate("root", root, root), _certificate("for us", issuing, root)
     return CertificateAuthority(below, issuing), above.public_bytes(serialization.Encoding.PEM)
@@ -43,12 +43,12 @@ def below_a_root() -> tuple[CertificateAuthority, bytes]:
 def _certificate(
     name: str, key: ec.EllipticCurvePrivateKey, root: ec.EllipticCurvePrivateKey
 ) -> x509.Certificate:
-    """Have the root vouch for an authority."""
+    """Return a CA certificate signed by the root key."""
     issuer, subject = (
         x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, each)]) for each in ("root", name)
     )
     now = datetime.now(UTC)
-    usage = x509.KeyUsage(*(at == 5 for at in range(9)))  # to sign certificates
+    usage = x509.KeyUsage(*(at == 5 for at in range(9)))  # only key_cert_sign
     public = key.public_key()
     return (
         x509.CertificateBuilder(issuer, subject, public, 1, now, now + timedelta(days=1))

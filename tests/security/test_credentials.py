@@ -1,4 +1,4 @@
-"""A node's certificate: what is wrong with it, in one line, and how a new one is taken."""
+"""Validation errors and reloading of a node's certificate files."""
 
 from __future__ import annotations
 
@@ -28,12 +28,12 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
-    """Make certificates for two nodes, any node, and a user."""
+    """Create certificates for two nodes, any node and a user."""
     return made_in(tmp_path / "s", "node1", "node2", "*", users=("bob",))
 
 
 def written(directory: Path, authority: CertificateAuthority, pair: KeyPair) -> CredentialFiles:
-    """Write a certificate of this authority."""
+    """Write a node's files for this CA and key pair."""
     directory.mkdir()
     files = files_in(directory)
     files.ca.write_bytes(authority.pair.certificate)
@@ -44,7 +44,7 @@ def written(directory: Path, authority: CertificateAuthority, pair: KeyPair) -> 
 
 
 def complaint_about(files: CredentialFiles, node_id: str = "node1") -> str:
-    """Load what is not fit; the one line that says why."""
+    """Load invalid files and return the one-line error."""
     with pytest.raises(BadCredentials) as caught:
         load(files, node_id)
     text = str(caught.value)
@@ -53,13 +53,12 @@ def complaint_about(files: CredentialFiles, node_id: str = "node1") -> str:
 
 
 def test_a_folder_of_secure_new_is_fit(directory: Path) -> None:
-    """For its own node, or for any."""
     assert 800 < Credentials(files_in(directory / "node1"), "node1").days_left < 825
-    load(files_in(directory / "any-node"), "whoever")
+    load(files_in(directory / "any-node"), "node9")
 
 
 def test_an_authority_of_others_is_named_as_it_names_itself() -> None:
-    """Who looks for the authority's certificate by that finds none by another: so OpenSSL does."""
+    """OpenSSL finds the issuer by that identifier."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "others")])
     now = datetime.now(UTC)
@@ -79,7 +78,7 @@ def test_an_authority_of_others_is_named_as_it_names_itself() -> None:
 def test_a_python_that_knows_older_curves_only_will_do(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """That of Debian 12 does; whoever begins with a newer one takes a round trip more."""
+    """Debian 12's Python is one. X25519 clients then need one more round trip."""
     original = ssl.SSLContext.set_ecdh_curve
 
     def set_curve(context: ssl.SSLContext, name: str) -> None:
@@ -93,31 +92,28 @@ def test_a_python_that_knows_older_curves_only_will_do(
 
 
 def test_a_certificate_tells_the_names_of_its_node(tmp_path: Path) -> None:
-    """Browsers may use them."""
+    """The origin policy accepts them."""
     pki_directory.create(tmp_path / "s", {"node1": ["10.0.0.1", "Node1.lan", "*.svc.local"]})
     hosts = load(files_in(tmp_path / "s/node1"), "node1").hosts
     assert hosts == {"localhost", "node1.lan", "*.svc.local"}
 
 
 def test_an_expired_certificate_is_named_with_its_day(tmp_path: Path) -> None:
-    """And the cure is a command."""
     authority = CertificateAuthority.new()
     long_ago = datetime.now(UTC) - timedelta(days=1000)
     files = written(tmp_path / "old", authority, authority.for_node("node1", now=long_ago))
     text = complaint_about(files)
-    assert text.startswith(f"{files.certificate}: ended on 20")
+    assert text.startswith(f"{files.certificate}: expired on 20")
     assert "secure renew" in text
 
 
 def test_an_expired_authority_is_named(tmp_path: Path) -> None:
-    """The node's own certificate is fine, which is no use."""
     authority = CertificateAuthority.new(datetime.now(UTC) - timedelta(days=4000))
     files = written(tmp_path / "old", authority, authority.for_node("node1"))
-    assert complaint_about(files).startswith(f"{files.ca}: has ended; ")
+    assert complaint_about(files).startswith(f"{files.ca}: has expired; ")
 
 
 def test_a_certificate_that_does_not_hold_yet_points_at_the_clock(tmp_path: Path) -> None:
-    """That is what is wrong as a rule."""
     authority = CertificateAuthority.new()
     soon = datetime.now(UTC) + timedelta(days=10)
     files = written(tmp_path / "new", authority, authority.for_node("node1", now=soon))
@@ -125,23 +121,21 @@ def test_a_certificate_that_does_not_hold_yet_points_at_the_clock(tmp_path: Path
 
 
 def test_a_certificate_of_another_authority_is_refused(directory: Path, tmp_path: Path) -> None:
-    """No other node would talk to it."""
     files = files_in(directory / "node1")
     other = made_in(tmp_path / "other", "node1") / "ca.crt"
     shutil.copy(other, files.ca)
     text = complaint_about(files)
-    assert text.startswith(f"{files.certificate}: is not from the authority in {files.ca}")
+    assert text.startswith(f"{files.certificate}: was not issued by the CA in {files.ca}")
 
 
 def test_a_key_that_does_not_fit_is_named(directory: Path) -> None:
-    """With the certificate that it does not fit."""
     files = files_in(directory / "node1")
     shutil.copy(files_in(directory / "node2").key, files.key)
     assert complaint_about(files).startswith(f"{files.key}: is not the key of {files.certificate}")
 
 
 def test_a_key_that_everybody_can_read_is_refused(directory: Path) -> None:
-    """A group may: that is how Kubernetes hands secrets to those who are not root."""
+    """Group access is allowed, because Kubernetes uses it for non-root containers."""
     files = files_in(directory / "node1")
     files.key.chmod(0o640)
     load(files, "node1")
@@ -150,13 +144,12 @@ def test_a_key_that_everybody_can_read_is_refused(directory: Path) -> None:
 
 
 def test_files_that_are_missing_or_something_else_are_named(directory: Path) -> None:
-    """Each of the three."""
     for name in ("certificate", "key", "authority"):
         files = files_in(directory / "node1")
         path: Path = getattr(files, name)
         content = path.read_bytes()
         path.write_text("hello")
-        assert complaint_about(files).startswith(f"{path}: is no ")
+        assert complaint_about(files).startswith(f"{path}: is not a PEM ")
         path.unlink()
         assert complaint_about(files) == f"{path}: cannot be read: no such file or directory"
         path.write_bytes(content)
@@ -164,25 +157,22 @@ def test_files_that_are_missing_or_something_else_are_named(directory: Path) -> 
 
 
 def test_a_certificate_of_another_node_is_refused(directory: Path) -> None:
-    """Somebody took the wrong folder."""
     text = complaint_about(files_in(directory / "node2"))
     assert "is for node2, and this is node1" in text
 
 
 def test_who_names_the_folder_of_all_nodes_is_told_which_it_is(directory: Path) -> None:
-    """That is the one that was made."""
-    assert complaint_about(files_in(directory)).endswith(f"this one's is {directory}/node1")
+    assert complaint_about(files_in(directory)).endswith(f"this node's is {directory}/node1")
 
 
 def test_a_users_certificate_is_never_a_nodes(directory: Path) -> None:
-    """Whatever the node is called."""
     assert "user-bob/client.crt: " in complaint_about(files_in(directory / "user-bob"), "bob")
 
 
 def test_new_files_are_taken_once_they_are_whole(
     directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Amid being copied, the key does not fit: nobody is told of that."""
+    """No warning is logged while they are being copied."""
     caplog.set_level(logging.INFO, "anchor.security")
     files = files_in(directory / "node1")
     credentials = Credentials(files, "node1")
@@ -206,7 +196,6 @@ def test_new_files_are_taken_once_they_are_whole(
 def test_a_bad_new_file_is_refused_once_and_the_old_one_stays(
     directory: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """It is not said again at each look."""
     files = files_in(directory / "node1")
     credentials = Credentials(files, "node1")
     first = credentials.current
@@ -219,7 +208,7 @@ def test_a_bad_new_file_is_refused_once_and_the_old_one_stays(
 
 
 def test_a_secret_of_kubernetes_is_used_and_followed(directory: Path, tmp_path: Path) -> None:
-    """Its files are links, which change all at once; its authority may be another one's."""
+    """Its files are symlinks that all change at once."""
     mount = tmp_path / "mount"
     mount.mkdir()
     for name, node in (("..1", "node1"), ("..2", "any-node")):
@@ -242,13 +231,11 @@ def test_a_secret_of_kubernetes_is_used_and_followed(directory: Path, tmp_path: 
 
 
 def test_an_authority_that_another_one_vouches_for_is_enough(tmp_path: Path) -> None:
-    """A company has one for each purpose, and its root's certificate need not be there."""
     authority, _ = below_a_root()
     load(written(tmp_path / "of-company", authority, authority.for_node("node1")), "node1")
 
 
 def test_what_stands_beside_a_certificate_may_be_in_any_language(directory: Path) -> None:
-    """As in bundles of authorities; it is a comment."""
     files = files_in(directory / "node1")
     for path in (files.ca, files.certificate):
         path.write_bytes("# Főtanúsítvány\n".encode() + path.read_bytes())
@@ -256,7 +243,6 @@ def test_what_stands_beside_a_certificate_may_be_in_any_language(directory: Path
 
 
 def test_what_cannot_be_renewed_is_named(directory: Path) -> None:
-    """With its file, also if it is the authority: its key has a password, or is none of ours."""
     certificate = directory / "node1" / NODE_FILES[0]
     whole = certificate.read_bytes()
     for damaged in (b"", whole[:200], (directory / CA_FILE).read_bytes()):

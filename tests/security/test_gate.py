@@ -1,4 +1,4 @@
-"""Who is it, and may they: by the access records as they are now."""
+"""Identifying callers from the current access records."""
 
 from __future__ import annotations
 
@@ -19,23 +19,22 @@ from anchor.security.users import USER, Token, User, hash_token, token_record_na
 
 @dataclass
 class Records:
-    """Access records, as the state machine has them."""
+    """A stand-in for the state machine's access records."""
 
     access_version: int = 0
     kept: dict[bytes, bytes] = field(default_factory=dict)
 
     def access(self) -> dict[bytes, bytes]:
-        """Give all."""
         return dict(self.kept)
 
     def put(self, name: bytes, record: bytes) -> None:
-        """Change one."""
+        """Write one record."""
         self.kept[name] = record
         self.access_version += 1
 
 
 def records_with(*tokens: bytes) -> Records:
-    """Give some that know a user ``u`` with these tokens."""
+    """Return records with a user ``u`` that has these tokens."""
     records = Records()
     records.put(USER + b"u", User(Permissions((prefix_range(b"a"),))).encode())
     for token in tokens:
@@ -44,7 +43,6 @@ def records_with(*tokens: bytes) -> Records:
 
 
 def test_a_token_is_known_by_all_of_it() -> None:
-    """Of many that are like it in part, none is anybody's."""
     gate = AccessPolicy(records_with(b"anchor_right"), Policy())
     assert gate.caller(b"anchor_right").name == "u"
     near = [b"anchor_righ", b"anchor_right ", b"ANCHOR_right", b""]
@@ -53,7 +51,7 @@ def test_a_token_is_known_by_all_of_it() -> None:
 
 
 def test_a_certificate_names_a_user_and_a_token_counts_more() -> None:
-    """One that is wrong is not mended by a certificate."""
+    """Even an invalid token does."""
     gate = AccessPolicy(records_with(b"t"), Policy())
     assert gate.caller(None, "u").name == "u"
     assert gate.caller(None, "v").permissions is None
@@ -62,7 +60,6 @@ def test_a_certificate_names_a_user_and_a_token_counts_more() -> None:
 
 
 def test_rights_are_those_of_the_newest_records() -> None:
-    """Also of a caller that is remembered."""
     records = records_with(b"t")
     gate = AccessPolicy(records, Policy())
     caller = gate.caller(b"t")
@@ -75,7 +72,6 @@ def test_rights_are_those_of_the_newest_records() -> None:
 
 
 def test_nobody_stays_nobody() -> None:
-    """Where it is not said who asks, an open node is none."""
     gate = AccessPolicy(records_with(), Policy(is_permissive=True))
     assert gate.caller(None).permissions == ALL_PERMISSIONS
     gate.refresh(NO_CALLER)
@@ -83,7 +79,7 @@ def test_nobody_stays_nobody() -> None:
 
 
 def test_accounts_are_for_who_has_a_name() -> None:
-    """Who may do everything while a node is open makes no users for later."""
+    """An anonymous client in permissive mode must not create users for later."""
     assert meets_requirement(ALL_PERMISSIONS, Requirement.ACCOUNTS, "admin")
     assert not meets_requirement(ALL_PERMISSIONS, Requirement.ACCOUNTS, "")
     assert meets_requirement(None, Requirement.NONE, "")
@@ -91,6 +87,5 @@ def test_accounts_are_for_who_has_a_name() -> None:
 
 
 def test_each_of_etcds_calls_says_what_it_needs() -> None:
-    """One that does not is for administrators."""
     calls = {**METHODS, **AUTH_METHODS}.values()
     assert {call.name for call in calls} == CALL_REQUIREMENTS.keys()

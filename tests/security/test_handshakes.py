@@ -1,4 +1,4 @@
-"""Who somebody proved to be, once a handshake is over, and who works it out."""
+"""The identity that a handshake establishes, and where its steps run."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ YEARS_SECONDS = 10 * 365 * 86_400
 def meet(
     loaded: TlsContexts, context: ssl.SSLContext, session: ssl.SSLSession | None
 ) -> tuple[ssl.SSLObject, Secured]:
-    """Shake hands with a client, which may take a session up again; gives both sides."""
+    """Run a handshake in memory, optionally resuming a session, and return both sides."""
     secured = Secured(loaded.for_clients, is_server=True)
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(back, there, server_hostname="localhost", session=session)
@@ -49,14 +49,14 @@ def meet(
 def test_who_takes_a_session_up_again_is_nobody_once_its_certificate_has_ended(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It is not shown again then: in TLS 1.2, for two hours."""
+    """TLS 1.2 resumes sessions for two hours without presenting the certificate again."""
     directory = made_in(tmp_path / "s", "node1", users=("bob",))
     loaded = load(files_in(directory / "node1"), "node1")
     context = ssl.create_default_context(cafile=directory / "ca.crt")
     context.maximum_version = ssl.TLSVersion.TLSv1_2
     user = directory / "user-bob"
     context.load_cert_chain(user / "client.crt", user / "client.key")
-    first, seen = meet(loaded, context, None)  # who forgets a connection forgets its session
+    first, seen = meet(loaded, context, None)  # keep it: dropping a connection drops its session
     assert seen.uris == ["urn:anchor:user:bob"]
     again, seen_again = meet(loaded, context, first.session)
     assert again.session_reused
@@ -69,7 +69,7 @@ def test_who_takes_a_session_up_again_is_nobody_once_its_certificate_has_ended(
 
 
 def greet(context: ssl.SSLContext, sock: green.socket) -> None:
-    """Be the client, to the end of the handshake."""
+    """Run the client side of a handshake."""
     there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
     client = context.wrap_bio(back, there, server_hostname="localhost")
     while True:
@@ -84,9 +84,9 @@ def greet(context: ssl.SSLContext, sock: green.socket) -> None:
 
 
 class Steps:
-    """Shakes hands with clients, and knows for each step whether the hub itself took it.
+    """Runs handshakes and records, for each step, whether it ran on the hub.
 
-    Its clock stands still but for steps, each of which takes a second.
+    Its clock advances only by one second per step.
     """
 
     def __init__(self, loaded: TlsContexts, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -107,7 +107,7 @@ class Steps:
         monkeypatch.setattr(handshakes, "time", clock)
 
     def of(self, *contexts: ssl.SSLContext, is_quick: bool = True) -> list[list[bool]]:
-        """Have a client come with each of them, all in one turn."""
+        """Handshake with one client per context, all arriving in the same loop iteration."""
 
         def serve(context: ssl.SSLContext) -> Secured:
             ours, theirs = green.socketpair()
@@ -131,12 +131,12 @@ class Steps:
 def test_the_hub_answers_who_comes_alone_and_threads_answer_a_crowd(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nor does it look at certificates, or sign with a key that takes long."""
+    """Client certificates and slow keys always use threads."""
     directory = made_in(tmp_path / "s", "node1", users=("bob",))
     nobody, bob = (ssl.create_default_context(cafile=directory / "ca.crt") for _ in range(2))
     user = directory / "user-bob"
     bob.load_cert_chain(user / "client.crt", user / "client.key")
-    for each in (nobody, bob):  # two steps: with TLS 1.3 they depend on the groups of both sides
+    for each in (nobody, bob):  # two steps; with TLS 1.3 the number depends on the groups
         each.maximum_version = ssl.TLSVersion.TLSv1_2
     loaded = load(files_in(directory / "node1"), "node1")
     assert loaded.has_fast_key

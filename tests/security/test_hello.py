@@ -1,4 +1,4 @@
-"""Which curve a client is answered with, by what it has begun with."""
+"""Choosing a curve from the ClientHello."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def hello_of(curve: str, version: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3) -> by
 
 
 def test_a_client_is_answered_with_the_curve_that_it_has_begun_with() -> None:
-    """It would have to begin again otherwise; and with TLS 1.2 nobody begins with one."""
+    """Another curve would force a retry. TLS 1.2 has no key share."""
     assert prefers_x25519(hello_of("X25519"))
     assert not prefers_x25519(hello_of("prime256v1"))
     assert not prefers_x25519(hello_of("secp384r1"))
@@ -30,7 +30,6 @@ def test_a_client_is_answered_with_the_curve_that_it_has_begun_with() -> None:
 
 
 def test_who_has_to_begin_again_does_so_with_the_cheaper_curve() -> None:
-    """If it knows that one; here it begins with another, and knows both."""
     p384 = hello_of("secp384r1")
     groups = b"\x00\x0a\x00\x04\x00\x02\x00\x18"
     assert p384.count(groups) == 1
@@ -40,7 +39,6 @@ def test_who_has_to_begin_again_does_so_with_the_cheaper_curve() -> None:
 
 
 def test_nonsense_is_left_to_openssl() -> None:
-    """Whatever is said, something is chosen."""
     hello, rng = hello_of("X25519"), random.Random(3)
     for end in range(len(hello)):
         prefers_x25519(hello[:end])

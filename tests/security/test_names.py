@@ -1,4 +1,4 @@
-"""Whom a certificate is for."""
+"""The identities in a certificate's URIs."""
 
 from __future__ import annotations
 
@@ -8,20 +8,17 @@ NODE, ANY, BOB = "urn:anchor:node:a", "urn:anchor:node:*", "urn:anchor:user:bob"
 
 
 def test_a_users_certificate_is_no_nodes() -> None:
-    """Whatever the user is called; nor is a stranger's."""
     assert nodes_in([BOB, "urn:anchor:user:node:a", "urn:anchor:nodes:a", "https://a"]) == set()
     assert nodes_in([NODE, ANY]) == {"a", ANY_NODE}
 
 
 def test_a_nodes_certificate_is_no_users() -> None:
-    """Nor is one that names two users."""
     assert user_in([BOB]) == "bob"
     assert user_in([NODE]) == user_in([NODE, BOB]) == user_in([BOB, BOB + "2"]) == user_in([]) == ""
 
 
 def test_a_certificate_holds_for_the_ids_in_it() -> None:
-    """For one, several, or all."""
     assert covers_node(nodes_in([NODE]), "a")
     assert not covers_node(nodes_in([NODE]), "ab")
     assert not covers_node(nodes_in([BOB]), "bob")
-    assert covers_node(nodes_in([ANY]), "whoever")
+    assert covers_node(nodes_in([ANY]), "node9")

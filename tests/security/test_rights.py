@@ -1,4 +1,4 @@
-"""Spans of keys: nothing is allowed that sticks out of what is granted."""
+"""Key range permissions: nothing outside the granted ranges is allowed."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ FEW = [bytes(key) for key in ([], [0], [1], [97], [97, 0], [97, 97], [98], [254,
 
 
 def has(span: tuple[bytes, bytes | None], key: bytes) -> bool:
-    """Whether a key lies in a span."""
+    """Return whether a key range contains a key."""
     start, end = span
     return start <= key and (end is None or key < end)
 
@@ -33,7 +33,6 @@ def has(span: tuple[bytes, bytes | None], key: bytes) -> bool:
 def test_what_adds_up_has_the_same_keys(
     spans: list[tuple[bytes, bytes | None]], key: bytes
 ) -> None:
-    """No key more, and none less."""
     joined = merge_ranges(spans)
     assert contains_key(joined, key) is any(has(span, key) for span in spans)
     assert list(joined) == sorted(joined, key=lambda span: span[0])
@@ -44,7 +43,7 @@ def test_what_adds_up_has_the_same_keys(
 def test_a_span_is_allowed_if_all_its_keys_are(
     spans: list[tuple[bytes, bytes | None]], asked: tuple[bytes, bytes | None]
 ) -> None:
-    """Also where several grants have to add up; and if it is, each key that is tried is."""
+    """Several grants may cover it together."""
     joined = merge_ranges(spans)
     tried = [key for key in {*FEW, asked[0], *(s[0] for s in spans)} if has(asked, key)]
     ends = {span[1] for span in spans if span[1] is not None and has(asked, span[1])}
@@ -58,7 +57,6 @@ def test_a_span_is_allowed_if_all_its_keys_are(
 def test_a_range_that_sticks_out_by_one_byte_is_refused(
     granted: tuple[bytes, bytes | None], tail: bytes
 ) -> None:
-    """Before its beginning or behind its end."""
     start, end = granted
     if end is not None and start < end:
         spans = merge_ranges([granted])
@@ -70,7 +68,7 @@ def test_a_range_that_sticks_out_by_one_byte_is_refused(
 
 
 def test_a_prefix_has_what_begins_so_and_nothing_else() -> None:
-    """Also one that ends with the highest byte there is."""
+    """Also if the prefix ends in 0xff."""
     app = merge_ranges([prefix_range(b"app/")])
     assert contains_range(app, prefix_range(b"app/x"))
     assert not contains_range(app, prefix_range(b"app"))
@@ -85,7 +83,6 @@ def test_a_prefix_has_what_begins_so_and_nothing_else() -> None:
 def test_what_begins_with_a_granted_prefix_is_granted(
     spans: list[tuple[bytes, bytes | None]],
 ) -> None:
-    """And each grant that is a prefix is found: most requests need no longer look."""
     joined = merge_ranges(spans)
     prefixes, others = Permissions(joined).prefixes()
     assert others == ()
@@ -95,7 +92,6 @@ def test_what_begins_with_a_granted_prefix_is_granted(
 
 
 def test_a_single_key_is_no_prefix() -> None:
-    """Who may read ``a`` may not read ``ab``."""
     one = merge_ranges([single_key_range(b"a")])
     assert contains_key(one, b"a")
     assert not contains_key(one, b"a\0")
@@ -105,7 +101,7 @@ def test_a_single_key_is_no_prefix() -> None:
 
 
 def test_who_administers_may_do_anything() -> None:
-    """It could give itself any right."""
+    """It could grant them to itself anyway."""
     assert combine_permissions([Permissions(), Permissions(administers=True)]) == ALL_PERMISSIONS
     assert combine_permissions(
         [Permissions(sees_state=True), Permissions((single_key_range(b"a"),))]

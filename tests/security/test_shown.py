@@ -1,4 +1,4 @@
-"""A certificate is shown with those who vouch for it, and nobody looks for them again."""
+"""Preloading the chain of issuers that a node presents."""
 
 from __future__ import annotations
 
@@ -13,19 +13,17 @@ from anchor.security.cert_chain import preload_chain
 from anchor.security.certificates import CertificateAuthority
 from tests.security.folders import below_a_root
 
-pytestmark = pytest.mark.skipif(
-    not hasattr(os, "memfd_create"), reason="here each handshake looks for them"
-)
+pytestmark = pytest.mark.skipif(not hasattr(os, "memfd_create"), reason="needs memfd_create")
 
 
 class Noting(ssl.SSLContext):
-    """Notes what it is to show; ``reads_all``: also what is no file on a disk."""
+    """Records the chain that it is given. Without ``reads_all``, it cannot read a memfd."""
 
     reads_all = True
     shown = b""
 
-    def load_cert_chain(self, certfile: Any, keyfile: Any = None, password: Any = None) -> None:  # noqa: ANN401 - as it is
-        """Take no more than a look."""
+    def load_cert_chain(self, certfile: Any, keyfile: Any = None, password: Any = None) -> None:
+        """Record the chain instead of loading it."""
         assert Path(keyfile).read_text().startswith("-----BEGIN PRIVATE KEY")
         assert password() == b""
         if not self.reads_all and Path(certfile).parent != Path(keyfile).parent:
@@ -34,7 +32,7 @@ class Noting(ssl.SSLContext):
 
 
 def shown_by(directory: Path, own: bytes, trusted: bytes, *, reads_all: bool = True) -> bytes:
-    """Give what a node shows whose certificate is the first of ``own``; nothing if that stays."""
+    """Return the preloaded chain for the certificate in ``own``, or b"" if there is none."""
     certificate, key = directory / "node.crt", directory / "node.key"
     certificate.write_bytes(own)
     key.write_bytes(CertificateAuthority.new().pair.key)
@@ -47,7 +45,7 @@ def shown_by(directory: Path, own: bytes, trusted: bytes, *, reads_all: bool = T
 
 
 def test_each_is_followed_by_who_vouches_for_it(tmp_path: Path) -> None:
-    """RFC 5246 §7.4.2: in this order, whatever the order and the others in the file are."""
+    """RFC 5246 §7.4.2, whatever the order and other content of the CA file."""
     authority, root = below_a_root()
     own, issuer = authority.for_node("node1").certificate, authority.pair.certificate
     trusted = CertificateAuthority.new().pair.certificate + root + issuer
@@ -57,7 +55,6 @@ def test_each_is_followed_by_who_vouches_for_it(tmp_path: Path) -> None:
 
 
 def test_what_is_in_the_file_already_stays(tmp_path: Path) -> None:
-    """Whoever made it knows best; and who is not known cannot be shown."""
     authority, root = below_a_root()
     own, issuer = authority.for_node("node1").certificate, authority.pair.certificate
     assert shown_by(tmp_path, own + issuer, issuer + root) == b""
@@ -65,7 +62,6 @@ def test_what_is_in_the_file_already_stays(tmp_path: Path) -> None:
 
 
 def test_where_files_alone_can_be_read_the_certificate_is_shown_as_it_is(tmp_path: Path) -> None:
-    """Then it merely takes longer."""
     authority, _ = below_a_root()
     own = authority.for_node("node1").certificate
     assert shown_by(tmp_path, own, authority.pair.certificate, reads_all=False) == own

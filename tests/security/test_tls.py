@@ -1,4 +1,4 @@
-"""An encrypted connection keeps the duties of a socket."""
+"""``TlsStream`` behaves like a non-blocking socket."""
 
 from __future__ import annotations
 
@@ -27,21 +27,21 @@ Pair = tuple[TlsStream, ssl.SSLSocket]
 
 
 def native_socket(sock: green.socket) -> socket.socket:
-    """The system's socket below gevent's."""
-    native: socket.socket = getattr(sock, "_sock")  # noqa: B009 - types know nothing of it
+    """Return the native socket inside a gevent socket."""
+    native: socket.socket = getattr(sock, "_sock")  # noqa: B009 - not in the type stubs
     return native
 
 
 @pytest.fixture(scope="module", name="loaded")
 def credentials_of_node1(tmp_path_factory: pytest.TempPathFactory) -> TlsContexts:
-    """Make them once: it takes a moment."""
+    """Create the credentials once per module."""
     directory: Path = tmp_path_factory.mktemp("secure") / "s"
     return load(files_in(made_in(directory, "node1") / "node1"), "node1")
 
 
 @pytest.fixture(params=["TLSv1.2", "TLSv1.3"])
 def pair(loaded: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair]:
-    """Our end, which does not wait, and another that is Python's own."""
+    """Yield a ``TlsStream`` connected to a blocking ``ssl.SSLSocket``."""
     ours, theirs = green.socketpair()
     context = loaded.to_nodes
     context.maximum_version = getattr(ssl.TLSVersion, request.param.replace(".", "_"))
@@ -62,7 +62,6 @@ def pair(loaded: TlsContexts, request: pytest.FixtureRequest) -> Iterator[Pair]:
 
 
 def test_all_that_was_sent_arrives_whatever_the_system_takes_at_a_time(pair: Pair) -> None:
-    """Whoever sends goes on where ``send`` says that it stopped."""
     stream, client = pair
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 8 << 10)
     rng = random.Random(7)
@@ -91,7 +90,6 @@ def test_all_that_was_sent_arrives_whatever_the_system_takes_at_a_time(pair: Pai
 
 
 def test_nothing_is_left_that_the_system_would_not_wake_anybody_for(pair: Pair) -> None:
-    """What was sent in many records is read in one go, however little was asked for."""
     stream, client = pair
     for number in range(100):
         client.sendall(b"%03d" % number)
@@ -106,7 +104,6 @@ def test_nothing_is_left_that_the_system_would_not_wake_anybody_for(pair: Pair) 
 
 
 def test_half_a_record_is_nothing_yet(pair: Pair) -> None:
-    """It is waited for, as on any socket."""
     stream, client = pair
     client.sendall(b"x" * 10_000)
     with pytest.raises(BlockingIOError):
@@ -115,7 +112,6 @@ def test_half_a_record_is_nothing_yet(pair: Pair) -> None:
 
 
 def test_an_end_in_order_is_told_apart_from_a_reset(pair: Pair) -> None:
-    """Python raises an error where no goodbye came."""
     stream, client = pair
     client.suppress_ragged_eofs = False  # type: ignore[attr-defined]
     stream.send(b"all")
@@ -125,23 +121,23 @@ def test_an_end_in_order_is_told_apart_from_a_reset(pair: Pair) -> None:
 
 
 def test_a_socket_that_resets_says_no_goodbye(pair: Pair) -> None:
-    """Else an answer that broke off would look whole."""
+    """Otherwise a truncated response would look complete."""
     stream, client = pair
     client.suppress_ragged_eofs = False  # type: ignore[attr-defined]
     stream.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     stream.send(b"half")
     stream.close()
     assert client.recv(100) == b"half"
-    with pytest.raises(OSError):  # noqa: PT011 - a reset, or an end without a goodbye
+    with pytest.raises(OSError):  # noqa: PT011 - a reset, or EOF without close_notify
         client.recv(100)
 
 
 def test_what_follows_a_goodbye_is_nobodys(pair: Pair) -> None:
-    """Whoever sits between the two could have added it."""
+    """An attacker on the path could have added it."""
     stream, client = pair
     client.sendall(b"last")
     client.settimeout(0.05)
-    with pytest.raises(TimeoutError):  # it waits for our goodbye
+    with pytest.raises(TimeoutError):  # it waits for our close_notify
         client.unwrap()
     raw = socket.socket(fileno=client.detach())
     raw.sendall(b"GET /kv/secret HTTP/1.1\r\n\r\n")
@@ -152,7 +148,6 @@ def test_what_follows_a_goodbye_is_nobodys(pair: Pair) -> None:
 
 
 def test_a_record_that_was_changed_on_the_way_breaks_the_connection(pair: Pair) -> None:
-    """And the other side is told."""
     stream, client = pair
     raw = socket.socket(fileno=client.detach())
     raw.sendall(b"\x17\x03\x03\x00\x20" + b"?" * 32)

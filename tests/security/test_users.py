@@ -1,4 +1,4 @@
-"""Users, roles and tokens as records."""
+"""Users, roles and tokens as access records."""
 
 from __future__ import annotations
 
@@ -28,7 +28,6 @@ RIGHTS = st.builds(Permissions, SPANS, SPANS, st.booleans(), st.booleans())
 def test_what_is_recorded_is_read_as_it_was(
     grants: Permissions, role: Permissions, roles: tuple[str, ...]
 ) -> None:
-    """Whatever bytes the keys have."""
     user, hashed = User(grants, roles, "scrypt"), hash_token(b"t")
     records = {
         b"user/u": user.encode(),
@@ -51,7 +50,6 @@ def test_what_is_recorded_is_read_as_it_was(
 
 
 def test_a_user_may_do_what_its_roles_may() -> None:
-    """Added up; a role that is gone gives nothing, and who is no user has no rights at all."""
     reads = Permissions((prefix_range(b"a"),))
     writes = Permissions((), (prefix_range(b"b"),), sees_state=True)
     users = {"u": User(reads, ("r", "gone")), "root": User(roles=("all",))}
@@ -62,7 +60,7 @@ def test_a_user_may_do_what_its_roles_may() -> None:
 
 
 def test_a_record_that_cannot_be_read_gives_no_rights() -> None:
-    """A field of a later version may take something away."""
+    """A field from a later version may restrict access."""
     good = User(Permissions(administers=True)).encode()
     records = {
         b"user/later": good[:-1] + b',"only_on_mondays":true}',
@@ -75,14 +73,12 @@ def test_a_record_that_cannot_be_read_gives_no_rights() -> None:
 
 
 def test_a_token_is_known_by_all_of_its_hash() -> None:
-    """People see its beginning, which is no use to anybody."""
     hashed = hash_token(b"anchor_x")
     assert token_id(hashed) == hashed.hex()[:12]
     assert hash_token(b"anchor_") != hashed
 
 
 def test_names_can_stand_in_a_path_and_a_certificate() -> None:
-    """And begin with a letter or a digit."""
     assert is_valid_name("billing-2.eu@corp")
     assert not any(map(is_valid_name, ["", "a/b", "-x", "ä", "a b", "x" * 65]))
 
@@ -102,7 +98,6 @@ def test_names_can_stand_in_a_path_and_a_certificate() -> None:
     ],
 )
 def test_a_record_that_makes_no_sense_here_gives_no_right_and_takes_none(record: bytes) -> None:
-    """It may be of a newer version; everybody else goes on."""
     reads = Permissions((prefix_range(b"a"),))
     records = {b"user/u": User(reads, ("r",)).encode(), b"role/r": record, b"user/v": record}
     records |= {b"token/00": record, b"~logins": record}

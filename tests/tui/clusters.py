@@ -1,4 +1,4 @@
-"""Clusters to draw: what their nodes would say, without any node."""
+"""Made-up statuses, samples and view models of clusters."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CLOCK = dt.datetime(2026, 12, 17, 12, 4, 7, tzinfo=dt.UTC)
 
 
 def status(node_id: str, leader_id: str | None, others: dict[str, int]) -> dict[str, Any]:
-    """Say what a node answers; ``others`` are the other members and how far they lag."""
+    """Return a node's ``/status``. ``others`` maps the other members to their lag."""
     number = int(node_id.removeprefix("node"))
     leads = node_id == leader_id
     last = 1_284_906
@@ -65,7 +65,7 @@ def status(node_id: str, leader_id: str | None, others: dict[str, int]) -> dict[
 def sightings(
     leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None
 ) -> list[Sighting]:
-    """See all members of a cluster; those that are down for so many seconds."""
+    """Return a sample of each member. ``down`` maps members to their seconds of downtime."""
     down = down or {}
     seen = []
     for node_id in lags:
@@ -88,7 +88,7 @@ def sightings(
 
 
 def traffic(node_ids: list[str]) -> Traffic:
-    """Give five minutes of it: waves, higher at the first node."""
+    """Return five minutes of wave-shaped request rates, highest on the first node."""
     made = Traffic()
     for at, node_id in enumerate(node_ids, 1):
         writes = reads = 0.0
@@ -119,7 +119,7 @@ EVENTS = [
 
 
 def events() -> tuple[Event, ...]:
-    """Tell of an election."""
+    """Return the events of an election."""
     return tuple(
         read_event(
             {"time": f"2026-12-17T{time}.000Z", "kind": kind, "message": message, **facts}, node_id
@@ -131,7 +131,7 @@ def events() -> tuple[Event, ...]:
 def report(
     leader_id: str | None, lags: dict[str, int], down: dict[str, float] | None = None
 ) -> Report:
-    """Put all of it together."""
+    """Return a complete view model."""
     return Report(
         NOW,
         CLOCK,

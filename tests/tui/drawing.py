@@ -1,4 +1,4 @@
-"""A dashboard without a terminal or a cluster, for tests to press keys on."""
+"""A dashboard without a terminal or a cluster, driven by key presses."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ WELL = {"node1": 0, "node2": 0, "node3": 312}
 
 
 class Drawn(Dashboard):
-    """A dashboard of a healthy cluster of three unless told otherwise."""
+    """Shows a healthy cluster of three nodes unless it is given another view model."""
 
     def __init__(
         self,
@@ -45,14 +45,14 @@ class Drawn(Dashboard):
         self.hurried += 1
 
     def type(self, text: str, *keys: str) -> Drawn:
-        """Press the keys of a text, then others by name."""
+        """Press the characters of a text, then further keys by name."""
         for key in (*text, *keys):
             self.press(key)
-            self.draw(100, 30)  # as in the loop
+            self.draw(100, 30)  # as the main loop does
         return self
 
     def hear(self, *keys: str, seconds: float = 1.0) -> Drawn:
-        """Be told that these keys changed, or without any that some did; then time passes."""
+        """Report that these keys (or, without any, unknown keys) changed, and advance time."""
         if self.followed is not None:
             told = tuple(key.encode() for key in keys) or None
             self.note(Changed(self.followed, told, self.store.revision))
@@ -61,11 +61,11 @@ class Drawn(Dashboard):
         return self
 
     def text(self, width: int = 100, height: int = 30) -> str:
-        """Give all that is shown."""
+        """Return the text of the screen."""
         return "\n".join(self.draw(width, height).lines())
 
     def marked(self) -> list[str]:
-        """Give the texts that are marked, row by row."""
+        """Return the highlighted text of each row that has any."""
         rows = (
             "".join(character for character, _, marked in row if marked).strip()
             for row in self.draw(100, 30).rows

@@ -1,4 +1,4 @@
-"""Keys and members in memory, as a client sees them; and errands that are done at once."""
+"""An in-memory dashboard client, and a task runner that runs jobs immediately."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 
 class Store:
-    """What is needed of :class:`anchor.tui.model.client.DashboardClient`.
+    """A fake :class:`anchor.tui.model.client.DashboardClient`.
 
-    ``done`` lists the changes of members.
+    ``membership_calls`` records the membership changes that were requested.
     """
 
     endpoints = ("10.0.0.1:8001",)
@@ -30,14 +30,13 @@ class Store:
         self.changes: list[Change] = []
         self.endings: dict[bytes, Ending] = {}
         self.places: list[Place] | None = []
-        self.asked = 0  # how often something was read
+        self.asked = 0
         self.done: list[str] = []
         self.trouble: Exception | None = None
         for key, value in values.items():
             self.put(key.replace("__", "/").encode(), value)
 
     def put(self, key: bytes, value: str | bytes) -> int:
-        """Store a value."""
         if self.trouble is not None:
             raise self.trouble
         self.index += 1
@@ -52,18 +51,15 @@ class Store:
         return self.index
 
     def put_if(self, key: bytes, value: str | bytes, mod_index: int) -> int:
-        """Store it if the key is as it was."""
         self._expect(key, mod_index)
         return self.put(key, value)
 
     def delete(self, key: bytes) -> None:
-        """Delete a key."""
         if self.entries.pop(key, None):
             self.revision += 1
             self.changes.append(Change(self.revision, key, None))
 
     def delete_if(self, key: bytes, mod_index: int) -> None:
-        """Delete it if it is as it was."""
         self._expect(key, mod_index)
         self.delete(key)
 
@@ -73,7 +69,7 @@ class Store:
             raise PreconditionFailed(entry.mod_index if entry else None)
 
     def entry(self, key: bytes, *, revision: int | None = None) -> Entry | None:
-        """Read a key as it is, or as it was."""
+        """Read a key, optionally at an earlier revision."""
         self.asked += 1
         if revision is None:
             return self.entries.get(key)
@@ -82,11 +78,11 @@ class Store:
         return next((each.entry for each in until_then if each.key == key), None)
 
     def look(self, key: bytes) -> Look:
-        """Read a key as it is, and when it ends."""
+        """Read a key and its expiry."""
         return Look(self.entry(key), self.endings.get(key))
 
     def locks(self, prefix: bytes) -> LockPage | None:
-        """List the first three who hold locks or wait."""
+        """Return the first three lock entries."""
         self.asked += 1
         if self.places is None:
             return None
@@ -94,7 +90,7 @@ class Store:
         return LockPage(tuple(found[:3]), len(found) > 3)
 
     def stage(self, key: bytes, revision: int) -> Stage:
-        """Say what a key was, or when it was deleted."""
+        """Return a key's version at a revision, which may be a deletion."""
         entry = self.entry(key, revision=revision)
         deletions = (each.revision for each in self.changes if each.key == key and not each.entry)
         last = max((each for each in deletions if each <= revision), default=0)
@@ -134,36 +130,35 @@ class Store:
         return KeyPage(tuple(rest[:limit]), following, self.revision)
 
     def join(self, member_id: str, address: str, **_: object) -> None:
-        """Note who was let in."""
+        """Record the call."""
         self.done.append(f"join {member_id} {address}")
 
     def remove(self, member_id: str, **_: object) -> None:
-        """Note who was removed."""
+        """Record the call."""
         self.done.append(f"remove {member_id}")
 
     def transfer_leadership(self, member_id: str, **_: object) -> dict[str, Any]:
-        """Note who shall lead."""
+        """Record the call."""
         self.done.append(f"transfer {member_id}")
         return {"leader_id": member_id or "node3", "term": 8}
 
 
 class AtOnce:
-    """Errands that are over before ``run`` returns."""
+    """Finishes each job before ``run`` returns."""
 
     def __init__(self, store: Store) -> None:
         self.store = store
 
     def run(
         self,
-        purpose: str,  # noqa: ARG002 - nothing waits here
+        purpose: str,  # noqa: ARG002 - nothing is queued
         job: Callable[[Any], Any],
         then: Callable[[Any], None],
         *,
-        latest: bool = False,  # noqa: ARG002 - the same
+        latest: bool = False,  # noqa: ARG002 - nothing is queued
     ) -> None:
-        """Do it."""
         try:
             result = job(self.store)
-        except Exception as error:  # noqa: BLE001 - it is handed over, as in a thread
+        except Exception as error:  # noqa: BLE001 - passed to the callback, as from a thread
             result = error
         then(result)

@@ -1,4 +1,4 @@
-"""A real terminal, as far as programs can tell: a pseudo-terminal with pyte behind it."""
+"""A pseudo-terminal whose screen is emulated by pyte."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ALTERNATE_SCREEN = (b"\x1b[?1049h", b"\x1b[?1049l")
 
 
 class Terminal:
-    """Runs the program, or another ``command``, on a terminal of its own while entered."""
+    """Runs anchor, or another ``command``, on its own terminal for the duration of ``with``."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Terminal:
         self._ours, theirs = self._open = list(pty.openpty())
         self._set_size(*size)
         self.modes = termios.tcgetattr(theirs)
-        self._theirs = theirs  # held open: else what is written last would be lost
+        self._theirs = theirs  # kept open, or the last output would be lost
         self.process = subprocess.Popen(
             [*command, *arguments],
             stdin=theirs,
@@ -72,17 +72,17 @@ class Terminal:
         self.hang_up()
 
     def hang_up(self) -> None:
-        """Be gone, as when a window is closed or a connection breaks."""
-        while self._open:  # once: somebody else may have the numbers next
+        """Close the terminal, as when a window is closed or a connection breaks."""
+        while self._open:  # close each only once, because descriptors are reused
             os.close(self._open.pop())
 
     @property
     def text(self) -> str:
-        """All that is on the screen."""
+        """The text on the screen."""
         return "\n".join(line.rstrip() for line in self.screen.display)
 
     def read(self, seconds: float) -> bytes:
-        """Take in what the program writes for so long, and return it."""
+        """Process the program's output for this many seconds, and return it."""
         deadline = time.monotonic() + seconds
         taken = b""
         while (remaining := deadline - time.monotonic()) > 0:
@@ -96,7 +96,7 @@ class Terminal:
     def until(
         self, look: Callable[[str], bool], seconds: float = PATIENCE_SECONDS, what: str = ""
     ) -> float:
-        """Wait until the screen is as expected; returns how many seconds it took."""
+        """Wait until the screen satisfies a condition; return the seconds that it took."""
         began = time.monotonic()
         while not look(self.text):
             assert time.monotonic() < began + seconds, f"not within {seconds} s: {what}"
@@ -104,7 +104,7 @@ class Terminal:
         return time.monotonic() - began
 
     def shows(self, text: str, seconds: float = PATIENCE_SECONDS) -> float:
-        """Wait until a text is on the screen; returns how many seconds it took."""
+        """Wait until a text is on the screen; return the seconds that it took."""
         return self.until(lambda shown: text in shown, seconds, text)
 
     def type(self, keys: str | bytes) -> None:
@@ -112,7 +112,7 @@ class Terminal:
         os.write(self._ours, keys.encode() if isinstance(keys, str) else keys)
 
     def resize(self, columns: int, lines: int) -> None:
-        """Have another size, and nothing on the screen until it is drawn anew."""
+        """Resize the terminal and clear its screen."""
         self.screen.erase_in_display(2)
         self.screen.resize(lines, columns)
         self._set_size(columns, lines)
@@ -132,7 +132,7 @@ class Terminal:
 
     @property
     def is_in_order(self) -> bool:
-        """Whether the program left it as it was: its modes, its screen, its cursor."""
+        """Whether the program has restored the terminal's modes, screen and cursor."""
         entered, left = (self.written.rfind(sequence) for sequence in ALTERNATE_SCREEN)
         shown = self.written.rfind(b"\x1b[?25h") > self.written.rfind(b"\x1b[?25l")
         return left >= entered and shown and termios.tcgetattr(self._theirs) == self.modes

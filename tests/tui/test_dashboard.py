@@ -1,4 +1,4 @@
-"""Each key does what the help page says, and none does it while somebody types."""
+"""Each key and command does what the help screen says, and typing suppresses shortcuts."""
 
 from __future__ import annotations
 
@@ -20,39 +20,39 @@ TITLES = ("Cluster", "Node", "Events", "Keys", "Help", "Locks")
 
 
 def keys_of_a_shop() -> Drawn:
-    """Browse a few keys, the cursor on the first one that has a value."""
+    """Open the keys screen with a few keys, the cursor on the first that has a value."""
     store = Store(motto="lose a node", orders__1='{"paid": true}', orders__2="no JSON")
     return Drawn(store=store).type("", "f4")
 
 
 def the_screens() -> None:
-    """F1 to F6 are the screens, in the order of the tabs."""
+    """F1 to F6 open the screens in the order of the tabs."""
     for number, title in enumerate(TITLES, 1):
         assert Drawn().type("", f"f{number}").marked()[0] == f"F{number} {title}"
 
 
 def a_node_by_its_number() -> None:
-    """From any screen."""
+    """A digit selects that node on any screen."""
     assert Drawn().type("3").selected == "node3"
     assert "● node1" in Drawn().type("", "f2").type("1").text()
 
 
 def a_node_after_the_other() -> None:
-    """Around and around."""
+    """Tab and Shift-Tab cycle through the nodes."""
     dashboard = Drawn()
     seen = [dashboard.type("", key).selected for key in ("tab", "tab", "backtab", "backtab")]
     assert seen == ["node3", "node1", "node3", "node2"]
 
 
 def a_command() -> None:
-    """It is typed in the last row."""
+    """A command is typed in the last row."""
     dashboard = Drawn().type(":ls")
     assert dashboard.text().endswith(" :ls")
     assert "KEYS" in dashboard.type("", "enter").text()
 
 
 def asking_now() -> None:
-    """All nodes are asked, and keys are read anew."""
+    """``r`` polls all nodes and reloads the keys."""
     dashboard = keys_of_a_shop()
     dashboard.store.put(b"zebra", "new")
     assert "zebra" not in dashboard.text()
@@ -61,7 +61,7 @@ def asking_now() -> None:
 
 
 def a_pause() -> None:
-    """What is shown stays, and says so, until the next ``p``."""
+    """``p`` freezes the screen until the next ``p``."""
     dashboard = Drawn().type("p")
     dashboard.update(clusters.report(None, {"node1": 0}))
     assert "paused" in dashboard.text()
@@ -72,23 +72,21 @@ def a_pause() -> None:
 
 
 def this_page() -> None:
-    """From any screen."""
     assert "EVERYWHERE" in Drawn().type("?").text()
 
 
 def back() -> None:
-    """To the first screen in the end."""
+    """Esc returns to the first screen."""
     for key in ("f2", "f3", "f4", "f5", "f6"):
         assert Drawn().type("", key, "esc").marked()[0] == "F1 Cluster"
 
 
 def quitting() -> None:
-    """It ends."""
     assert Drawn().type("q").has_ended
 
 
 def moving_down_and_up() -> None:
-    """Among members, events and keys."""
+    """The cursor moves among members, events and keys."""
     assert [Drawn().type("", key).selected for key in ("j", "down")] == ["node3"] * 2
     assert [Drawn().type("", key).selected for key in ("k", "up")] == ["node1"] * 2
     assert "took a snapshot" in Drawn().type("", "f3", *"kkkkkk").marked()[1]
@@ -96,20 +94,19 @@ def moving_down_and_up() -> None:
 
 
 def moving_to_the_ends() -> None:
-    """Of any list."""
     assert [Drawn().type(keys).selected for keys in ("g", "G")] == ["node1", "node3"]
     assert "12:02:07" in Drawn().type("", "f3", "g").marked()[1]
     assert "12:03:52" in Drawn().type("", "f3", "g", "G").marked()[1]
 
 
 def opening() -> None:
-    """A member, a prefix, a value."""
+    """Enter opens a member or a prefix."""
     assert "MACHINE" in Drawn().type("", "enter").text()
     assert "orders/1" in keys_of_a_shop().type("j", "enter").text()
 
 
 def filtering_and_finding() -> None:
-    """Events that have all words; keys that begin so."""
+    """Events are filtered by words, and keys by prefix."""
     filtered = Drawn().type("", "f3").type("/node3 snap", "enter").text()
     assert "1 of 7" in filtered
     assert "node2" not in filtered
@@ -119,7 +116,6 @@ def filtering_and_finding() -> None:
 
 
 def looking_back() -> None:
-    """At earlier values, and forward again."""
     dashboard = keys_of_a_shop().hear("motto")
     dashboard.store.put(b"motto", "keep the data")
     assert "keep the data" in dashboard.hear("motto").text()
@@ -128,7 +124,7 @@ def looking_back() -> None:
 
 
 def forms_of_a_value() -> None:
-    """JSON, text, bytes, and around again."""
+    """``v`` cycles through JSON, text and hex."""
     dashboard = keys_of_a_shop().type("j", "enter")
     assert '"paid": true\n' in dashboard.text()
     assert '{"paid": true}' in dashboard.type("v").text()
@@ -137,14 +133,13 @@ def forms_of_a_value() -> None:
 
 
 def editing() -> None:
-    """And saving."""
     dashboard = keys_of_a_shop().type("e").type("never ", "ctrl-s")
     assert dashboard.store.entries[b"motto"].value == b"never lose a node"
     assert "Saved" in dashboard.text()
 
 
 def deleting() -> None:
-    """Only after a question."""
+    """``d`` deletes only after confirmation."""
     dashboard = keys_of_a_shop().type("d").type("no", "enter")
     assert b"motto" in dashboard.store.entries
     dashboard.type("", "ctrl-u").type("yes", "enter")
@@ -177,7 +172,6 @@ CHECKS: dict[str, Callable[[], None]] = {
 
 @pytest.mark.parametrize("key", [key for key, meaning in KEYS if meaning])
 def test_key_does_what_the_help_page_says(key: str) -> None:
-    """Every one of them."""
     CHECKS[key]()
 
 
@@ -197,7 +191,6 @@ COMMANDED = {
 
 @pytest.mark.parametrize("name", COMMANDS)
 def test_command_does_what_the_help_page_says(name: str) -> None:
-    """Every one of them."""
     typed, answer = COMMANDED[name]
     dashboard = keys_of_a_shop().type(typed, "enter")
     assert answer in dashboard.text()
@@ -205,7 +198,6 @@ def test_command_does_what_the_help_page_says(name: str) -> None:
 
 
 def test_no_key_is_stolen_while_somebody_types() -> None:
-    """Neither from commands, nor from a filter, nor from a value."""
     text = "q12:?/jkpr"
     assert Drawn().type(f":{text}").text().endswith(f":{text}")
     assert f"/{text}" in Drawn().type("", "f3").type(f"/{text}").text()
@@ -214,7 +206,6 @@ def test_no_key_is_stolen_while_somebody_types() -> None:
 
 
 def test_a_member_is_removed_only_after_its_id_was_typed() -> None:
-    """And what becomes of the quorum was shown."""
     dashboard = Drawn().type(":member remove node1", "enter")
     assert "After: 2 of 2 voters up, 2 needed, so that no more node may fail" in dashboard.text()
     dashboard.type("node2", "enter")
@@ -225,7 +216,6 @@ def test_a_member_is_removed_only_after_its_id_was_typed() -> None:
 
 
 def test_read_only_lets_nothing_be_changed() -> None:
-    """No key and no command does."""
     store = Store(motto="lose a node")
     dashboard = Drawn(store=store, is_read_only=True)
     for name, command in COMMANDS.items():
@@ -238,17 +228,15 @@ def test_read_only_lets_nothing_be_changed() -> None:
 
 
 def test_a_value_that_somebody_changed_meanwhile_is_not_overwritten() -> None:
-    """Unless one insists."""
     dashboard = keys_of_a_shop().type("e").type("x")
     dashboard.store.put(b"motto", "theirs")
-    assert "Somebody changed it meanwhile" in dashboard.type("", "ctrl-s").text()
+    assert "Another client changed it" in dashboard.type("", "ctrl-s").text()
     assert dashboard.store.entries[b"motto"].value == b"theirs"
     dashboard.type("", "ctrl-s")
     assert dashboard.store.entries[b"motto"].value == b"xlose a node"
 
 
 def test_a_node_that_stops_with_the_dashboard_is_not_stopped_by_one_key() -> None:
-    """``q`` asks first."""
     dashboard = Drawn()
     dashboard.stops = "node1"
     assert not dashboard.type("q").has_ended
@@ -257,7 +245,7 @@ def test_a_node_that_stops_with_the_dashboard_is_not_stopped_by_one_key() -> Non
 
 
 def test_clicks_open_tabs_and_members() -> None:
-    """The first click on a member selects it, the next one opens it."""
+    """The first click on a member selects it, and the second opens it."""
     dashboard = Drawn()
     row = next(y for y, line in enumerate(dashboard.text().splitlines()) if "● node3" in line)
     dashboard.click(10, row)
@@ -269,7 +257,6 @@ def test_clicks_open_tabs_and_members() -> None:
 
 
 def test_keys_are_read_a_page_at_a_time() -> None:
-    """All of them in the end, as the cursor comes near."""
     store = Store()
     for number in range(450):
         store.put(f"key{number:03}".encode(), "x")
@@ -279,7 +266,7 @@ def test_keys_are_read_a_page_at_a_time() -> None:
 
 
 def test_tab_completes_commands_members_and_keys() -> None:
-    """As far as it is clear; what there is to choose from is shown."""
+    """If there are several completions, they are listed."""
     assert Drawn().type(":me", "tab").text().endswith(":member")
     assert Drawn().type(":member remove n", "tab").text().endswith(":member remove node")
     dashboard = keys_of_a_shop().type(":get ord", "tab")
@@ -289,29 +276,26 @@ def test_tab_completes_commands_members_and_keys() -> None:
 
 
 def test_commands_are_remembered() -> None:
-    """The arrows go through them."""
     dashboard = Drawn().type(":get a", "enter").type(":get b", "enter").type(":", "up", "up")
     assert dashboard.text().endswith(":get a")
     assert dashboard.type("", "down").text().endswith(":get b")
 
 
 @pytest.mark.parametrize(
-    ("typed", "answer"),
+    ("typed", "message"),
     [
-        (":put a", "it is written: put KEY VALUE"),
+        (":put a", "usage: put KEY VALUE"),
         (":nonsense", "nonsense: no such command; try help"),
         (":put 'a", "quotes come in pairs"),
         (":member remove nobody", "there is no such member"),
     ],
 )
 def test_a_mistaken_command_says_what_is_wrong(typed: str, answer: str) -> None:
-    """In one line, and does nothing."""
     assert answer in Drawn().type(typed, "enter").text()
 
 
 def test_what_a_node_refuses_is_shown() -> None:
-    """Not swallowed."""
     dashboard = keys_of_a_shop()
     dashboard.store.trouble = ValueError("no leader")
-    assert "Not done: no leader" in dashboard.type(":put a b", "enter").text()
+    assert "Failed: no leader" in dashboard.type(":put a b", "enter").text()
     assert "Not saved: no leader" in dashboard.type("e").type("x", "ctrl-s").text()

@@ -1,4 +1,4 @@
-"""How nodes are asked, again and again."""
+"""Polling a node for its status and events."""
 
 from __future__ import annotations
 
@@ -12,30 +12,28 @@ PATIENCE_SECONDS = 20.0
 
 
 class Node:
-    """Answers at once, as it is told to."""
+    """A fake client whose responses the test sets."""
 
     def __init__(self) -> None:
         self.is_there = True
         self.told: dict[str, Any] = {}
         self.asked_for_events: list[int] = []
 
-    def status(self, endpoint: str, *, timeout: float) -> dict[str, Any]:  # noqa: ARG002 - it is quick
-        """Say who it is."""
+    def status(self, endpoint: str, *, timeout: float) -> dict[str, Any]:  # noqa: ARG002 - it never blocks
         if not self.is_there:
             raise Unreachable(f"{endpoint}: connection refused")
         return {"node_id": "node1"}
 
-    def events(self, _endpoint: str, since: int, *, wait: float) -> dict[str, Any]:  # noqa: ARG002 - the same
-        """Tell what happened."""
+    def events(self, _endpoint: str, since: int, *, wait: float) -> dict[str, Any]:  # noqa: ARG002 - it never blocks
         self.asked_for_events.append(since)
         return self.told
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing."""
 
 
 def begin(node: Node) -> tuple[Fetcher, queue.Queue[Finding]]:
-    """Watch a node hastily."""
+    """Start a poller with the short interval; return it and the queue of its results."""
     found: queue.Queue[Finding] = queue.Queue()
     fetcher = Fetcher("a:1", found.put, node)
     fetcher.beat_seconds = HASTY_BEAT_SECONDS
@@ -43,7 +41,6 @@ def begin(node: Node) -> tuple[Fetcher, queue.Queue[Finding]]:
 
 
 def test_a_node_is_asked_for_ever() -> None:
-    """Whether it answers or not."""
     node = Node()
     fetcher, found = begin(node)
     for is_there in (True, False, True):
@@ -56,7 +53,7 @@ def test_a_node_is_asked_for_ever() -> None:
 
 
 def test_a_node_that_does_not_wait_is_not_asked_without_pause() -> None:
-    """One that stops answers at once that nothing happened."""
+    """A stopping node returns one immediately."""
     node = Node()
     fetcher, found = begin(node)
     for _ in range(3):
@@ -66,7 +63,6 @@ def test_a_node_that_does_not_wait_is_not_asked_without_pause() -> None:
 
 
 def test_events_are_asked_for_from_where_one_was() -> None:
-    """So that none is told twice."""
     node = Node()
     node.told = {"events": [{"message": "x"}], "next": 5}
     fetcher, found = begin(node)

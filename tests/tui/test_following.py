@@ -1,4 +1,4 @@
-"""How a node is followed, whatever it tells and however it ends."""
+"""The dashboard's key watch: resuming, restarting and rate limiting."""
 
 from __future__ import annotations
 
@@ -20,36 +20,35 @@ PATIENCE_SECONDS = 60.0
 
 
 class Heard:
-    """What was told, for a test to wait for."""
+    """Collects the reported changes for a test to wait for."""
 
     def __init__(self) -> None:
         self._news: queue.Queue[Changed] = queue.Queue()
 
-    def __call__(self, news: Changed, /, *, wakes: bool = True) -> None:  # noqa: ARG002 - it waits
-        """Take news."""
+    def __call__(self, news: Changed, /, *, wakes: bool = True) -> None:  # noqa: ARG002 - the test always waits
         self._news.put(news)
 
     def next(self) -> tuple[list[str] | None, int]:
-        """Wait for the next, and give its keys and its revision."""
+        """Wait for the next change and return its keys and revision."""
         news = self._news.get(timeout=PATIENCE_SECONDS)
         keys = None if news.keys is None else [key.decode() for key in news.keys]
         return keys, news.revision
 
 
 def told(*lines: Mapping[str, object], revision: int = 5) -> Reply:
-    """Answer like a node that breaks off after these lines."""
+    """Return a watch response that breaks off after these lines."""
     body = b"".join(json.dumps(line).encode() + b"\n" for line in lines)
     return Reply(200, body, {"X-Revision": str(revision)})
 
 
 def put(revision: int, key: str, **more: object) -> dict[str, object]:
-    """Tell of a change."""
+    """Return a put event."""
     return {"revision": revision, "type": "put", "key": key, "value": "x", **more}
 
 
 @contextmanager
 def followed(*replies: Reply) -> Iterator[tuple[FakeNode, Heard]]:
-    """Follow ``a/`` at a node that answers so, the last for ever."""
+    """Watch ``a/`` on a node that gives these replies in order, repeating the last."""
     heard = Heard()
     with FakeNode(lambda _: remaining.pop(0) if len(remaining) > 1 else remaining[0]) as node:
         remaining = list(replies)
@@ -62,13 +61,13 @@ def followed(*replies: Reply) -> Iterator[tuple[FakeNode, Heard]]:
 
 @pytest.fixture(autouse=True)
 def _no_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Come back at once."""
+    """Shorten the retry delays."""
     for name in ("RETRY_SECONDS", "DEAF_SECONDS"):
         monkeypatch.setattr(watcher, name, 0.001)
 
 
 def test_it_goes_on_from_the_last_revision_that_was_told_whole() -> None:
-    """And says first that anything may have happened before it began."""
+    """It first reports that any key may have changed before it started."""
     lines = put(6, "a/1"), {"revision": 8}, put(9, "YS8y", key_encoding="base64", more=True)
     with followed(told(*lines), told(put(9, "a/2"))) as (node, heard):
         assert [heard.next() for _ in range(5)] == [
@@ -80,7 +79,7 @@ def test_it_goes_on_from_the_last_revision_that_was_told_whole() -> None:
 
 
 def test_a_revision_that_only_another_store_had_is_not_waited_for() -> None:
-    """White space says that the node is there, and not yet as far as that."""
+    """The node signals that with whitespace."""
     waiting = Reply(200, b" ", {"X-Revision": "6"})
     with followed(told(put(6, "a/1")), waiting, told(revision=3)) as (node, heard):
         assert [heard.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 3)]
@@ -89,7 +88,6 @@ def test_a_revision_that_only_another_store_had_is_not_waited_for() -> None:
 
 @pytest.mark.parametrize("is_at_once", [True, False])
 def test_what_is_forgotten_is_not_waited_for(*, is_at_once: bool) -> None:
-    """It begins anew, and anything may have happened."""
     compacted = problem(410, "compacted") if is_at_once else told({"error": "compacted"})
     with followed(told(put(6, "a/1")), compacted, told(revision=70)) as (node, heard):
         assert [heard.next() for _ in range(3)] == [(None, 5), (["a/1"], 6), (None, 70)]
@@ -97,12 +95,11 @@ def test_what_is_forgotten_is_not_waited_for(*, is_at_once: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    "refusal", [problem(404, "not_found"), problem(503, "upgrade_in_progress")]
+    "rejection", [problem(404, "not_found"), problem(503, "upgrade_in_progress")]
 )
 def test_a_node_that_knows_no_watches_is_left_alone(
     refusal: Reply, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """For a while, and nothing is said of it."""
     monkeypatch.setattr(watcher, "RETRY_SECONDS", 1000.0)
     monkeypatch.setattr(watcher, "NO_WATCH_SECONDS", 0.001)
     with followed(refusal, refusal, told(revision=7)) as (_, heard):
@@ -111,7 +108,6 @@ def test_a_node_that_knows_no_watches_is_left_alone(
 
 @pytest.mark.parametrize("is_long", [True, False])
 def test_who_is_told_too_much_listens_no_more_for_a_while(*, is_long: bool) -> None:
-    """Then anything may have happened."""
     lines = [put(6, "a/1", value="x" * 1_000_000)] if is_long else [put(6, "a/1")] * 5000
     with followed(told(*lines), told(revision=9000)) as (node, heard):
         heard.next()
@@ -124,7 +120,6 @@ def test_who_is_told_too_much_listens_no_more_for_a_while(*, is_long: bool) -> N
 
 
 def test_another_node_is_told_from_where_one_was() -> None:
-    """But what begins otherwise is another matter."""
     heard = Heard()
     both = Following(heard)
     with (

@@ -1,4 +1,4 @@
-"""Keys that change while they are looked at."""
+"""The keys screen while keys change."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.tui.store import Store
 
 
 def browse(*names: str) -> Drawn:
-    """Look at keys, the cursor on the first."""
+    """Open the keys screen with these keys, the cursor on the first."""
     store = Store()
     for name in names:
         store.put(name.encode(), "as it was")
@@ -15,13 +15,13 @@ def browse(*names: str) -> Drawn:
 
 
 def rows(dashboard: Drawn) -> list[str]:
-    """Give the rows of keys as they are shown, each a sign and a name."""
+    """Return the visible rows of keys, each with its marker and name."""
     lines = dashboard.text().splitlines()[4:-1]
     return [row for line in lines if (row := " ".join(line[:30].split()))]
 
 
 def test_what_changes_is_marked_for_a_moment() -> None:
-    """New keys appear in their place, deleted ones go; of what is below, the prefix is marked."""
+    """A change under a prefix marks the prefix, and deleted keys disappear."""
     dashboard = browse("a", "c", "d", "orders/1", "z")
     dashboard.store.put(b"b", "new")
     dashboard.store.put(b"d", "another")
@@ -34,7 +34,7 @@ def test_what_changes_is_marked_for_a_moment() -> None:
 
 
 def test_the_cursor_stays_on_its_key_and_the_screen_where_it_is() -> None:
-    """Whatever comes and goes above; where the key itself goes, the next one is looked at."""
+    """If the selected key is deleted, the next one is selected."""
     dashboard = browse(*(f"key{number:03}" for number in range(100, 500)))
     dashboard.type("jjj", *["pagedown"] * 6, *["k"] * 5)
     before = rows(dashboard)
@@ -50,7 +50,6 @@ def test_the_cursor_stays_on_its_key_and_the_screen_where_it_is() -> None:
 
 
 def test_what_is_far_from_the_screen_is_read_when_one_comes_there() -> None:
-    """A page is read, however many keys there are; nothing old is shown in the end."""
     dashboard = browse(*(f"key{number:03}" for number in range(450))).type("GGG")
     dashboard.store.delete(b"key000")
     dashboard.store.put(b"key449", "another")
@@ -62,7 +61,6 @@ def test_what_is_far_from_the_screen_is_read_when_one_comes_there() -> None:
 
 
 def test_a_value_changes_as_it_is_read() -> None:
-    """The form that was chosen stays; what is being edited is left alone."""
     dashboard = browse("a").type("", "enter").type("v")
     dashboard.store.put(b"a", "<new>")
     assert "3c 6e 65 77 3e" in dashboard.hear("a").text()
@@ -73,7 +71,6 @@ def test_a_value_changes_as_it_is_read() -> None:
 
 
 def test_keys_that_change_all_the_time_are_read_now_and_then() -> None:
-    """And the last change is not forgotten."""
     dashboard = browse("a")
     asked = dashboard.store.asked
     for number in range(100):
@@ -86,7 +83,6 @@ def test_keys_that_change_all_the_time_are_read_now_and_then() -> None:
 
 
 def test_nothing_is_followed_that_is_not_shown() -> None:
-    """Nor while it is paused."""
     dashboard = browse("a", "orders/1")
     assert dashboard.followed == b""
     assert dashboard.type("j", "enter").followed == b"orders/"

@@ -1,4 +1,4 @@
-"""Keys that end while they are looked at."""
+"""The keys screen while keys expire."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.tui.store import Store
 
 
 def browse(**seconds_left: float) -> Drawn:
-    """Look at keys that end, the cursor on the first."""
+    """Open the keys screen with expiring keys, the cursor on the first."""
     store = Store()
     for name, seconds in seconds_left.items():
         store.put(name.encode(), "v")
@@ -19,7 +19,7 @@ def browse(**seconds_left: float) -> Drawn:
 
 
 def pass_time(dashboard: Drawn, seconds: int = 1) -> str:
-    """Let seconds go by in which nothing is heard, and look each time."""
+    """Advance time without any watch event, drawing each second; return the screen."""
     for _ in range(seconds):
         dashboard.update(replace(dashboard.report, now=dashboard.report.now + 1.0))
         dashboard.text()
@@ -27,25 +27,25 @@ def pass_time(dashboard: Drawn, seconds: int = 1) -> str:
 
 
 def test_time_is_counted_down_without_asking_until_half_of_it_is_over() -> None:
-    """Then the key may have been kept alive unseen, by a session."""
+    """A session may have been renewed without any visible change."""
     dashboard = browse(a=40.0, b=7200.0)
     assert "2 h left" in dashboard.text()
     asked = dashboard.store.asked
     shown = pass_time(dashboard, 19)
     assert dashboard.store.asked == asked
     assert "21 s left" in shown
-    assert "ends in 21 s  ttl 40 s" in shown
+    assert "expires in 21 s  ttl 40 s" in shown
     assert "1 h left" in shown
     dashboard.store.endings[b"a"] = Ending("ttl 40 s", 35.0)
     shown = pass_time(dashboard)
     assert dashboard.store.asked == asked + 2  # the keys, and the value
     assert "35 s left" in shown
-    assert "ends in 35 s" in shown
-    assert "•" not in shown  # it is the same key
+    assert "expires in 35 s" in shown
+    assert "•" not in shown  # a renewal is not a change
 
 
 def test_a_key_whose_time_is_up_is_looked_at_each_second_until_it_is_gone() -> None:
-    """It may take a second or two longer, or until there is a leader again."""
+    """Its deletion may take a few seconds, or wait for a leader."""
     dashboard = browse(a=1.0, b=7200.0)
     dashboard.store.endings[b"a"] = Ending("ttl 40 s", 0.0)
     asked = dashboard.store.asked
@@ -59,11 +59,10 @@ def test_a_key_whose_time_is_up_is_looked_at_each_second_until_it_is_gone() -> N
 
 
 def test_a_key_that_is_written_so_that_it_stays_has_no_time_left() -> None:
-    """What was told before is forgotten."""
     dashboard = browse(a=40.0)
     del dashboard.store.endings[b"a"]
     dashboard.store.put(b"a", "stays")
     shown = dashboard.hear("a").text()
     assert "stays" in shown
     assert "left" not in shown
-    assert "ends in" not in shown
+    assert "expires in" not in shown

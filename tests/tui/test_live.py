@@ -1,4 +1,4 @@
-"""The dashboard in front of a real node, without a terminal."""
+"""The dashboard connected to real nodes, without a terminal."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def shows(live: LiveDashboard, *texts: str) -> str:
-    """Wait until all these are on the screen, and give what is."""
+    """Wait until all these texts are on the screen, and return the screen."""
 
     def look() -> str:
         live.take_news()
@@ -25,7 +25,7 @@ def shows(live: LiveDashboard, *texts: str) -> str:
 
 
 def test_keys_are_shown_as_they_change_and_as_they_were(tmp_path: Path) -> None:
-    """Also when the node that tells of them dies: another one goes on from there."""
+    """The watch moves to another node when its node dies."""
     with running_cluster(tmp_path, 3) as cluster:
         endpoints = [f"127.0.0.1:{node.http_port}" for node in cluster.nodes]
         with Client(endpoints) as client, LiveDashboard(endpoints, lambda *_: "") as live:
@@ -47,7 +47,7 @@ def test_keys_are_shown_as_they_change_and_as_they_were(tmp_path: Path) -> None:
             live.dashboard.press("esc")
             client.put("orders/1", "x")
             shows(live, "+ orders/")
-            client.put("motto", "x" * 1_000_000)  # more than one wants to be told
+            client.put("motto", "x" * 1_000_000)  # exceeds the watch's rate limit
             shows(live, "• motto", "977 KiB")
             cluster.leader().kill()
             client.delete("orders/1", timeout=60.0)
@@ -56,7 +56,7 @@ def test_keys_are_shown_as_they_change_and_as_they_were(tmp_path: Path) -> None:
 
 
 def test_locks_are_shown_as_they_change_hands(tmp_path: Path) -> None:
-    """With who waits; a key that ends is shown with its time."""
+    """Waiters are listed, and a lock's key shows its expiry."""
     with running_cluster(tmp_path, 1) as cluster:
         endpoint = f"127.0.0.1:{cluster.nodes[0].http_port}"
         with (

@@ -1,4 +1,4 @@
-"""The screen of locks."""
+"""The locks screen."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 def place(lock: str, who: str | None, token: int, *, holds: bool = False) -> Place:
-    """Stand in line."""
+    """Return an entry of a lock's queue."""
     key = f"{lock}/{token:016x}".encode()
     raw = None if who is None else who.encode()
     return Place(lock.encode(), holds, raw, token, 12.0, key)
@@ -30,7 +30,7 @@ NIGHTLY = [
 
 
 def looking(*places: Place) -> Drawn:
-    """Look at these locks."""
+    """Open the locks screen with these entries."""
     store = Store()
     store.places = list(places)
     for each in places:
@@ -39,13 +39,13 @@ def looking(*places: Place) -> Drawn:
 
 
 def rows(dashboard: Drawn) -> list[str]:
-    """Give what is shown below the headings."""
+    """Return the rows below the headings."""
     lines = [" ".join(line.split()) for line in dashboard.text().splitlines()[5:-1]]
     return [line for line in lines if line]
 
 
 def test_each_lock_is_shown_with_its_holder_and_who_waits_in_order() -> None:
-    """As they change hands, the cursor on whom it was."""
+    """The cursor stays on its entry when the lock changes hands."""
     dashboard = looking(*NIGHTLY).type("j")
     assert rows(dashboard) == [
         "nightly held by ann 12 12 s", "waits bob 15 12 s", f"waits {UNKNOWN} 16 12 s",
@@ -57,7 +57,6 @@ def test_each_lock_is_shown_with_its_holder_and_who_waits_in_order() -> None:
 
 
 def test_the_key_that_keeps_a_place_is_one_step_away() -> None:
-    """Who deletes it takes the place away."""
     dashboard = looking(*NIGHTLY).type("j", "enter")
     assert "KEYS  nightly/" in dashboard.text()
     assert "nightly/000000000000000f" in dashboard.text()
@@ -66,7 +65,6 @@ def test_the_key_that_keeps_a_place_is_one_step_away() -> None:
 
 
 def test_a_click_selects_a_place_and_the_next_one_opens_it() -> None:
-    """As with members and keys."""
     dashboard = looking(*NIGHTLY)
     row = next(y for y, line in enumerate(dashboard.text().splitlines()) if "bob" in line)
     dashboard.click(10, row)
@@ -76,7 +74,6 @@ def test_a_click_selects_a_place_and_the_next_one_opens_it() -> None:
 
 
 def test_locks_are_found_by_the_beginning_of_their_names() -> None:
-    """Where there are more than are shown, that is said."""
     dashboard = looking(*NIGHTLY, place("weekly", "cid", 20, holds=True))
     assert "There are more" in dashboard.text()
     assert "cid" not in dashboard.text()
@@ -88,7 +85,7 @@ def test_locks_are_found_by_the_beginning_of_their_names() -> None:
 def test_locks_are_asked_for_while_they_are_shown_and_not_all_the_time(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Each second; less often where that takes a node long."""
+    """The interval is one second, or longer if the request is slow."""
     dashboard = looking(*NIGHTLY)
     asked = dashboard.store.asked
     pass_time(dashboard, 10)
@@ -105,15 +102,13 @@ def test_locks_are_asked_for_while_they_are_shown_and_not_all_the_time(
 
 
 def test_what_there_is_not_is_said() -> None:
-    """No lock, or no way to find out."""
-    assert "Nobody holds a lock" in looking().text()
+    assert "No locks are held" in looking().text()
     dashboard = looking()
     dashboard.store.places = None
-    assert "of a version that tells of no locks" in pass_time(dashboard)
+    assert "version cannot list locks" in pass_time(dashboard)
 
 
 def test_an_answer_is_read_byte_for_byte() -> None:
-    """Names and values may be no text."""
     ends = {"session": "0" * 16, "seconds_left": 2.5}
     here = {"key": "n/0", "key_encoding": "utf-8", "token": 7, "ends": ends}
     lock = {

@@ -1,4 +1,4 @@
-"""What findings come to, and who is watched for more."""
+"""Combining poll results, discovering members and deriving rates."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ if TYPE_CHECKING:
 
 
 def said(node_id: str, leader_id: str | None = "node2") -> Status:
-    """What a member of three says."""
+    """Return the status of a member of a cluster of three."""
     return read_status(
         status(node_id, leader_id, {f"node{n}": 0 for n in (1, 2, 3) if node_id != f"node{n}"})
     )
 
 
 def test_members_are_found_through_the_first_that_answers() -> None:
-    """Each is watched once, at the address that was given if there is one."""
+    """Each is polled once, at the given address if there is one."""
     observatory = Observatory(["localhost:8001", "localhost:8002"])
     assert observatory.endpoints() == ("localhost:8001", "localhost:8002")
     observatory.take(Answered("localhost:8001", NOW, said("node1")))
@@ -39,7 +39,6 @@ def test_members_are_found_through_the_first_that_answers() -> None:
 
 
 def test_an_address_that_is_none_is_not_watched() -> None:
-    """Whatever answers may say anything."""
     observatory = Observatory(["a:1"])
     for address in ("", "nonsense", "h:99999", "a b:1"):
         answer = {"node_id": "n1", "peers": [{"id": "n2", "http_address": address}]}
@@ -48,14 +47,12 @@ def test_an_address_that_is_none_is_not_watched() -> None:
 
 
 def test_an_answer_about_events_may_be_anything() -> None:
-    """One goes on from where one was."""
     assert read_events({}, 7) == ((), 7)
     assert read_events({"events": [3, None], "next": "x"}, 7) == ((), 7)
     assert read_events({"events": [{"message": "x"}], "next": 8}, 7)[1] == 8
 
 
 def test_requests_go_to_the_leader_first_and_to_the_dead_last() -> None:
-    """So that an edit is answered at once."""
     observatory = Observatory(["a:1", "b:2", "c:3"])
     for endpoint, node_id in (("a:1", "node1"), ("b:2", "node2"), ("c:3", "node3")):
         observatory.take(Answered(endpoint, NOW, said(node_id)))
@@ -64,7 +61,6 @@ def test_requests_go_to_the_leader_first_and_to_the_dead_last() -> None:
 
 
 def test_keys_are_followed_at_the_node_that_is_looked_at() -> None:
-    """Or where somebody answers, if that one does not."""
     observatory = Observatory(["a:1", "b:2", "c:3"])
     for endpoint, node_id in (("a:1", "node1"), ("b:2", "node2"), ("c:3", "node3")):
         observatory.take(Answered(endpoint, NOW, said(node_id)))
@@ -74,7 +70,6 @@ def test_keys_are_followed_at_the_node_that_is_looked_at() -> None:
 
 
 def test_the_time_without_a_leader_is_counted_from_when_it_was_lost() -> None:
-    """And that of the next one from when it came; of the first one it is not known."""
     observatory = Observatory(["a:1"])
     observatory.take(Answered("a:1", NOW, said("node1")))
     assert observatory.report(NOW, CLOCK).leader_since is None
@@ -85,7 +80,6 @@ def test_the_time_without_a_leader_is_counted_from_when_it_was_lost() -> None:
 
 
 def test_events_of_all_nodes_are_one_story() -> None:
-    """In the order of their times, each with its node."""
     observatory = Observatory(["a:1", "b:2"])
     for endpoint, node_id, seconds in (("a:1", "node1", (1, 3)), ("b:2", "node2", (2,))):
         observatory.take(Answered(endpoint, NOW, said(node_id)))
@@ -101,7 +95,6 @@ def test_events_of_all_nodes_are_one_story() -> None:
 
 
 def test_what_every_member_tells_is_shown_once() -> None:
-    """But again if it happened again."""
     told = [
         read_event({"time": f"2026-12-17T12:00:{second}Z", "message": "node3 is a voter"}, node)
         for second, node in (("01", "node1"), ("02", "node2"), ("02", "node3"), ("30", "node2"))
@@ -110,7 +103,6 @@ def test_what_every_member_tells_is_shown_once() -> None:
 
 
 def test_rates_come_from_counters() -> None:
-    """Whatever happened to the node between two looks."""
     flow = Flow()
 
     def rate_after(seconds: int, total: int) -> float | None:
@@ -120,12 +112,11 @@ def test_rates_come_from_counters() -> None:
     assert rate_after(0, 1000) is None
     assert rate_after(2, 1500) == 250
     assert flow.rates.columns(NOW + 3, 3, 1) == [None, 250, 250]
-    assert rate_after(3, 40) == 40  # it started anew
-    assert rate_after(60, 90) is None  # nobody knows when
+    assert rate_after(3, 40) == 40  # the node restarted
+    assert rate_after(60, 90) is None  # the gap is too long
 
 
 def test_the_cluster_does_what_its_members_do() -> None:
-    """Rates add up; the slowest node says how long it takes."""
     traffic = Traffic()
     for node_id, writes in (("node1", 10), ("node2", 30)):
         traffic.note(node_id, NOW, Requests(writes=0))

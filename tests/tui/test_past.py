@@ -1,4 +1,4 @@
-"""What a key was before, as far back as anybody knows."""
+"""The history pane, which lists a key's earlier versions."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.tui.store import Store
 
 
 def read(store: Store, *values: str | None) -> Drawn:
-    """Read the key ``a``, which had these values; None: it was deleted."""
+    """Write these values to the key ``a`` (None deletes it), then open the key."""
     for value in values:
         if value is None:
             store.delete(b"a")
@@ -20,15 +20,14 @@ def read(store: Store, *values: str | None) -> Drawn:
 
 
 def before(dashboard: Drawn) -> list[str]:
-    """Give the list of what it was, as it is shown."""
+    """Return the rows of the history pane."""
     lines = dashboard.text().partition("BEFORE")[2].splitlines()
     return [" ".join(line[50:].split()) for line in lines[1:-2] if line[50:].strip()]
 
 
 def test_earlier_values_are_listed_with_their_revisions() -> None:
-    """The newest first, over deletions, to the end."""
     dashboard = read(Store(), "one", "two", None, "three\nlines", "now")
-    assert "made at 5" in " ".join(dashboard.text().split())
+    assert "created at 5" in " ".join(dashboard.text().split())
     assert before(dashboard) == [
         "5 three lines", "4 deleted", "3 two", "2 one", "there was no such key",
     ]  # fmt: skip
@@ -36,16 +35,15 @@ def test_earlier_values_are_listed_with_their_revisions() -> None:
 
 
 def test_the_long_revisions_after_a_restore_are_shown_whole() -> None:
-    """On lines of their own where one is too short."""
     store = Store()
     store.revision = store.oldest_revision = 219_961_644_053_740
     lines = read(store, "one", "two").text().splitlines()
     assert any("revision 219,961,644,053,742" in line for line in lines)
-    assert any("made at 219,961,644,053,741" in line for line in lines)
+    assert any("created at 219,961,644,053,741" in line for line in lines)
 
 
 def test_an_earlier_value_is_looked_at_and_can_come_back() -> None:
-    """Also that of a key which somebody has deleted."""
+    """Also for a deleted key."""
     store = Store()
     dashboard = read(store, '{"is": 1}', None, "x")
     assert "as of revision 3" in dashboard.type("b").text()
@@ -59,18 +57,17 @@ def test_an_earlier_value_is_looked_at_and_can_come_back() -> None:
 
 
 def test_a_save_does_not_take_the_place_of_what_nobody_has_seen() -> None:
-    """What changes while one looks back is found when one is back, and the list stays in place."""
+    """The list also stays in place while an earlier version is selected."""
     store = Store()
     dashboard = read(store, "one", "two", "three").type("b")
     store.put(b"a", "theirs")
     assert before(dashboard.hear("a"))[0] == "3 two"
-    assert "Somebody changed it meanwhile" in dashboard.type("e", "ctrl-s").text()
+    assert "Another client changed it" in dashboard.type("e", "ctrl-s").text()
     assert store.entries[b"a"].value == b"theirs"
     assert before(dashboard.type("", "esc").hear("other"))[:2] == ["4 three", "3 two"]
 
 
 def test_thousands_of_large_values_are_read_a_few_at_a_time() -> None:
-    """All can be looked at, whole, and only their beginnings are kept."""
     store = Store()
     for number in range(100):
         store.put(b"a", f"{number} {'x' * 2 * KEPT_BYTES} the end of {number}")
@@ -86,18 +83,16 @@ def test_thousands_of_large_values_are_read_a_few_at_a_time() -> None:
 
 
 def test_what_is_forgotten_is_said_to_be() -> None:
-    """Nothing is made up."""
     store = Store()
     for value in "123456":
         store.put(b"a", value)
     store.oldest_revision = 5
     dashboard = read(store)
-    assert before(dashboard) == ["6 5", "5 4", "all is forgotten"]
-    assert "Before that all is forgotten" in dashboard.type("bbb").text()
+    assert before(dashboard) == ["6 5", "5 4", "history is compacted"]
+    assert "Before that history is compacted" in dashboard.type("bbb").text()
 
 
 def test_a_key_that_is_not_there_has_a_past() -> None:
-    """Whenever it was deleted, and whoever saw that."""
     store = Store()
     dashboard = read(store, "long ago", None, "lost", None)
     assert "deleted at revision 5" in dashboard.text()
@@ -111,7 +106,6 @@ def test_a_key_that_is_not_there_has_a_past() -> None:
 
 
 def test_a_cluster_without_revisions_is_shown_as_before() -> None:
-    """Nobody complains."""
     store = Store()
     store.put(b"a", "one")
     store.put(b"a", "two")
@@ -125,7 +119,6 @@ def test_a_cluster_without_revisions_is_shown_as_before() -> None:
 
 
 def test_the_age_of_a_revision_is_known_if_it_was_seen() -> None:
-    """Not of those from before, or of a time when nobody looked."""
     ages = Ages()
     for revision, now in ((10, 100.0), (10, 105.0), (12, 107.0), (13, 107.5), (50, 300.0)):
         ages.note(revision, now)

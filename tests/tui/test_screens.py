@@ -1,7 +1,7 @@
-"""What each screen looks like, to the cell, in the sizes that terminals have.
+"""Compares each screen with a stored copy, at common terminal sizes.
 
-After a change that is meant to change them, ``ANCHOR_REWRITE_SCREENS=1`` rewrites ``screens/``.
-Look at the difference as you would look at the screen.
+After an intended change, run with ``ANCHOR_REWRITE_SCREENS=1`` to rewrite ``screens/``, and review
+the diff.
 """
 
 from __future__ import annotations
@@ -31,14 +31,14 @@ FIVE = {"node1": 0, "node2": 0, "node3": 312, "node4": 31_200, "node5": 0}
 
 
 def browsing() -> Drawn:
-    """Look at a key among others."""
+    """Show one key in a list of several."""
     limits = '{"requests": 100, "burst": {"size": 20, "seconds": 5}}'
     store = Store(motto="lose a node", config__flags="dark=on\nbeta=off", config__limits=limits)
     return Drawn(store=store).type("", "f4", "enter", "j")
 
 
 def looking_back() -> Drawn:
-    """Look at what a key was, a moment after another one changed."""
+    """Show an earlier version of a key, just after other keys have changed."""
     dashboard = browsing().hear("other")
     store = dashboard.store
     for burst in (30, 40):
@@ -50,7 +50,7 @@ def looking_back() -> Drawn:
 
 
 def ending() -> Drawn:
-    """Look at keys that end."""
+    """Show expiring keys."""
     store = Store(workers__7="10.0.0.7", workers__8="10.0.0.8", workers__all="2")
     store.endings[b"workers/7"] = Ending("ttl 15 s", 12.5)
     store.endings[b"workers/8"] = Ending("session 0000000000700000", 3600.0)
@@ -58,39 +58,38 @@ def ending() -> Drawn:
 
 
 def locks() -> Drawn:
-    """Look at who holds them."""
+    """Show the locks screen."""
     return looking(place("jobs/weekly", "ann@desk-12", 1204, holds=True), *NIGHTLY[:2])
 
 
 def nobody() -> Drawn:
-    """Ask where nobody is."""
+    """Show a dashboard whose only endpoint is unreachable."""
     gone = Sighting("localhost:8001", failing_since=1.0, error="localhost:8001: connection refused")
     return Drawn(Report(clusters.NOW, clusters.CLOCK, cluster_of([gone], clusters.NOW)))
 
 
 SCENES: dict[str, Callable[[], Drawn]] = {
     "cluster": Drawn,
-    "cluster_of_five_with_troubles": lambda: Drawn(
+    "cluster_of_five_with_failures": lambda: Drawn(
         clusters.report("node2", FIVE, down={"node1": 27.0, "node5": 400.0})
     ),
     "no_leader": lambda: Drawn(clusters.report(None, WELL, down={"node2": 1.0})),
     "quorum_lost": lambda: Drawn(clusters.report(None, WELL, down={"node1": 9.0, "node2": 9.0})),
-    "nobody": nobody,
+    "unreachable": nobody,
     "node": lambda: Drawn().type("", "f2"),
     "events": lambda: Drawn().type("", "f3"),
     "keys": browsing,
-    "key_before": looking_back,
-    "keys_that_end": ending,
+    "key_history": looking_back,
+    "expiring_keys": ending,
     "locks": locks,
     "editing": lambda: browsing().type("e"),
     "help": lambda: Drawn().type("?"),
-    "question": lambda: Drawn().type(":member remove node1", "enter").type("node"),
+    "confirmation": lambda: Drawn().type(":member remove node1", "enter").type("node"),
 }
 
 
 @pytest.mark.parametrize("name", SCENES)
 def test_screen(name: str) -> None:
-    """It is drawn exactly so, in each size."""
     dashboard = SCENES[name]()
     drawn = "\n".join(
         f"{f' {width} x {height} ':=^{width}}\n{dashboard.text(width, height)}"
@@ -104,7 +103,6 @@ def test_screen(name: str) -> None:
 
 @pytest.mark.parametrize("name", SCENES)
 def test_all_that_is_drawn_has_a_stand_in_where_there_is_only_ascii(name: str) -> None:
-    """``--ascii`` never has to show a question mark for a character of ours."""
     text = SCENES[name]().text()
     ours = {character for character in text if not character.isascii()}
     assert "?" not in {in_ascii(character) for character in ours}
@@ -112,7 +110,6 @@ def test_all_that_is_drawn_has_a_stand_in_where_there_is_only_ascii(name: str) -
 
 @pytest.mark.parametrize("name", SCENES)
 def test_any_size_is_drawn(name: str) -> None:
-    """From nothing to more than there is to say."""
     dashboard = SCENES[name]()
     for width, height in [(1, 1), (39, 12), (40, 13), (59, 18), (76, 15), (77, 40), (250, 80)]:
         picture = dashboard.draw(width, height)
@@ -120,10 +117,9 @@ def test_any_size_is_drawn(name: str) -> None:
 
 
 def test_who_may_not_look_is_told_so() -> None:
-    """Somebody answers, and it is no use to name others."""
-    refused = Sighting("a:1", failing_since=1.0, error="forbidden: the user u has no right to")
+    refused = Sighting("a:1", failing_since=1.0, error="forbidden: the user u has no permission to")
     report = Report(clusters.NOW, clusters.CLOCK, cluster_of([refused], clusters.NOW))
-    assert wording(report)[0] == "You are not let in"
+    assert wording(report)[0] == "Access denied"
     assert "--token-file" in wording(report)[1]
 
 

@@ -1,4 +1,4 @@
-"""The dashboard on a real terminal, in front of nodes that are made up."""
+"""The dashboard on a pseudo-terminal, connected to fake nodes."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ if TYPE_CHECKING:
     from tests.client.replies import Seen
 
 REFRESH_SECONDS = 1.0
-BUSY_SECONDS = 1.0  # a machine that has much else to do makes a test slow, not wrong
+BUSY_SECONDS = 1.0  # slack for a loaded machine
 
 
 class Cluster:
-    """Three nodes that say what they are told to."""
+    """Three fake nodes whose state the test sets."""
 
     def __init__(self, stack: ExitStack) -> None:
         self.leader_id: str | None = "node2"
@@ -41,7 +41,7 @@ class Cluster:
 
     @property
     def endpoint(self) -> str:
-        """The one that the dashboard is given."""
+        """The endpoint that the dashboard is given."""
         return self.nodes["node1"].endpoint
 
     def _of(self, node_id: str) -> Callable[[Seen], Reply | Act]:
@@ -49,7 +49,7 @@ class Cluster:
             if node_id in self.dead:
                 return Act.CLOSE
             if seen.target != "/status":
-                return problem(404, "not_found")  # as a node without events, and without keys
+                return problem(404, "not_found")  # like a node without events or keys
             others = {each: 0 for each in self.nodes if each != node_id}
             said = status(node_id, self.leader_id, others)
             said["http_address"] = self.nodes[node_id].endpoint
@@ -63,14 +63,14 @@ class Cluster:
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:
-    """Nodes for all tests here; who changes them puts them right again."""
+    """Yield the nodes shared by this module. A test that changes them must restore them."""
     with ExitStack() as stack:
         yield Cluster(stack)
 
 
 @contextmanager
 def dashboard(cluster: Cluster, *flags: str, **environ: str) -> Iterator[Terminal]:
-    """Have it on a terminal, with something to see."""
+    """Start the dashboard on a terminal and wait until it shows the cluster."""
     arguments = ("dashboard", "--endpoints", cluster.endpoint, *flags)
     with Terminal(*arguments, size=(100, 30), **environ) as terminal:
         terminal.shows("node2 leads")
@@ -79,7 +79,6 @@ def dashboard(cluster: Cluster, *flags: str, **environ: str) -> Iterator[Termina
 
 
 def test_it_lives_on_a_terminal(cluster: Cluster) -> None:
-    """It draws little and works little, answers at once, fits any size, and tidies up."""
     with dashboard(cluster) as terminal:
         terminal.read(1.0)
         before = resource_seconds(terminal.process.pid)
@@ -88,7 +87,7 @@ def test_it_lives_on_a_terminal(cluster: Cluster) -> None:
         answered = []
         for _ in range(5):
             terminal.type("\x1bOR")  # F3
-            terminal.shows("Nothing is known to have happened")
+            terminal.shows("No events")
             with Stopwatch() as watch:
                 terminal.type("\x1b")
                 terminal.shows("WRITES")
@@ -100,7 +99,7 @@ def test_it_lives_on_a_terminal(cluster: Cluster) -> None:
         for columns, lines in ((80, 24), (40, 12), (20, 3), (120, 40)):
             terminal.resize(columns, lines)
             terminal.shows("node2 leads"[: columns - 6])
-        assert b"\x1b[2J" not in terminal.read(1.5)  # it stays, and is not drawn again and again
+        assert b"\x1b[2J" not in terminal.read(1.5)  # the screen is not cleared repeatedly
         terminal.shows("F5 Help")
         terminal.type("q")
         assert terminal.end() == 0
@@ -110,7 +109,6 @@ def test_it_lives_on_a_terminal(cluster: Cluster) -> None:
 def test_a_killed_leader_and_its_successor_are_shown_within_two_refreshes(
     cluster: Cluster,
 ) -> None:
-    """Each as soon as the nodes themselves say so."""
     with dashboard(cluster) as terminal:
         try:
             cluster.dead.add("node2")
@@ -134,7 +132,6 @@ KEYS = [
 
 
 def test_no_keys_and_no_sizes_bring_it_down(cluster: Cluster) -> None:
-    """Neither do bytes that are no characters."""
     rng = random.Random(7)
     with dashboard(cluster) as terminal:
         for _ in range(60):
@@ -153,10 +150,7 @@ def test_no_keys_and_no_sizes_bring_it_down(cluster: Cluster) -> None:
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_leaves_the_terminal_in_order(cluster: Cluster, number: signal.Signals) -> None:
-    """Ctrl-C is one; the exit code is what a shell expects.
-
-    And that it was drawn without colours and in ASCII, as it was asked to.
-    """
+    """The exit code is 128 plus the signal. This also checks ``--ascii`` and ``NO_COLOR``."""
     with dashboard(cluster, "--ascii", NO_COLOR="1") as terminal:
         terminal.process.send_signal(number)
         assert terminal.end() == 128 + number
@@ -166,14 +160,13 @@ def test_a_signal_leaves_the_terminal_in_order(cluster: Cluster, number: signal.
 
 
 def test_it_ends_with_its_terminal(cluster: Cluster) -> None:
-    """It neither stays nor spins."""
     with dashboard(cluster) as terminal:
         terminal.hang_up()
         assert terminal.process.wait(5.0) == 1
 
 
 def test_a_terminal_that_is_gone_has_no_other_size(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It would be opened anew, which is an error then."""
+    """Reopening it would fail."""
 
     def gone() -> os.terminal_size:
         raise OSError
@@ -186,7 +179,6 @@ def test_a_terminal_that_is_gone_has_no_other_size(monkeypatch: pytest.MonkeyPat
 
 
 def test_an_error_of_ours_leaves_the_terminal_in_order() -> None:
-    """And can be read."""
     program = (
         "from anchor.tui.terminal import Terminal\n"
         "with Terminal('dark', ascii_only=False): raise RuntimeError('a fault')"
@@ -198,15 +190,14 @@ def test_an_error_of_ours_leaves_the_terminal_in_order() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "why"),
+    ("name", "reason"),
     [
-        ("dumb", "TERM=dumb lacks what it takes"),
-        ("vt220", "TERM=vt220 lacks what it takes"),
-        ("nonsense", "TERM=xterm-256color may do"),
+        ("dumb", "TERM=dumb lacks required capabilities"),
+        ("vt220", "TERM=vt220 lacks required capabilities"),
+        ("nonsense", "try TERM=xterm-256color"),
     ],
 )
 def test_a_terminal_that_cannot_show_it_gets_one_line(name: str, why: str) -> None:
-    """With what to do instead."""
     with Terminal("dashboard", TERM=name, size=(150, 30)) as terminal:
         assert terminal.end() == 1
         assert why in terminal.text
@@ -215,15 +206,14 @@ def test_a_terminal_that_cannot_show_it_gets_one_line(name: str, why: str) -> No
 
 
 def test_without_a_terminal_there_is_one_line_too() -> None:
-    """As from a script."""
     done = run("dashboard")
     assert done.returncode == 1
     assert done.stderr.decode() == (
-        "anchor: dashboard: this is no terminal. Try the verbs status and members.\n"
+        "anchor: dashboard: this is not a terminal. Try the verbs status and members.\n"
     )
 
 
 def resource_seconds(pid: int) -> float:
-    """How long a process has worked (Linux)."""
+    """Return the CPU seconds that a process has used (Linux only)."""
     fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

@@ -1,4 +1,4 @@
-"""Text, values and lines as they are shown and typed."""
+"""Formatting and editing of text and values."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from anchor.tui.widgets.value_format import form_of, lines_of
 
 
 def test_nothing_in_a_text_can_do_anything_to_the_terminal() -> None:
-    """Keys and values may hold whatever bytes."""
+    """Keys and values may contain any bytes."""
     hostile = "a\x1b[2J\r\n\u202eb\udcff"
     assert shown(hostile) == "a\\x1b[2J\\r\\n\\u202eb\\xff"
     picture = Picture(60, 1)
@@ -22,7 +22,6 @@ def test_nothing_in_a_text_can_do_anything_to_the_terminal() -> None:
 
 
 def test_wide_characters_take_two_cells() -> None:
-    """And are never cut in two."""
     assert width_of("计a") == 3
     assert clip("计算机", 4) == "计…"
     picture = Picture(4, 1)
@@ -31,7 +30,6 @@ def test_wide_characters_take_two_cells() -> None:
 
 
 def test_what_is_drawn_outside_a_picture_is_left_out() -> None:
-    """On every side."""
     picture = Picture(6, 3)
     part = picture.part(1, 1, 3, 1)
     for x, y in ((-2, 0), (2, 0), (0, 1), (0, -1)):
@@ -40,7 +38,6 @@ def test_what_is_drawn_outside_a_picture_is_left_out() -> None:
 
 
 def test_numbers_are_short() -> None:
-    """With the unit that suits."""
     assert [size(n) for n in (0, 999, 1000, 1 << 20, 250 << 30)] == [
         "0 B", "999 B", "1.0 KiB", "1.0 MiB", "250 GiB",
     ]  # fmt: skip
@@ -51,7 +48,6 @@ def test_numbers_are_short() -> None:
 
 
 def test_charts_show_what_is_there_and_what_is_not_known() -> None:
-    """However little it is."""
     assert sparkline([0, 1, None, 4, 8]) == " ▁ ▄█"
     assert sparkline([0.001, 8]) == "▁█"
     assert chart([4, 8], 2) == [" █", "██"]
@@ -70,13 +66,11 @@ def test_charts_show_what_is_there_and_what_is_not_known() -> None:
     ],
 )
 def test_a_value_is_shown_in_the_form_that_suits(value: bytes, form: str, lines: list[str]) -> None:
-    """Laid out for a person."""
     assert form_of(value) == form
     assert [line.rstrip() for line in lines_of(value, form, 50)] == lines
 
 
 def test_a_line_is_edited_as_in_a_shell() -> None:
-    """With the keys that hands know."""
     line = Line("one two")
     for key in ("ctrl-w", "3", "home", "delete", "O", "end", "left", "backspace", "ctrl-k"):
         assert line.press(key)
@@ -87,7 +81,6 @@ def test_a_line_is_edited_as_in_a_shell() -> None:
 
 
 def test_text_of_several_lines_is_edited() -> None:
-    """Lines are parted and joined where the cursor is."""
     editor = Editor("ab\ncd")
     for key in ("right", "enter", "x", "down", "home", "backspace", "tab"):
         editor.press(key)
