@@ -1,4 +1,9 @@
-"""Tunes Python's cyclic garbage collector."""
+"""Tunes Python's cyclic garbage collector.
+
+A collection stalls the event loop for about 2 µs per object that it frees. The thresholds limit a
+collection of the young generations to about 40,000 objects. Nothing limits a full collection, so
+objects that exist in large numbers, such as streams and watchers, must not end in reference cycles.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +11,16 @@ import gc
 
 # Python's default of 700 is reached by one batch of requests or one import. Collections would then
 # take an eighth of a node's start-up time.
-OBJECTS_A_COLLECTION = 20_000
+OBJECTS_A_COLLECTION = 10_000
+YOUNG_COLLECTIONS_PER_MIDDLE = 2
+MIDDLE_COLLECTIONS_PER_FULL = 10
 
 
 def look_less_often() -> None:
-    """Collect less often."""
-    gc.set_threshold(OBJECTS_A_COLLECTION, 10, 10)
+    """Set the thresholds of the three generations."""
+    gc.set_threshold(
+        OBJECTS_A_COLLECTION, YOUNG_COLLECTIONS_PER_MIDDLE, MIDDLE_COLLECTIONS_PER_FULL
+    )
 
 
 def do_not_look() -> None:

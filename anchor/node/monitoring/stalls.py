@@ -1,15 +1,16 @@
 """Measures event-loop stalls: how long the loop runs between two polls of its sockets.
 
-A node that does not poll sends no heartbeats and answers no probes, so the longest iteration of the
+A node that does not poll sends no heartbeats and responds to no probes, so the longest iteration of the
 loop bounds the delay that one request can cause for all others.
 
 The CPU time of an iteration is work that the node failed to split up, and does not depend on how
-busy the machine is. The wall-clock figure is how late a timer fired, so it also includes blocking
+busy the machine is. The wall-clock value is how late a timer fired, so it also includes blocking
 system calls and time in which the process was not scheduled.
 """
 
 from __future__ import annotations
 
+import gc
 import logging
 import sys
 import time
@@ -93,6 +94,8 @@ class StallMonitor:
         self._sample_until = 0.0
         self._is_sampling = False
         self._sample = (0.0, "")  # an iteration, and the code that ran in it
+        self._collection_began = 0.0
+        self._collection = (0.0, "")  # an iteration, and a long garbage collection in it
         self._next_log = 0.0
 
     def start(self) -> None:
@@ -100,10 +103,12 @@ class StallMonitor:
         # The loop calls a check watcher after every poll.
         self._watcher = gevent.get_hub().loop.check(ref=False)
         self._watcher.start(self._on_poll)
+        gc.callbacks.append(self._on_collection)
 
     def stop(self) -> None:
         self._sample_until = 0.0
         if self._watcher is not None:
+            gc.callbacks.remove(self._on_collection)
             self._watcher.close()
             self._watcher = None
 
@@ -120,6 +125,14 @@ class StallMonitor:
         if seconds >= SAMPLE_SECONDS:
             self._on_stall(began, seconds)
 
+    def _on_collection(self, phase: str, info: dict[str, int]) -> None:
+        """Record a long garbage collection. It holds the GIL, so the sampler cannot see it."""
+        if phase == "start":
+            self._collection_began = self._cpu_clock()
+        elif self._cpu_clock() - self._collection_began >= SAMPLE_SECONDS:
+            cause = f"a garbage collection that freed {info['collected']} objects"
+            self._collection = self._polled_at, cause
+
     def _on_stall(self, iteration: float, seconds: float) -> None:
         now = time.monotonic()
         self._sample_until = now + SAMPLER_IDLE_SECONDS
@@ -129,7 +142,7 @@ class StallMonitor:
             get_original("_thread", "start_new_thread")(self._run_sampler, (loop_thread,))
         if seconds >= WARNING_SECONDS and now >= self._next_log:
             self._next_log = now + LOG_INTERVAL_SECONDS
-            sampled, code = self._sample
+            sampled, code = self._collection if self._collection[0] == iteration else self._sample
             where = f", in {code}" if sampled == iteration else ""
             _log.warning("the event loop stalled for %d ms of CPU time%s", seconds * 1000, where)
 

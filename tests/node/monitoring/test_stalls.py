@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import time
 from typing import TYPE_CHECKING
 
@@ -38,8 +39,8 @@ def monitored() -> Iterator[tuple[StallMonitor, CpuClock]]:
 
 def burn_cpu(seconds: float) -> None:
     """Compute without yielding."""
-    ends = time.thread_time() + seconds
-    while time.thread_time() < ends:
+    deadline = time.thread_time() + seconds
+    while time.thread_time() < deadline:
         pass
 
 
@@ -72,6 +73,24 @@ def test_a_stall_is_logged_with_its_code(
     assert monitor.cpu.value >= 0.3  # the tick clock only samples
     assert "the event loop stalled for " in caplog.messages[0]
     assert "in burn_cpu (test_stalls.py:" in caplog.messages[-1]
+
+
+def test_a_stall_names_a_long_garbage_collection(
+    monitored: tuple[StallMonitor, CpuClock], caplog: pytest.LogCaptureFixture
+) -> None:
+    _, clock = monitored
+
+    class SlowToFree:
+        def __init__(self) -> None:
+            self.cycle = self
+
+        def __del__(self) -> None:
+            clock.seconds += 0.25
+
+    SlowToFree()
+    gc.collect()
+    give_way()
+    assert "250 ms of CPU time, in a garbage collection that freed " in caplog.messages[0]
 
 
 def test_a_pause_of_the_virtual_machine_is_not_cpu_time() -> None:
