@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from anchor.api.kv.single_key import consistency_of
+from anchor.api.kv.collection import request_consistency
 
 if TYPE_CHECKING:
     import falcon
@@ -31,10 +31,7 @@ class BackupResource:
 
     def on_get(self, req: falcon.Request, resp: falcon.Response) -> None:
         """Start a backup and stream it. For HEAD, send only the headers."""
-        consistency_header = req.get_header("X-Consistency")
-        consistency = consistency_of(
-            None if consistency_header is None else consistency_header.encode("latin-1")
-        )
+        consistency = request_consistency(req)
         stream = self._store.backup(consistency, self._timeout)
         header = stream.header
         name = f"anchor-{header.cluster_id[:8]}-{header.last_included_index}.backup"

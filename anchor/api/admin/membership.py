@@ -31,12 +31,14 @@ class MembershipChange(Protocol):
         """Apply the change that the body describes."""
 
 
-class AddMember:
-    """Adds a node to the cluster."""
-
+class _Handler:
     def __init__(self, membership: Membership, limits: Limits) -> None:
         self._membership = membership
-        self._limits = limits
+        self._timeout = limits.membership_timeout
+
+
+class AddMember(_Handler):
+    """Adds a node to the cluster."""
 
     def __call__(self, body: bytes) -> Response:
         member = _parse_member(parse_object(body, _MEMBER_FIELDS))
@@ -45,30 +47,22 @@ class AddMember:
             member.address,
             member.http_address,
             voter=member.voter,
-            timeout_seconds=self._limits.membership_timeout,
+            timeout_seconds=self._timeout,
         )
         return ok()
 
 
-class RemoveMember:
+class RemoveMember(_Handler):
     """Removes a member."""
-
-    def __init__(self, membership: Membership, limits: Limits) -> None:
-        self._membership = membership
-        self._limits = limits
 
     def __call__(self, body: bytes) -> Response:
         fields = parse_object(body, {"id": str})
-        self._membership.remove_member(_parse_member_id(fields), self._limits.membership_timeout)
+        self._membership.remove_member(_parse_member_id(fields), self._timeout)
         return ok()
 
 
-class ReplaceMembers:
+class ReplaceMembers(_Handler):
     """Replaces the member list with ``[{…}, …]`` or ``{"members": […], "force": …}``."""
-
-    def __init__(self, membership: Membership, limits: Limits) -> None:
-        self._membership = membership
-        self._limits = limits
 
     def __call__(self, body: bytes) -> Response:
         parsed = parse_json(body)
@@ -80,40 +74,30 @@ class ReplaceMembers:
         self._membership.replace_members(
             targets,
             force=bool(fields.get("force", False)),
-            timeout_seconds=self._limits.membership_timeout,
+            timeout_seconds=self._timeout,
         )
         return ok()
 
 
-class PromoteMember:
+class PromoteMember(_Handler):
     """Promotes a learner to a voter."""
-
-    def __init__(self, membership: Membership, limits: Limits) -> None:
-        self._membership = membership
-        self._limits = limits
 
     def __call__(self, member_id: str, body: bytes) -> Response:
         """Promote the member. The body must be empty or ``{}``."""
         if body:
             parse_object(body, {})
-        self._membership.promote(
-            _parse_member_id({"id": member_id}), self._limits.membership_timeout
-        )
+        self._membership.promote(_parse_member_id({"id": member_id}), self._timeout)
         return ok()
 
 
-class TransferLeadership:
+class TransferLeadership(_Handler):
     """Transfers leadership to another member."""
-
-    def __init__(self, membership: Membership, limits: Limits) -> None:
-        self._membership = membership
-        self._limits = limits
 
     def __call__(self, body: bytes) -> Response:
         """Transfer leadership and return the new leader."""
         fields = parse_object(body, {"id": str}) if body else {}
         member_id = _parse_member_id(fields) if fields else ""
-        self._membership.transfer_leadership(member_id, self._limits.membership_timeout)
+        self._membership.transfer_leadership(member_id, self._timeout)
         return json_response(self._membership.leader())
 
 

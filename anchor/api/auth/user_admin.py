@@ -147,7 +147,8 @@ def _describe_change(name: bytes, before: Accounts, after: Accounts) -> str:
     else:
         fields = describe_permissions(after.roles[subject])
     action = "changed" if before.records.get(name) else "created"
-    return f"{action} the {kind} {subject} {json.dumps({field: value for field, value in fields.items() if value})}"
+    details = json.dumps({field: value for field, value in fields.items() if value})
+    return f"{action} the {kind} {subject} {details}"
 
 
 def removes_last_admin(accounts: Accounts, changes: dict[bytes, bytes]) -> bool:
@@ -191,9 +192,7 @@ class AccessReconciler:
         access = self._user_admin.access
         if self._store.leader_id is None:
             return
-        if (
-            self._was_permissive is None
-        ):  # this may have been the last permissive node; then log below
+        if self._was_permissive is None:  # if this was the last permissive node, log it below
             self._was_permissive = access.accounts.permissive_nodes == {self._store.member_id}
             self._was_permissive &= not self._policy.is_permissive
         try:
@@ -219,7 +218,8 @@ class AccessReconciler:
             return
         self._was_permissive = bool(permissive_nodes)
         if permissive_nodes:
-            nodes = f"{', '.join(permissive_nodes)} {'runs' if len(permissive_nodes) == 1 else 'run'} permissive"
+            verb = "runs" if len(permissive_nodes) == 1 else "run"
+            nodes = f"{', '.join(permissive_nodes)} {verb} permissive"
             message = f"clients without a token have full access on every node: {nodes}"
             self._store.events.emit("node", message, logging.WARNING)
         else:

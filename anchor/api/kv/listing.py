@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from anchor.api.store import Store
     from anchor.fsm import CommonPrefix, Expiry
     from anchor.node.consistency import Consistency
+    from anchor.node.reads.listing import KeyPage, LockPage
 
 MAX_PAGE_SIZE = 1000
 _PARAMETERS = ("prefix", "after", "limit", "delimiter", "revision")
@@ -40,27 +41,16 @@ class Listing:
         """Return one page; raises Problem or NodeError."""
         parameters = parse_query(query, _PARAMETERS)
         keys = ListQuery(*(parameters.get(name, b"") for name in ("prefix", "after", "delimiter")))
-        limit = parse_limit(parameters.get("limit", b"%d" % MAX_PAGE_SIZE))
+        limit = parse_limit(parameters)
         revision = self.requested_revision(parameters)
         page = self._store.keys(keys, limit, consistency, self._timeout, revision)
-        next_key, encoding = None, None
-        if page.next_after is not None:
-            next_key, encoding = bytes_to_text(page.next_after)
         describe_expiry_of = (
             describe_expiry
             if page.position.as_of
             else partial(describe_current_expiry, store=self._store)
         )
-        content = {
-            "entries": [_describe_entry(listed, describe_expiry_of) for listed in page.keys],
-            "next": next_key,
-            "next_encoding": encoding,
-        }
-        headers = b"Content-Type: application/json\r\nX-Applied-Index: %d\r\n%b" % (
-            page.position.applied_index,
-            revision_header(page.position.as_of or page.position.revision),
-        )
-        return Response(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
+        entries = [_describe_entry(listed, describe_expiry_of) for listed in page.keys]
+        return page_response({"entries": entries}, page)
 
     def requested_revision(self, parameters: dict[str, bytes]) -> int:
         """Return the requested revision, or 0 if there is none; raises Problem or NodeError."""
@@ -88,8 +78,20 @@ def _describe_entry(
     return entry if listed.expiry is None else {**entry, **describe_expiry_of(listed.expiry)}
 
 
-def parse_limit(text: bytes) -> int:
-    """Parse the ``limit`` parameter; raises Problem."""
+def page_response(content: dict[str, object], page: KeyPage | LockPage) -> Response:
+    """Return a page's content as JSON, with its revision and the key to continue after."""
+    next_key, encoding = (None, None) if page.next_after is None else bytes_to_text(page.next_after)
+    content = {**content, "next": next_key, "next_encoding": encoding}
+    headers = b"Content-Type: application/json\r\nX-Applied-Index: %d\r\n%b" % (
+        page.position.applied_index,
+        revision_header(page.position.as_of or page.position.revision),
+    )
+    return Response(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
+
+
+def parse_limit(parameters: dict[str, bytes]) -> int:
+    """Parse the ``limit`` parameter, which defaults to its maximum; raises Problem."""
+    text = parameters.get("limit", b"%d" % MAX_PAGE_SIZE)
     if not _LIMIT.fullmatch(text) or int(text) > MAX_PAGE_SIZE:
         raise bad_request(f"limit is not a whole number from 1 to {MAX_PAGE_SIZE}")
     return int(text)

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import json
 from typing import TYPE_CHECKING
 
 from anchor.api.http.key_json import bytes_to_text
 from anchor.api.http.responses import Response, send
-from anchor.api.http.revision_header import revision_header
 from anchor.api.kv.collection import raw_query, request_consistency
-from anchor.api.kv.listing import MAX_PAGE_SIZE, parse_limit, parse_query
+from anchor.api.kv.listing import page_response, parse_limit, parse_query
 from anchor.api.kv.ttl import describe_current_expiry
 from anchor.fsm import ListQuery
 
@@ -38,21 +36,8 @@ class LocksResource:
     def _list(self, query: bytes, consistency: Consistency) -> Response:
         parameters = parse_query(query, ("prefix", "after", "limit"))
         names = ListQuery(parameters.get("prefix", b""), parameters.get("after", b""))
-        limit = parse_limit(parameters.get("limit", b"%d" % MAX_PAGE_SIZE))
-        page = self._store.locks(names, limit, consistency, self._timeout)
-        next_name, encoding = (
-            (None, None) if page.next_after is None else bytes_to_text(page.next_after)
-        )
-        content = {
-            "locks": [self._describe_lock(lock) for lock in page.locks],
-            "next": next_name,
-            "next_encoding": encoding,
-        }
-        headers = b"Content-Type: application/json\r\nX-Applied-Index: %d\r\n%b" % (
-            page.position.applied_index,
-            revision_header(page.position.revision),
-        )
-        return Response(200, headers, json.dumps(content, ensure_ascii=False).encode() + b"\n")
+        page = self._store.locks(names, parse_limit(parameters), consistency, self._timeout)
+        return page_response({"locks": [self._describe_lock(lock) for lock in page.locks]}, page)
 
     def _describe_lock(self, lock: Lock) -> dict[str, object]:
         name, encoding = bytes_to_text(lock.name)

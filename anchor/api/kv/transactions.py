@@ -27,6 +27,7 @@ from anchor.fsm import (
     Compact,
     DeleteRange,
     IdempotencyKey,
+    Put,
     Range,
     Result,
     SessionSequence,
@@ -37,9 +38,6 @@ from anchor.fsm import (
     fingerprint_of,
     prefix_end,
     written_keys,
-)
-from anchor.fsm import (
-    Put as StoreValue,
 )
 from anchor.node.reads.context import ReadContext
 from anchor.replica.errors import Compacted, FutureRevision, NodeError
@@ -56,12 +54,8 @@ MAX_BYTES = 3 << 20
 """The maximum size of an encoded transaction in the log."""
 
 _MAX_BODY_BYTES = 8 << 20  # the same limit for JSON, where a byte may take several characters
-_RESULTS_COMPACTED = (
-    "this transaction was already applied, and the values that it read are compacted"
-)
-_RESULTS_UNAVAILABLE = (
-    "this transaction was applied, but the values that it read are no longer available"
-)
+_RESULTS_COMPACTED = "this transaction was applied, but the values it read are compacted"
+_RESULTS_UNAVAILABLE = "this transaction was applied, but the values it read are unavailable"
 _TOO_LARGE = Problem(413, "body_too_large", f"a transaction may have at most {MAX_BYTES} bytes")
 
 
@@ -188,7 +182,7 @@ def _error_for(transaction: Transaction, result: Result, store: Store) -> Except
     if reason in {AbortReason.NO_SESSION, AbortReason.SESSION_FULL}:
         # The result does not identify the session. Usually there is only one.
         operations = *transaction.success, *transaction.failure
-        stores = [item for item in operations if isinstance(item, StoreValue)]
+        stores = [item for item in operations if isinstance(item, Put)]
         expiries = [item.lifetime for item in stores if item.lifetime and item.lifetime.session]
         return attach_error(reason, expiries[0], store)
     if reason is AbortReason.COMPACTED:
@@ -234,7 +228,7 @@ def operation_results(
 
 
 def _write_result(store: Store, operation: Operation, count: int) -> dict[str, object]:
-    if isinstance(operation, StoreValue):
+    if isinstance(operation, Put):
         fields = bytes_field("put", "key_encoding", operation.key)
         if isinstance(store, AuthorizedStore) and not store.authorizer.may_read(operation.key):
             return {**fields}  # the version would reveal whether the key existed
@@ -247,7 +241,7 @@ def _writes_key(operations: tuple[Operation, ...], key: bytes) -> bool:
     """Return whether any of these operations writes the key."""
     return any(
         item.key == key
-        if isinstance(item, StoreValue) or (isinstance(item, DeleteRange) and not item.range_end)
+        if isinstance(item, Put) or (isinstance(item, DeleteRange) and not item.range_end)
         else isinstance(item, DeleteRange) and key.startswith(item.key)
         for item in operations
     )
