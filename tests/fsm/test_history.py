@@ -459,7 +459,7 @@ def _thrifty() -> DictStore:
 def test_whoever_asks_how_all_is_may_be_told_of_changes_from_that_revision_on(
     store: DictStore, changed: list[bytes]
 ) -> None:
-    """etcd clients do this after a range read, possibly after further changes."""
+    """Clients of etcd do this after a range read, possibly after further changes."""
     member = Member(store)  # with an empty cache
     now = member.machine.revision
     for keys in ([], [b"c"], [b"d"]):

@@ -1,29 +1,28 @@
-"""Faults put into the code on purpose, each with the check that has to see it.
+"""Mutation tests: deliberate faults in the product, each with the check that must detect it.
 
-``python -m tests.mutants`` puts each into a copy of the sources and says what saw it; ``--only
-NAME`` takes one. A mutant that nothing sees is a failure: of a check that is not as sharp as it is
-said to be, or of code that is not needed.
+``python -m tests.mutants`` applies each mutant to a copy of the sources and reports what caught it;
+``--only NAME`` selects one. A surviving mutant is a failure: either the check is weaker than
+claimed, or the mutated code is unnecessary.
 
 Theory of operation
 ===================
 
-A mutant is a text that stands exactly once in a file, and what to put in its place. If the text is
-not there any more, the mutant says so and fails: then find out how to break the same thing anew.
+A mutant replaces a text that occurs exactly once in a file. If the text is gone, the mutant fails
+as outdated, and must be rewritten to express the same fault in the new code.
 
-Most are looked for by the simulation of whole clusters, each in a world in which its danger comes
-again and again (``plans.py``); nothing depends on how random worlds are drawn. The mutant has to be
-denied the claim that it is about, within a few runs, and the same run of the code as it is has to
-go well. What no such world meets soon, a test that tells a story step by step has to see.
+Most mutants are checked by the cluster simulation, under a fixed plan that triggers the fault
+repeatedly (``plans.py``), so the result does not depend on how random plans are drawn. The mutant
+must violate its stated claim within a few runs, and the same run must pass on the unmodified code.
+Faults that no plan triggers quickly are checked by a specific test.
 
-``--random 100`` finds out how many random worlds it takes to see each mutant. Those that take many
-show what the simulation should let happen more often.
+``--random 100`` reports how many random plans it takes to catch each mutant. A mutant that needs
+many shows a situation that the simulation should produce more often.
 
-===================  ============================================================================
-``mutant.py``        what a mutant is
-``elections.py``     the mutants; also ``replication.py``, ``membership.py``, ``memory.py``,
-                     ``reads.py``, ``writes.py``, ``state.py``, ``history.py``, ``storage.py``,
-                     ``etcd.py``, ``parsers.py``…; ``table.py`` has all of them
-``plans.py``         the worlds to look for them in
-``judging.py``       whether one is seen; ``sources.py``, ``trying.py``: the copy it is in
-===================  ============================================================================
+=================  ============================================================================
+``mutant.py``      the definition of a mutant and its check
+``catalog/``       the mutants, one module per area; ``table.py`` lists them all
+``plans.py``       the simulation plans
+``checking.py``    runs a mutant's check; ``sources.py``: makes the mutated copy
+``simulate.py``    runs simulations inside that copy
+=================  ============================================================================
 """

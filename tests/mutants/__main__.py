@@ -1,4 +1,4 @@
-"""``python -m tests.mutants``: breaks the code in all the ways there are; each has to be seen."""
+"""``python -m tests.mutants``: applies each mutant and checks that it is caught."""
 
 from __future__ import annotations
 
@@ -26,16 +26,16 @@ WIDTH = max(map(len, MUTANTS))
 
 
 def main() -> int:
-    """Do what the arguments ask for."""
+    """Run the command line. Return 1 if a mutant survives."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--list", action="store_true", help="only say what there is")
+    parser.add_argument("--list", action="store_true", help="list the mutants and exit")
     parser.add_argument("--only", nargs="+", choices=MUTANTS, metavar="NAME", default=[*MUTANTS])
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument(
         "--random",
         type=int,
         metavar="RUNS",
-        help="find out which of them random simulations see, and how soon, with so many at most",
+        help="report how many random simulations, up to RUNS, it takes to catch each mutant",
     )
     arguments = parser.parse_args()
     mutants = [MUTANTS[name] for name in arguments.only]
@@ -51,12 +51,12 @@ def main() -> int:
     with ThreadPoolExecutor(arguments.jobs) as pool:
         verdicts = list(pool.map(look, mutants))
     caught = [verdict.is_caught for verdict in verdicts if not verdict.is_skipped]
-    print(f"{sum(caught)} of {len(caught)} seen, {len(verdicts) - len(caught)} skipped")
+    print(f"{sum(caught)} of {len(caught)} caught, {len(verdicts) - len(caught)} skipped")
     return 0 if all(caught) or arguments.random else 1
 
 
 def check_tests(mutants: Sequence[Mutant]) -> bool:
-    """Run the tests that are to see mutants on the code as it is."""
+    """Return whether the mutants' tests pass on the unmodified code."""
     tests = [mutant.check.test for mutant in mutants if isinstance(mutant.check, Tested)]
     if not tests:
         return True
@@ -65,10 +65,10 @@ def check_tests(mutants: Sequence[Mutant]) -> bool:
 
 
 def look_at(mutant: Mutant) -> Verdict:
-    """Judge one, and say so in a line."""
+    """Check one mutant and print the verdict."""
     began = time.monotonic()
     verdict = judge(mutant)
-    outcome = "SKIPPED" if verdict.is_skipped else "NOT SEEN"
+    outcome = "SKIPPED" if verdict.is_skipped else "SURVIVED"
     said = verdict.said if verdict.is_caught else f"{outcome}: {verdict.said}"
     took_seconds = time.monotonic() - began
     print(f"{mutant.name:{WIDTH}} {took_seconds:5.1f} s  {said}", flush=True)
@@ -76,11 +76,11 @@ def look_at(mutant: Mutant) -> Verdict:
 
 
 def look_at_random(mutant: Mutant, runs: int) -> Verdict:
-    """Let random simulations look at one, and say in a line what they saw."""
+    """Run random simulations on one mutant and print the result."""
     with tempfile.TemporaryDirectory(prefix="anchor-mutant-") as name:
         copy_sources(Path(name), mutant)
         tries = try_runs(mutant.name, runs, Path(name), random=True)
-    said = "not seen" if tries.seed is None else f"run {tries.runs}: {tries.failure}"
+    said = "survived" if tries.seed is None else f"run {tries.runs}: {tries.failure}"
     print(f"{mutant.name:{WIDTH}}  {textwrap.shorten(said, 120)}", flush=True)
     return Verdict(is_caught=tries.seed is not None, said=said)
 

@@ -1,4 +1,4 @@
-"""Faults of elections: who votes when, and for whom."""
+"""Faults in leader election."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.mutants.mutant import Mutant, Simulated, Tested
 ELECTIONS = (
     Mutant(
         "vote-before-sync",
-        "a vote leaves before it is on disk (Figure 2; trap 3): after a crash it is given again",
+        "a vote is sent before it is durable, so a crash allows a second one (Figure 2; pitfall 3)",
         "raft/elections.py",
         "core.send_after_persist(\n            RequestVoteResponse(",
         "core.send(\n            RequestVoteResponse(",
@@ -16,7 +16,7 @@ ELECTIONS = (
     ),
     Mutant(
         "candidacy-before-sync",
-        "a candidate asks for votes before its own is on disk (Figure 2; trap 3)",
+        "a candidate requests votes before its own is durable (Figure 2; pitfall 3)",
         "raft/elections.py",
         "send = core.send if pre_vote else core.send_after_persist",
         "send = core.send",
@@ -24,15 +24,15 @@ ELECTIONS = (
     ),
     Mutant(
         "two-votes",
-        "a member votes for whoever asks, also twice in one term (§5.2)",
+        "a member grants more than one vote in a term (§5.2)",
         "raft/elections.py",
         "can_vote = core.voted_for in {None, message.sender}",
         "can_vote = True",
         Simulated(plans.FALLING, "a vote was changed"),
     ),
     Mutant(
-        "vote-forgotten",
-        "a restarted member does not know whom it voted for (Figure 2: persistent state)",
+        "vote-lost-on-restart",
+        "a restarted member does not load its vote (Figure 2: persistent state)",
         "raft/raft.py",
         "self.voted_for = hard_state.voted_for",
         "self.voted_for = None",
@@ -40,7 +40,7 @@ ELECTIONS = (
     ),
     Mutant(
         "any-log-wins",
-        "members vote for candidates that lack what is committed (§5.4.1)",
+        "members vote for candidates that lack committed entries (§5.4.1)",
         "raft/log.py",
         "return (last_term, last_index) >= (self.last_term, self.last_index)",
         "return True",
@@ -48,7 +48,7 @@ ELECTIONS = (
     ),
     Mutant(
         "no-pre-vote",
-        "who comes back unseats a working leader (thesis §9.6; trap 6)",
+        "a rejoining member deposes a working leader (thesis §9.6; pitfall 6)",
         "raft/elections.py",
         "            self._start_pre_vote()\n",
         "            self._start_election()\n",
@@ -59,8 +59,8 @@ ELECTIONS = (
         ),
     ),
     Mutant(
-        "cut-off-leader-leads-on",
-        "a leader that no majority answers does not step down (thesis §6.2; trap 6)",
+        "no-check-quorum",
+        "a leader without a quorum does not step down (thesis §6.2; pitfall 6)",
         "raft/leader.py",
         "            self._core.step_down()\n            return\n",
         "            return\n",
@@ -71,8 +71,8 @@ ELECTIONS = (
         ),
     ),
     Mutant(
-        "learner-refuses-to-vote",
-        "who does not know yet that it has a vote gives none (trap 8)",
+        "learner-withholds-vote",
+        "a learner that is unaware of its promotion does not vote (pitfall 8)",
         "raft/elections.py",
         "        withholds = self._withholding_ticks > 0 or core.role is Role.LEADER\n",
         "        withholds = self._withholding_ticks > 0 or core.is_learner\n",
@@ -83,8 +83,8 @@ ELECTIONS = (
         ),
     ),
     Mutant(
-        "unreached-member-leads",
-        "a member that nobody can dial takes the lead, and no other can pass a write on to it",
+        "unreachable-member-leads",
+        "an unreachable member becomes leader, so peers cannot forward writes to it",
         "raft/elections.py",
         " or not core.is_reachable:",
         ":",

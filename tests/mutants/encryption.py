@@ -1,4 +1,4 @@
-"""Faults by which somebody passes for a node, or for another one."""
+"""Faults in TLS peer authentication."""
 
 from __future__ import annotations
 
@@ -6,16 +6,16 @@ from tests.mutants.mutant import Mutant, Tested
 
 ENCRYPTION = (
     Mutant(
-        "client-passes-for-a-node",
-        "whoever has a user's certificate could vote, and write to the log",
+        "user-certificate-accepted-as-node",
+        "a user certificate allows voting and appending to the log",
         "security/names.py",
         "if uri.startswith(NODE_URI)",
         'if uri.startswith("urn:anchor:")',
         Tested("tests/security/test_names.py::test_a_users_certificate_is_no_nodes"),
     ),
     Mutant(
-        "speaks-for-another-node",
-        "one node whose key is stolen could speak for the leader",
+        "node-impersonation",
+        "a stolen node key allows impersonating the leader",
         "transport/peer_auth.py",
         "not covers_node(nodes, sender)",
         "not nodes",

@@ -1,4 +1,4 @@
-"""Judges a mutant: its check has to see it, and must not see anything in the code as it is."""
+"""Runs a mutant's check, which must fail on the mutant and pass on the unmodified code."""
 
 from __future__ import annotations
 
@@ -13,21 +13,21 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from tests.mutants.mutant import Mutant, Simulated, Tested
+from tests.mutants.simulate import Tries, failure_of
 from tests.mutants.sources import Outdated, copy_sources
-from tests.mutants.trying import Tries, failure_of
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-RUNS_MAX = 40  # of the simulation; most mutants are seen in the first one
-LIMIT_SECONDS = 600  # on a machine with much else to do; a few are usual
+RUNS_MAX = 40  # most mutants are caught by the first simulation run
+LIMIT_SECONDS = 600  # for a loaded machine; a few seconds is typical
 _SKIPPED = re.compile(r"^SKIPPED \[\d+\] \S+ (.*)$", re.MULTILINE)  # in the summary of ``-ra``
 
 
 class Verdict(NamedTuple):
-    """Whether a mutant was seen for the right reason; what was seen, or why that is not it.
+    """Whether a mutant was caught for the right reason. ``detail`` says how, or why not.
 
-    ``is_skipped`` means that its tests could not all run here; ``said`` is the reason then.
+    ``is_skipped`` means that its test could not run here.
     """
 
     is_caught: bool
@@ -36,7 +36,7 @@ class Verdict(NamedTuple):
 
 
 def judge(mutant: Mutant) -> Verdict:
-    """Let a mutant's check look at it."""
+    """Apply a mutant to a copy of the sources and run its check."""
     with tempfile.TemporaryDirectory(prefix="anchor-mutant-") as name:
         directory = Path(name)
         try:
@@ -53,18 +53,18 @@ def judge(mutant: Mutant) -> Verdict:
 def _simulate(name: str, check: Simulated, directory: Path) -> Verdict:
     tries = try_runs(name, RUNS_MAX, directory)
     if tries.seed is None:
-        others = f"; they denied something else: {tries.others}" if tries.others else ""
-        return Verdict(is_caught=False, said=f"{tries.runs} runs did not see it{others}")
+        others = f"; other failures: {tries.others}" if tries.others else ""
+        return Verdict(is_caught=False, said=f"{tries.runs} runs did not catch it{others}")
     failure = failure_of(replace(check.plan, seed=tries.seed))
     if failure is not None:
-        return Verdict(is_caught=False, said=f"the code as it is fails, too: {failure}")
+        return Verdict(is_caught=False, said=f"the unmodified code also fails: {failure}")
     return Verdict(is_caught=True, said=f"{check.claim} (run {tries.runs})")
 
 
 def try_runs(name: str, runs: int, directory: Path, *, random: bool = False) -> Tries:
-    """Simulate from a copy of the sources until the mutant in it is seen."""
+    """Run simulations in a mutated copy of the sources until one catches the mutant."""
     how = ["random"] if random else []
-    finished = _run(["tests.mutants.trying", name, str(runs), *how], directory)
+    finished = _run(["tests.mutants.simulate", name, str(runs), *how], directory)
     if finished.returncode:
         raise RuntimeError(finished.stderr)
     return Tries(*json.loads(finished.stdout))
@@ -75,20 +75,20 @@ def _test(check: Tested, directory: Path) -> Verdict:
     if finished.returncode == 0:
         if skipped := _SKIPPED.search(finished.stdout):
             return Verdict(is_caught=False, said=skipped[1], is_skipped=True)
-        return Verdict(is_caught=False, said=f"{check.test} does not see it")
+        return Verdict(is_caught=False, said=f"{check.test} does not catch it")
     errors = [line for line in finished.stdout.splitlines() if line.startswith("E ")]
     if finished.returncode != 1 or not any(check.claim in line for line in errors):
-        return Verdict(is_caught=False, said=f"not for this reason:\n{finished.stdout}")
+        return Verdict(is_caught=False, said=f"failed for another reason:\n{finished.stdout}")
     return Verdict(is_caught=True, said=check.test.partition("::")[2])
 
 
 def pytest_of(tests: Sequence[str]) -> list[str]:
-    """Give how to run tests until one fails."""
+    """Return the pytest arguments that run the tests until one fails."""
     return ["pytest", "-qx", "--tb=short", "-p", "no:cacheprovider", *tests]
 
 
 def _run(arguments: Sequence[str], directory: Path) -> subprocess.CompletedProcess[str]:
-    # What pytest tells those it starts is not for these.
+    # The child must not inherit pytest's own variables.
     environment = {k: v for k, v in os.environ.items() if not k.startswith("PYTEST")}
     return subprocess.run(
         [sys.executable, "-m", *arguments],

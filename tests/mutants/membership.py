@@ -1,4 +1,4 @@
-"""Faults of membership: who counts, and which change may follow which."""
+"""Faults in membership changes, quorums and bootstrap."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.mutants.mutant import Mutant, Simulated, Tested
 MEMBERSHIP = (
     Mutant(
         "one-majority",
-        "a joint configuration decides by the new majority alone (§6)",
+        "a joint configuration needs only the new majority (§6)",
         "raft/configuration.py",
         "if self.voters_outgoing:\n            return (self.voters, self.voters_outgoing)",
         "if not self.voters:\n            return (self.voters, self.voters_outgoing)",
@@ -24,7 +24,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "joint-phase-never-ends",
-        "a joint configuration is committed, and the new one does not follow (thesis §4.3)",
+        "the leader does not append C_new after C_old,new commits (thesis §4.3)",
         "raft/leader.py",
         "if configuration.voters_outgoing:\n            # Thesis §4.3",
         "if not configuration.voters:\n            # Thesis §4.3",
@@ -32,7 +32,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "learners-count",
-        "what learners acknowledge counts toward the majority (thesis §4.2.1)",
+        "learners' acknowledgements count towards the quorum (thesis §4.2.1)",
         "raft/configuration.py",
         "return (self.voters,)",
         "return (self.voters | self.learners,)",
@@ -40,7 +40,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "stale-learner-promoted",
-        "a learner gets its vote before it has caught up (thesis §4.2.1)",
+        "a learner is promoted before it has caught up (thesis §4.2.1)",
         "node/membership/promotion.py",
         "if not member.promote or not is_caught_up(raft, learner):",
         "if not member.promote:",
@@ -48,7 +48,8 @@ MEMBERSHIP = (
     ),
     Mutant(
         "change-before-first-commit",
-        "a new leader changes the members before it has committed anything (Ongaro 2015; trap 1)",
+        "a new leader changes the membership before committing in its term (Ongaro 2015; "
+        "pitfall 1)",
         "raft/leader.py",
         "if not self.has_committed_in_term:\n            # Two leaders",
         "if self._first_index < 0:\n            # Two leaders",
@@ -60,7 +61,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "two-changes-at-once",
-        "a change of membership begins before the last one is committed (§6)",
+        "a membership change starts before the previous one is committed (§6)",
         "raft/leader.py",
         "if core.configuration_index > self._log.commit_index or core.configuration.is_joint:",
         "if core.configuration.is_joint:",
@@ -68,7 +69,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "removed-member-counts",
-        "who is being removed counts until that is committed (§6: in force once appended)",
+        "the leader does not activate a configuration when it appends it (§6)",
         "raft/leader.py",
         "self._core.activate_configuration(proposed.last_index, configuration)",
         "pass",
@@ -76,7 +77,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "pending-change-counts-as-committed",
-        "a change of members is taken for final while it may still be undone (trap 10)",
+        "an uncommitted configuration is treated as committed (pitfall 10)",
         "raft/configuration.py",
         "return self._by_index[0][1]",
         "return self._by_index[-1][1]",
@@ -87,15 +88,15 @@ MEMBERSHIP = (
     ),
     Mutant(
         "no-roll-back",
-        "a configuration stays in force though its entry was truncated (§6; trap 9)",
+        "a configuration stays active after its entry is truncated (§6; pitfall 9)",
         "raft/raft.py",
         "self._configurations.truncate(index)",
         "pass",
         Simulated(plans.CHANGING, "not the newest configuration"),
     ),
     Mutant(
-        "snapshot-says-who-belongs",
-        "after a restart the configuration of the snapshot counts, and no newer one (trap 10)",
+        "snapshot-configuration-wins",
+        "after a restart the snapshot's configuration overrides newer ones (pitfall 10)",
         "raft/raft.py",
         "if entry.index > base_index:",
         "if not base_index:",
@@ -106,8 +107,8 @@ MEMBERSHIP = (
         ),
     ),
     Mutant(
-        "removed-leader-leads-on",
-        "a leader that has no vote any more does not step down (thesis §4.2.2)",
+        "removed-leader-stays",
+        "a leader that is no longer a voter does not step down (thesis §4.2.2)",
         "raft/leader.py",
         "core.step_down()  # thesis §4.2.2",
         "pass  # thesis §4.2.2",
@@ -115,7 +116,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "removed-member-campaigns",
-        "a member that was removed goes on asking for votes (thesis §4.2.3; trap 7)",
+        "a removed member keeps requesting votes (thesis §4.2.3; pitfall 7)",
         "raft/elections.py",
         "if core.has_vote_in(core.configuration):\n            return True\n",
         "if core.term:\n            return True\n",
@@ -125,8 +126,8 @@ MEMBERSHIP = (
         ),
     ),
     Mutant(
-        "newcomer-is-the-disk-before-it",
-        "a member on a new disk campaigns with the vote that its lost one had",
+        "replacement-inherits-vote",
+        "a member on a new disk campaigns with the vote of its lost predecessor",
         "raft/raft.py",
         "return self.is_member_of(configuration) and configuration.has_vote(self.id)",
         "return configuration.has_vote(self.id)",
@@ -137,8 +138,8 @@ MEMBERSHIP = (
         ),
     ),
     Mutant(
-        "second-cluster-founded",
-        "a first node that has lost its disk founds a second cluster, though it is missed",
+        "second-cluster-bootstrapped",
+        "a first node that lost its disk bootstraps a second cluster although peers contact it",
         "node/bootstrap/single_node.py",
         "if claim is None:\n        return Step.BOOTSTRAP",
         "if claim is None or has_listened:\n        return Step.BOOTSTRAP",
@@ -150,7 +151,7 @@ MEMBERSHIP = (
     ),
     Mutant(
         "second-cluster-serves",
-        "a cluster that was founded by mistake goes on taking writes, which will be lost",
+        "a cluster bootstrapped by mistake keeps accepting writes, which will be lost",
         "node/bootstrap/single_node.py",
         "return self._clock() - claim.received_at < self._claim_ttl_seconds",
         "return self._clock() < claim.received_at",
@@ -159,8 +160,8 @@ MEMBERSHIP = (
         ),
     ),
     Mutant(
-        "wiped-member-may-speak",
-        "who has lost its disk, and its promises with it, is heard under its old name",
+        "wiped-member-accepted",
+        "a member that lost its disk is accepted under its old ID",
         "transport/peer_auth.py",
         "return known is not None and known.incarnation in {0, incarnation}",
         "return known is not None and incarnation >= 0",
@@ -170,8 +171,8 @@ MEMBERSHIP = (
         ),
     ),
     Mutant(
-        "lost-disk-written-off-early",
-        "a lost disk's place is taken while another lacks what it has helped to commit",
+        "lost-disk-replaced-early",
+        "a lost disk is replaced while another member lacks entries that it helped to commit",
         "node/membership/auto_replace.py",
         "return max(raft.commit_index, 0 if progress is None else progress.match_index)",
         "return 0",
@@ -181,8 +182,9 @@ MEMBERSHIP = (
         ),
     ),
     Mutant(
-        "founder-votes-alone",
-        "the founder is the only voter at first, so it acknowledges writes that no other node has",
+        "bootstrap-with-one-voter",
+        "the bootstrapping node is the only voter, so it acknowledges writes that no other "
+        "node has",
         "node/bootstrap/expect.py",
         "Configuration(members, frozenset(members), protocol_version=protocol)",
         "Configuration({parts.itself.id: parts.itself}, frozenset({parts.itself.id}))",

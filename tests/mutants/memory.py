@@ -1,4 +1,4 @@
-"""Faults of memory: an old copy of a disk is put back, and nobody notices."""
+"""Faults in the detection of rolled-back data directories."""
 
 from __future__ import annotations
 
@@ -10,32 +10,32 @@ NODE_TESTS = "tests/node/membership/test_old_copy.py::test_"
 
 MEMORY = (
     Mutant(
-        "forgotten-term-passes",
-        "who has forgotten a term, and a vote in it, takes part",
+        "lost-term-undetected",
+        "a member that lost a term, and its vote in it, participates",
         "raft/peer_acks.py",
         "term < self.term\n            or",
         "False\n            or",
         Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
     ),
     Mutant(
-        "forgotten-acknowledgement-passes",
-        "who has forgotten what it acknowledged in this term takes part",
+        "lost-acknowledgement-undetected",
+        "a member that lost entries it acknowledged in this term participates",
         "raft/peer_acks.py",
         "last_log_index < self.match_index",
         "last_log_index < 0",
         Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
     ),
     Mutant(
-        "forgotten-commit-passes",
-        "who has forgotten a committed entry takes part, if the term is a new one",
+        "lost-commit-undetected",
+        "a member that lost a committed entry participates if its term is newer",
         "raft/peer_acks.py",
         "last_log_index < self.committed_index",
         "last_log_index < 0",
         Tested(TESTS + "a_disk_that_lacks_what_it_promised_has_forgotten"),
     ),
     Mutant(
-        "overruled-entries-are-missed",
-        "who had an entry that a later leader has overruled is said to have lost it",
+        "truncation-taken-for-rollback",
+        "a member whose entry a later leader truncated is reported as stale",
         "raft/peer_acks.py",
         "(term == self.term and last_log_index < self.match_index)",
         "(term >= self.term and last_log_index < self.match_index)",
@@ -43,23 +43,23 @@ MEMORY = (
     ),
     Mutant(
         "acknowledged-is-committed",
-        "what a member acknowledged is remembered as if it could not be overruled",
+        "acknowledged entries are recorded as if they were committed",
         "raft/leader.py",
         "committed_index=min(progress.match_index, commit_index)",
         "committed_index=max(progress.match_index, commit_index)",
         Simulated(plans.DEPOSED, "who forgot nothing is accused"),
     ),
     Mutant(
-        "memory-ends-with-the-leadership",
-        "who led forgets what the others acknowledged to it",
+        "acks-lost-on-step-down",
+        "a leader that steps down discards what its followers acknowledged",
         "raft/raft.py",
         "self._leader.record_acks()\n            self._aborted_reads",
         "self._aborted_reads",
         Tested(TESTS + "who_led_remembers_what_was_acknowledged"),
     ),
     Mutant(
-        "vote-not-remembered",
-        "whoever was given a vote does not remember by whom",
+        "vote-not-recorded",
+        "a candidate does not record the incarnations that voted",
         "raft/elections.py",
         "core.peer_acks.record(message.incarnation, term=message.term)\n        granted_pre_vote",
         "pass\n        granted_pre_vote",
@@ -67,7 +67,7 @@ MEMORY = (
     ),
     Mutant(
         "lost-entries-count",
-        "a leader goes on counting what a member has lost with its disk (§5.3)",
+        "a leader keeps counting entries that a follower has lost (§5.3)",
         "raft/progress.py",
         "self.match_index = self.confirmed_index = 0",
         "self.confirmed_index = 0",
@@ -77,8 +77,8 @@ MEMORY = (
         ),
     ),
     Mutant(
-        "who-was-away-takes-over",
-        "leadership goes to who had everything before it was out of touch",
+        "transfer-without-probe",
+        "leadership is transferred to a reconnected member based on its old match index",
         "raft/leader.py",
         "if progress.state is ProgressState.REPLICATE:\n            self._asked",
         "if progress.epoch:\n            self._asked",
@@ -88,8 +88,8 @@ MEMORY = (
         ),
     ),
     Mutant(
-        "leader-keeps-it-to-itself",
-        "only the leader knows whose disks have what, and it may be gone",
+        "acks-not-shared",
+        "only the leader knows which incarnations have an entry, and it may fail",
         "node/membership/corruption_check.py",
         "self._raft.peer_acks.record(incarnation, committed_index=request.applied_index)",
         "pass",
@@ -99,24 +99,24 @@ MEMORY = (
         ),
     ),
     Mutant(
-        "old-copy-starts",
-        "who was told that its disk has forgotten something starts on it the next time",
+        "stale-directory-restarts",
+        "a data directory found to be stale is accepted at the next start",
         "storage/stable.py",
         'fields["forgotten"] = identity.forgotten',
         "pass",
         Tested(NODE_TESTS + "an_older_copy_is_refused_now_and_at_each_later_start", "DID NOT"),
     ),
     Mutant(
-        "old-copy-keeps-its-name",
-        "members of older versions go on listening to a disk that has forgotten something",
+        "stale-directory-keeps-incarnation",
+        "members of older versions keep accepting a stale data directory",
         "storage/directory.py",
         "incarnation=incarnation, forgotten=forgotten",
         "forgotten=forgotten",
         Tested(NODE_TESTS + "an_older_copy_is_refused_now_and_at_each_later_start"),
     ),
     Mutant(
-        "asks-only-once",
-        "nobody is told of a forgotten promise by who was away when it started",
+        "stale-check-only-at-start",
+        "a peer that was down at start-up never reports a stale directory",
         "node/bootstrap/stale_directory.py",
         "            if forgotten:\n                self._directory.disown",
         "            if not others:\n                self._directory.disown",

@@ -1,4 +1,4 @@
-"""What a mutant is: one fault put into the code on purpose, and the check that has to see it."""
+"""A mutant: one deliberate fault, and the check that must detect it."""
 
 from __future__ import annotations
 
@@ -10,17 +10,14 @@ if TYPE_CHECKING:
 
 
 class Simulated(NamedTuple):
-    """Runs of the simulation have to see it, in a world where its danger comes again and again.
+    """The simulation must catch the mutant under ``plan``, by violating ``claim``."""
 
-    ``claim`` is what the failure denies then, so that it is seen for the right reason.
-    """
-
-    plan: Plan  # one seed after the other is tried; to begin with one that sees it saves time
+    plan: Plan  # seeds are tried in order from the plan's; a lucky first one saves time
     claim: str
 
 
 class Tested(NamedTuple):
-    """A test has to see it, by pytest's name for it; ``claim`` is in the error it ends with."""
+    """The test with this pytest ID must fail with an error that contains ``claim``."""
 
     test: str
     claim: str = "assert "
@@ -28,11 +25,11 @@ class Tested(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Mutant:
-    """One fault: in the file at ``path``, ``instead`` takes the place of ``text``."""
+    """One fault: ``replacement`` replaces ``text`` in the file at ``path``."""
 
     name: str
-    breaks: str  # and whose promise that is
-    path: str  # below the package
-    text: str  # stands there exactly once
+    breaks: str  # the faulty behaviour and the guarantee it violates
+    path: str  # relative to the package
+    text: str  # must occur exactly once
     instead: str
     check: Simulated | Tested

@@ -1,4 +1,4 @@
-"""Faults by which one user has to do with another one's sessions, or requests."""
+"""Faults in the ownership of sessions and idempotency keys."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ _TESTS = "tests/api/test_owners.py::"
 
 OWNERS = (
     Mutant(
-        "session-of-everybody",
-        "whoever is known could keep another user's lock, and end it",
+        "session-owner-ignored",
+        "any authenticated user can renew or release another user's lock",
         "api/auth/ownership.py",
         "if known.owner or (by_number and",
         "if (by_number and",
         Tested(_TESTS + "test_a_lease_is_its_owners_alone_though_all_may_know_its_number"),
     ),
     Mutant(
-        "session-behind-a-write",
-        "what a write says besides its key and value would be judged by nobody",
+        "write-options-unauthorized",
+        "the options of a write, such as its session, are not authorized",
         "api/auth/authorized_store.py",
         "if may_write and (has_no_options or",
         "if may_write or (has_no_options or",
@@ -25,31 +25,31 @@ OWNERS = (
     ),
     Mutant(
         "session-in-a-nested-transaction",
-        "a transaction in another one could use any session",
+        "a nested transaction can use any session",
         "api/auth/ownership.py",
         "            return self._check_transaction(operation)\n",
         "            return operation\n",
         Tested(_TESTS + "test_a_lease_is_its_owners_alone_though_all_may_know_its_number"),
     ),
     Mutant(
-        "session-unheard-of",
-        "a node that is behind would not find a lease that its user has just got",
+        "lagging-node-misses-session",
+        "a lagging node does not find a lease that its user was just granted",
         "api/auth/ownership.py",
         "            self._authorizer.catch_up()  #",
         "            pass  #",
         Tested(_TESTS + "test_a_node_that_is_behind_lets_nobody_use_what_it_has_not_heard_of"),
     ),
     Mutant(
-        "number-of-before",
-        "a node that is behind would say of a lease that it is not there, as one of before is not",
+        "lagging-node-uses-old-lease",
+        "a lagging node reports a lease as missing because an earlier one with its number is gone",
         "api/auth/authorized_store.py",
         "was_stale = request.resolved_locally and",
         "was_stale = False and",
         Tested(_TESTS + "test_a_node_that_is_behind_takes_no_lease_for_a_later_one_of_that_number"),
     ),
     Mutant(
-        "number-free-when-judged",
-        "who names a lease before it is there could use it once it is somebody's",
+        "unused-lease-number-grants-access",
+        "a request for a lease that does not exist yet can use it once another user owns it",
         "api/auth/ownership.py",
         "    return session[:_NUMBER_BYTES] + os.urandom(len(_ANY_TOKEN))",
         "    return session",
@@ -57,23 +57,23 @@ OWNERS = (
     ),
     Mutant(
         "owner-lost-in-a-restart",
-        "after a restart, or in a snapshot, sessions would be nobody's",
+        "sessions lose their owner in a restart or snapshot",
         "fsm/encoding/session_records.py",
         "return Session(ttl_ms, used_ms, used_index, owner, sequence)",
         'return Session(ttl_ms, used_ms, used_index, b"", sequence)',
         Tested("tests/fsm/test_sessions.py::test_a_session_has_the_owner_that_opened_it_for_good"),
     ),
     Mutant(
-        "idempotency-key-of-everybody",
-        "a write would be taken for another user's, and not be done",
+        "idempotency-keys-shared",
+        "a write is mistaken for another user's and is not applied",
         "api/auth/ownership.py",
         "if self._authorizer.access.is_permissive_cluster else (user_digest, once.digest)",
         "if self else (user_digest, once.digest)",
         Tested(_TESTS + "test_an_idempotency_key_is_its_users_alone"),
     ),
     Mutant(
-        "retry-unknown-once-rights-bind",
-        "a write that is sent again while its cluster becomes secure would be done twice",
+        "retry-duplicated-when-auth-is-enabled",
+        "a write retried while authorization is being enabled is applied twice",
         "api/auth/ownership.py",
         "IdempotencyKey(digests[0], once.fingerprint, digests[1])",
         "IdempotencyKey(digests[0], once.fingerprint)",

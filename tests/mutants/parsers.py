@@ -1,4 +1,4 @@
-"""Faults of those who read what others write: the fuzzers of each have to find them."""
+"""Faults in parsers of untrusted input, which the fuzz targets must find."""
 
 from __future__ import annotations
 
@@ -14,48 +14,48 @@ def _found_by(target: str, claim: str) -> Tested:
 
 PARSERS = (
     Mutant(
-        "frame-without-its-number",
-        "a frame that is too short ends the greenlet that reads from a peer",
+        "short-frame-unchecked",
+        "a frame that is too short kills the greenlet that reads from a peer",
         "transport/rpc/http2.py",
         "if len(content) != _NUMBER.size:",
         "if len(content) > _NUMBER.size:",
         _found_by("peers", "a traceback was logged"),
     ),
     Mutant(
-        "json-of-any-kind",
-        "a body that is no JSON is a fault of anchor's",
+        "invalid-json-unhandled",
+        "a body that is not JSON causes an internal error",
         "api/http/body.py",
         "    except ValueError as error:",
         "    except RecursionError as error:",
         _found_by("routes", "a traceback was logged"),
     ),
     Mutant(
-        "passed-on-without-its-beginning",
-        "a request is another one once a front process has passed its connection on",
+        "handoff-drops-a-byte",
+        "a request is corrupted when a frontend hands its connection off",
         "api/ipc/fd_passing.py",
         "return Handoff(sock, received, address",
         "return Handoff(sock, received[1:], address",
         _found_by("fronts", "the paths differ"),
     ),
     Mutant(
-        "any-error-of-an-answer",
-        "a program has to expect any error where something else listens than a node",
+        "malformed-response-unhandled",
+        "the client raises undeclared errors when the server is not an anchor node",
         "client/transactions.py",
         "    except NONSENSE:",
         "    except KeyError:",
         Tested("tests/client/test_transactions.py::test_no_result_is_passed_over", "TypeError"),
     ),
     Mutant(
-        "record-of-any-kind",
-        "a record of a newer version ends the look-up of everybody's rights",
+        "unknown-access-record-unhandled",
+        "an access record from a newer version breaks all permission lookups",
         "security/users.py",
         "except (AttributeError, KeyError, RecursionError, TypeError, ValueError):",
         "except (KeyError, ValueError):",
         _found_by("papers", "Error"),
     ),
     Mutant(
-        "row-of-any-length",
-        "a table with a row of one column ends in a traceback",
+        "short-csv-row-unhandled",
+        "a CSV row with one column causes a traceback",
         "cli/importers/csv_env.py",
         "except (csv.Error, ValueError):",
         "except csv.Error:",

@@ -1,6 +1,7 @@
-"""Worlds in which a certain danger comes again and again: no chance is needed to meet it.
+"""Simulation plans that trigger one hazard repeatedly, without relying on chance.
 
-Random plans change whenever somebody improves them; these stay, and so does what they see.
+Random plans change whenever their generator is improved. These are fixed, and so is what they
+detect.
 """
 
 from __future__ import annotations
@@ -34,17 +35,17 @@ if TYPE_CHECKING:
 
 
 def again(every_ms: int, fault: Callable[[float], Fault], first_ms: int = 500) -> tuple[Fault, ...]:
-    """Let a fault strike again and again."""
+    """Return the fault repeated every ``every_ms``."""
     return tuple(fault(float(at_ms)) for at_ms in range(first_ms, int(FAULT_PHASE_MS), every_ms))
 
 
 def swap(at_ms: float, *voters: str) -> Fault:
-    """Let these vote beside the first node, and no others."""
+    """Return a membership change that makes n1 and these nodes the only voters."""
     learners = tuple(i for i in ("n2", "n3", "n4", "n5") if i not in voters)
     return ChangeMembers(at_ms, ANY, 1200, voters=("n1", *voters), learners=learners)
 
 
-DEPOSED = Plan(  # leaders are cut off with entries that nobody else has, and come back
+DEPOSED = Plan(  # leaders with unreplicated entries are partitioned, then return
     0,
     voters=5,
     think_ms=20.0,
@@ -67,7 +68,7 @@ FALLING = Plan(  # leaders lose power as soon as they have uncommitted entries
     + again(2500, lambda at_ms: Crash(at_ms, LEADER, 300, trigger=Trigger.ELECTED), 650),
 )
 
-ASLEEP = Plan(  # leaders are cut off and sleep through an election, and clients ask them then
+ASLEEP = Plan(  # leaders are partitioned and paused during an election, then get reads
     0,
     clients=6,
     think_ms=30.0,
@@ -78,7 +79,7 @@ ASLEEP = Plan(  # leaders are cut off and sleep through an election, and clients
     + again(2500, lambda at_ms: Pause(at_ms, LEADER, 1600)),
 )
 
-FOREIGN = Plan(  # etcd's clients ask all members, some of which are behind, or about to lose power
+FOREIGN = Plan(  # etcd clients use all members, some lagging or about to lose power
     0,
     clients=1,
     keys=2,
@@ -92,7 +93,7 @@ FOREIGN = Plan(  # etcd's clients ask all members, some of which are behind, or 
     + again(1700, lambda at_ms: Partition(at_ms, FOLLOWER, 800)),
 )
 
-UNANSWERED = Plan(  # etcd's clients wait at members that are cut off with what they have passed on
+UNANSWERED = Plan(  # etcd clients wait at followers partitioned after forwarding a write
     0,
     clients=1,
     keys=2,
@@ -104,7 +105,7 @@ UNANSWERED = Plan(  # etcd's clients wait at members that are cut off with what 
     faults=again(1000, lambda at_ms: Partition(at_ms, FOLLOWER, 2900, trigger=Trigger.UNCOMMITTED)),
 )
 
-SLOW_CLOCK = Plan(  # the leader's clock hardly moves when it is cut off
+SLOW_CLOCK = Plan(  # the leader's clock nearly stops when it is partitioned
     0,
     think_ms=40.0,
     election_ticks=10,
@@ -114,7 +115,7 @@ SLOW_CLOCK = Plan(  # the leader's clock hardly moves when it is cut off
     + again(2500, lambda at_ms: Partition(at_ms, LEADER, 2000)),
 )
 
-BRIDGED = Plan(  # one follower hears the leader, and another that wants to lead
+BRIDGED = Plan(  # one follower reaches both the leader and a would-be candidate
     0,
     think_ms=100.0,
     election_ticks=10,
@@ -124,7 +125,7 @@ BRIDGED = Plan(  # one follower hears the leader, and another that wants to lead
     faults=again(1600, lambda at_ms: BridgePartition(at_ms, FOLLOWER, 1300)),
 )
 
-DEAF = Plan(  # leaders hear nothing any more from the moment at which they hand over
+DEAF = Plan(  # leaders stop receiving messages when they start a transfer
     0,
     clients=6,
     think_ms=20.0,
@@ -140,7 +141,7 @@ DEAF = Plan(  # leaders hear nothing any more from the moment at which they hand
     ),
 )
 
-ECHOES = Plan(  # what was said in one term arrives in another, under the same leader
+ECHOES = Plan(  # messages of one term arrive in a later term of the same leader
     0,
     think_ms=30.0,
     election_ticks=10,
@@ -148,7 +149,7 @@ ECHOES = Plan(  # what was said in one term arrives in another, under the same l
     faults=again(400, lambda at_ms: LeadershipTransfer(at_ms, FOLLOWER)),
 )
 
-HANDED_OVER = Plan(  # another leader every moment
+HANDED_OVER = Plan(  # constant leadership transfers
     0,
     deduplication=(Deduplication.NONE,),
     think_ms=10.0,
@@ -160,7 +161,7 @@ HANDED_OVER = Plan(  # another leader every moment
     + again(900, lambda at_ms: Crash(at_ms, FOLLOWER, 100), 1000),
 )
 
-CHANGING = Plan(  # members change, and whoever leads is cut off in the midst of it
+CHANGING = Plan(  # the leader is partitioned during membership changes
     0,
     spares=2,
     think_ms=40.0,
@@ -191,7 +192,7 @@ UNEVEN_DISKS = Plan(  # two members sync so slowly that leaders change meanwhile
     ),
 )
 
-SLOW_LEADER = Plan(  # the others have committed before the leader's own disk has it
+SLOW_LEADER = Plan(  # followers commit entries before the leader's disk has them
     0,
     think_ms=20.0,
     election_ticks=10,
@@ -199,7 +200,7 @@ SLOW_LEADER = Plan(  # the others have committed before the leader's own disk ha
     faults=again(1500, lambda at_ms: SlowDisk(at_ms, LEADER, 1000, 300.0)),
 )
 
-HALVED = Plan(  # nothing is committed for longer than clients are kept waiting
+HALVED = Plan(  # nothing commits for longer than the request timeout
     0,
     voters=2,
     deduplication=(Deduplication.NONE,),
@@ -208,7 +209,7 @@ HALVED = Plan(  # nothing is committed for longer than clients are kept waiting
     faults=again(3500, lambda at_ms: Crash(at_ms, FOLLOWER, 2700, trigger=Trigger.UNCOMMITTED)),
 )
 
-LEFT_BEHIND = Plan(  # members miss so much that they get a snapshot, while clients wait for them
+LEFT_BEHIND = Plan(  # followers lag enough to need a snapshot, while their clients wait
     0,
     clients=6,
     deduplication=(Deduplication.NONE,),
@@ -219,7 +220,7 @@ LEFT_BEHIND = Plan(  # members miss so much that they get a snapshot, while clie
     faults=again(900, lambda at_ms: Partition(at_ms, FOLLOWER, 600, trigger=Trigger.UNCOMMITTED)),
 )
 
-JOINING = Plan(  # nodes join when there is much that they have to get first
+JOINING = Plan(  # nodes join when they have a long log to catch up on
     0,
     spares=2,
     clients=8,
@@ -228,7 +229,7 @@ JOINING = Plan(  # nodes join when there is much that they have to get first
     faults=(Join(2500, "n4", 2000), Join(3500, "n5", 2000)),
 )
 
-IMPATIENT = Plan(  # writes take so long that clients send them again
+IMPATIENT = Plan(  # writes are so slow that clients retry them
     0,
     keys=1,
     deduplication=(Deduplication.SESSION, Deduplication.KEY),
@@ -236,7 +237,7 @@ IMPATIENT = Plan(  # writes take so long that clients send them again
     sync_ms=350.0,
 )
 
-OUT_OF_ORDER = Plan(  # messages overtake each other
+OUT_OF_ORDER = Plan(  # messages are reordered
     0,
     clients=8,
     think_ms=5.0,
@@ -244,7 +245,7 @@ OUT_OF_ORDER = Plan(  # messages overtake each other
     network=NetworkConditions(10.0, duplication=0.2, late=0.3, late_ms=100.0),
 )
 
-REJOINING = Plan(  # members change, take snapshots and are restarted
+REJOINING = Plan(  # membership changes, snapshots and restarts
     0,
     spares=2,
     think_ms=20.0,
@@ -255,7 +256,7 @@ REJOINING = Plan(  # members change, take snapshots and are restarted
     + again(400, lambda at_ms: Crash(at_ms, ANY, 100)),
 )
 
-FOLLOWED = Plan(  # who follows changes moves about, and nodes fall behind and get snapshots
+FOLLOWED = Plan(  # watchers switch nodes, and nodes lag and receive snapshots
     0,
     clients=6,
     think_ms=20.0,
@@ -268,14 +269,14 @@ FOLLOWED = Plan(  # who follows changes moves about, and nodes fall behind and g
     + again(1300, lambda at_ms: Partition(at_ms, FOLLOWER, 700), 900),
 )
 
-LOCKED = Plan(  # several want one lock, and are stopped and killed
+LOCKED = Plan(  # several clients contend for one lock, and are paused and killed
     0,
     clients=1,
     lock_clients=3,
     fault_phase_ms=20_000.0,
 )
 
-FORGETFUL = Plan(  # operators have the past forgotten again and again
+FORGETFUL = Plan(  # operators compact the history repeatedly
     0,
     think_ms=20.0,
     watchers=2,

@@ -1,4 +1,4 @@
-"""Faults of reads: answers that are older than they may be."""
+"""Faults that cause stale reads."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.mutants.mutant import Mutant, Simulated, Tested
 READS = (
     Mutant(
         "read-without-quorum",
-        "a leader answers reads without asking whether it still leads (thesis §6.4)",
+        "a leader serves reads without confirming its leadership (thesis §6.4)",
         "raft/leader.py",
         "round_ = self._core.configuration.quorum_value(self._acked_round_of)",
         "round_ = self._rounds.current",
@@ -16,7 +16,7 @@ READS = (
     ),
     Mutant(
         "forwarded-read-without-quorum",
-        "a leader answers a follower's question without asking whether it still leads",
+        "a leader serves a follower's ReadIndex without confirming its leadership",
         "replica/replica.py",
         "if lease and self._lease_valid():\n            respond",
         "if self.raft.leader_id == self.raft.id:\n            respond",
@@ -24,7 +24,7 @@ READS = (
     ),
     Mutant(
         "read-before-first-commit",
-        "a new leader answers reads before it knows what is committed (thesis §6.4; trap 11)",
+        "a new leader serves reads before committing in its term (thesis §6.4; pitfall 11)",
         "raft/leader.py",
         "if not self.has_committed_in_term:\n            self._rounds.hold(context)",
         "if self._first_index < 0:\n            self._rounds.hold(context)",
@@ -36,7 +36,7 @@ READS = (
     ),
     Mutant(
         "read-joins-old-round",
-        "a read is confirmed by answers to what was sent before it was asked (thesis §6.4)",
+        "a read is confirmed by a round that started before it (thesis §6.4)",
         "raft/reads.py",
         "        self.begin(now_ticks)\n",
         "",
@@ -44,7 +44,7 @@ READS = (
     ),
     Mutant(
         "read-before-applied",
-        "a read is served before the state machine has got to its index (thesis §6.4)",
+        "a read is served before its index is applied (thesis §6.4)",
         "replica/reads.py",
         "if index <= applied_index:\n            for waiter in request.waiters:",
         "if index >= 0:\n            for waiter in request.waiters:",
@@ -52,15 +52,15 @@ READS = (
     ),
     Mutant(
         "lease-before-applied",
-        "a leader answers by its lease before it has applied what is committed",
+        "a lease read is served before the commit index is applied",
         "replica/replica.py",
         "            and self.machine.applied_index >= raft.commit_index\n",
         "",
         Simulated(plans.SLOW_LEADER, "a stale read"),
     ),
     Mutant(
-        "lease-renews-itself",
-        "a lease counts from whenever somebody answered anything (thesis §6.4.1)",
+        "lease-never-expires",
+        "the leader lease never expires (thesis §6.4.1)",
         "raft/reads.py",
         "return start is not None and now_ticks < start + lease_ticks",
         "return start is not None",
@@ -68,7 +68,7 @@ READS = (
     ),
     Mutant(
         "lease-outlives-pause",
-        "a leader that was paused does not know that its lease has run out (trap 12)",
+        "a paused leader does not notice that its lease has expired (pitfall 12)",
         "raft/raft.py",
         "self.now_ticks += elapsed_ticks",
         "self.now_ticks += 1",
@@ -76,7 +76,7 @@ READS = (
     ),
     Mutant(
         "lease-outlives-transfer",
-        "a leader answers by its lease though it has asked another to take over (trap 12)",
+        "a leader serves lease reads during a leadership transfer (pitfall 12)",
         "raft/leader.py",
         "            and self.transferring_to is None\n"
         "            and not self._timeout_now_sent\n",
@@ -85,7 +85,7 @@ READS = (
     ),
     Mutant(
         "votes-against-lease",
-        "members vote though they have just heard the leader, which counts on them (trap 12)",
+        "members vote right after a heartbeat, on which the leader's lease depends (pitfall 12)",
         "raft/elections.py",
         "withholds = self._withholding_ticks > 0 or core.role is Role.LEADER",
         "withholds = core.role is Role.LEADER",
@@ -93,7 +93,7 @@ READS = (
     ),
     Mutant(
         "restarted-votes-against-lease",
-        "a restarted member votes at once, though a leader may count on it (trap 12)",
+        "a restarted member votes immediately, although a lease may depend on it (pitfall 12)",
         "raft/elections.py",
         "self._options.election_timeout_ticks if core.term else 0",
         "0",

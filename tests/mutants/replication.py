@@ -1,4 +1,4 @@
-"""Faults of replication: what is acknowledged, counted, committed and overwritten."""
+"""Faults in log replication and commitment."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.mutants.mutant import Mutant, Simulated, Tested
 REPLICATION = (
     Mutant(
         "figure-8",
-        "a leader commits entries of earlier terms by counting (§5.4.2; trap 2)",
+        "a leader commits entries of earlier terms by counting replicas (§5.4.2; pitfall 2)",
         "raft/leader.py",
         "if index > self._log.commit_index and self._log.term(index) == self._core.term:",
         "if index > self._log.commit_index:",
@@ -16,15 +16,15 @@ REPLICATION = (
     ),
     Mutant(
         "acknowledgement-before-sync",
-        "a follower acknowledges entries that are not on its disk (Figure 2; trap 4)",
+        "a follower acknowledges entries that are not durable (Figure 2; pitfall 4)",
         "raft/follower.py",
         "send = core.send_after_persist\n",
         "send = core.send\n",
         Simulated(plans.FALLING, "promised before durable"),
     ),
     Mutant(
-        "heartbeat-promises",
-        "the answer to a heartbeat acknowledges what is still being written (trap 4)",
+        "heartbeat-acknowledges-unsynced",
+        "a heartbeat response acknowledges entries that are still being written (pitfall 4)",
         "raft/follower.py",
         "match_index = min(match_index, self._log.persisted_index)",
         "match_index = min(match_index, self._log.last_index)",
@@ -32,7 +32,7 @@ REPLICATION = (
     ),
     Mutant(
         "leader-counts-itself",
-        "a leader counts itself before its own disk has the entry (trap 4)",
+        "a leader counts itself before the entry is durable locally (pitfall 4)",
         "raft/leader.py",
         "return self._log.persisted_index  #",
         "return self._log.last_index  #",
@@ -40,7 +40,7 @@ REPLICATION = (
     ),
     Mutant(
         "spared-for-good",
-        "where members share a machine, nobody makes up for one that does not answer",
+        "DELETE",
         "raft/leader.py",
         "self._spares_nobody or not progress.spared or bool(progress.awaited_commits)",
         "not progress.spared or bool(progress.awaited_commits)",
@@ -51,8 +51,8 @@ REPLICATION = (
         ),
     ),
     Mutant(
-        "undone-write-vouches",
-        "a write that ends late vouches for the entries that took the place of its own (trap 4)",
+        "truncated-write-counts",
+        "a late fsync of truncated entries marks their replacements as durable (pitfall 4)",
         "raft/log.py",
         "(number, min(last_index, first_dropped - 1)) for number, last_index in self._writes",
         "(number, last_index) for number, last_index in self._writes",
@@ -63,15 +63,15 @@ REPLICATION = (
     ),
     Mutant(
         "old-term-acknowledgement",
-        "a leader counts what was acknowledged to it in an earlier term (trap 15)",
+        "a leader counts acknowledgements from an earlier term (pitfall 15)",
         "raft/raft.py",
         "return self._leader if message.term == self.term else None",
         "return self._leader",
         Simulated(plans.ECHOES, "InvalidMessage in on_append_response"),
     ),
     Mutant(
-        "old-term-refusal",
-        "a refusal of what an earlier leader sent passes for an answer to the present one",
+        "old-term-rejection",
+        "the rejection of an old leader's append is taken for a response to the current one",
         "raft/follower.py",
         "is_current_term = message.term == core.term",
         "is_current_term = True",
@@ -79,7 +79,7 @@ REPLICATION = (
     ),
     Mutant(
         "old-epoch-acknowledgement",
-        "a leader counts what was acknowledged before the connection broke (trap 15)",
+        "a leader counts acknowledgements from before a disconnect (pitfall 15)",
         "raft/leader.py",
         "if progress is None or message.epoch != progress.epoch:\n            return\n"
         "        self.needs_replication = True\n        if message.match_index > self._log.last_index or",
@@ -93,7 +93,7 @@ REPLICATION = (
     ),
     Mutant(
         "truncate-on-match",
-        "an append that is late truncates what came after it, though nothing conflicts (trap 5)",
+        "a late append truncates the entries after it without a conflict (pitfall 5)",
         "raft/follower.py",
         "position = self._log.first_conflict(entries)\n        if position is None:\n",
         "position = 0\n        if not entries:\n",
@@ -101,7 +101,7 @@ REPLICATION = (
     ),
     Mutant(
         "commit-beyond-match",
-        "a follower commits what its leader has not compared (Figure 2, AppendEntries 5)",
+        "a follower commits entries that its leader has not verified (Figure 2, AppendEntries 5)",
         "raft/follower.py",
         "core.commit_to(min(message.commit_index, last_new_index))",
         "core.commit_to(min(message.commit_index, self._log.last_index))",
@@ -109,7 +109,7 @@ REPLICATION = (
     ),
     Mutant(
         "no-consistency-check",
-        "a follower appends without comparing what comes before (§5.3)",
+        "a follower appends without checking the previous entry (§5.3)",
         "raft/follower.py",
         "if prev > self._log.commit_index and not self._log.matches(prev, message.prev_log_term):",
         "if prev > self._log.last_index:",
@@ -117,7 +117,7 @@ REPLICATION = (
     ),
     Mutant(
         "deposed-leader-is-followed",
-        "a follower takes entries from the leader of an earlier term (§5.1)",
+        "a follower accepts entries from the leader of an earlier term (§5.1)",
         "raft/follower.py",
         "if message.term < core.term:\n            self._reject_append(message, 0, 0)",
         "if message.term < core.term - 1:\n            self._reject_append(message, 0, 0)",
@@ -125,7 +125,7 @@ REPLICATION = (
     ),
     Mutant(
         "applied-before-durable",
-        "a member applies entries that a crash may take out of its log",
+        "a member applies entries that a crash may remove from its log",
         "raft/log.py",
         "high = min(self.commit_index, self.persisted_index)\n        if low",
         "high = self.commit_index\n        if low",

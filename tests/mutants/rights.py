@@ -1,4 +1,4 @@
-"""Faults by which somebody may do what nobody has allowed."""
+"""Faults in authorization."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from tests.mutants.mutant import Mutant, Tested
 
 RIGHTS = (
     Mutant(
-        "range-sticks-out",
-        "who may read some keys could list those behind them",
+        "range-exceeds-permission",
+        "a user who may read some keys can list the keys after them",
         "security/permissions.py",
         "(end is not None and end <= last)",
         "end is not None",
@@ -16,32 +16,32 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "token-known-by-its-beginning",
-        "a token could be found out piece by piece",
+        "token-prefix-match",
+        "a token can be guessed piece by piece",
         "security/access_policy.py",
         "token = accounts.tokens.get(caller.token_hash)",
         "token = next((t for h, t in accounts.tokens.items() if h[:1] == caller.token_hash[:1]), None)",
         Tested("tests/security/test_gate.py::test_a_token_is_known_by_all_of_it"),
     ),
     Mutant(
-        "page-known-by-its-beginning",
-        "https://tools.example.evil could do what https://tools.example may",
+        "origin-prefix-match",
+        "https://tools.example.evil gets the access of https://tools.example",
         "api/http/origin_policy.py",
         'if environ.get("HTTP_ORIGIN") in self._origins:',
         'if environ.get("HTTP_ORIGIN", "-").startswith(tuple(self._origins)):',
         Tested("tests/api/test_browsers.py::test_a_page_may_ask_only_for_itself"),
     ),
     Mutant(
-        "browser-on-the-short-path",
-        "any web page could write to a node that the browser reaches",
+        "fast-path-ignores-origin",
+        "any web page can write to a node that the browser reaches",
         "api/http/fast_parser.py",
         'b"origin": _UNSUPPORTED,',
         "",
         Tested("tests/api/test_browsers.py::test_no_door_is_left_open"),
     ),
     Mutant(
-        "route-past-the-gate",
-        "a route that nobody thought of would be open to everybody",
+        "unlisted-route-allowed",
+        "a route without an access rule is open to everyone",
         "api/auth/authorizer.py",
         "        if requirement is None:\n            raise Forbidden",
         "        if requirement is None:\n            return\n            raise Forbidden",
@@ -49,15 +49,15 @@ RIGHTS = (
     ),
     Mutant(
         "route-without-a-rule",
-        "nobody would have said who may use a new route",
+        "a new route has no access rule",
         "api/app.py",
         'app.add_route("/livez", HealthResource(liveness_checks))',
         'app.add_route("/livez", HealthResource(liveness_checks)); app.add_route("/new", VersionResource())',
         Tested("tests/api/test_admission.py::test_each_route_says_what_it_needs"),
     ),
     Mutant(
-        "verb-without-a-rule",
-        "nobody would have said who may do something new with a key",
+        "method-without-a-rule",
+        "a new HTTP method on keys has no access rule",
         "api/kv/single_key.py",
         'METHODS = "GET, HEAD, PUT, POST, DELETE"',
         'METHODS = "GET, HEAD, PUT, POST, DELETE, PATCH"',
@@ -65,7 +65,7 @@ RIGHTS = (
     ),
     Mutant(
         "call-without-a-rule",
-        "nobody would have said who may do a new call of etcd's",
+        "a new etcd method has no access rule",
         "etcd/methods.py",
         '    "/etcdserverpb.KV/Put"',
         '    "/etcdserverpb.KV/New": Method(pb.WatchRequest, "new", is_streaming=True),\n'
@@ -73,8 +73,8 @@ RIGHTS = (
         Tested("tests/etcd/test_users.py::test_each_call_says_what_it_needs"),
     ),
     Mutant(
-        "call-past-the-gate",
-        "etcd's clients could do what nobody thought of",
+        "unlisted-call-allowed",
+        "an etcd method without an access rule is open to every user",
         "api/auth/authorizer.py",
         "requirement = CALL_REQUIREMENTS.get(call)",
         "requirement = CALL_REQUIREMENTS.get(call, Requirement.AUTHENTICATED)",
@@ -82,7 +82,7 @@ RIGHTS = (
     ),
     Mutant(
         "operation-without-a-rule",
-        "a transaction could do something new to keys that one may not touch",
+        "a new transaction operation is not covered by authorization",
         "fsm/transaction.py",
         "Union[Put, DeleteRange, Range, Transaction]",
         "Union[Put, DeleteRange, Range, Transaction, Comparison]",
@@ -93,7 +93,7 @@ RIGHTS = (
     ),
     Mutant(
         "command-without-a-rule",
-        "whoever is known could have done what nobody thought of",
+        "a command without an access rule is open to every user",
         "api/auth/authorized_store.py",
         "elif not isinstance(command, OpenSession | CloseSession | KeepAlive):",
         "elif isinstance(command, Compact):",
@@ -104,8 +104,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "way-to-a-node-without-a-rule",
-        "nobody would have said who may use something new that nodes do",
+        "store-method-without-a-rule",
+        "a new store method has no access rule",
         "api/store.py",
         "    def write_all(",
         "    def new(self) -> None: ...\n\n    def write_all(",
@@ -115,8 +115,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "way-past-the-judge",
-        "a route could tell whoever is known of keys of others",
+        "store-method-unauthorized",
+        "a store method reveals other users' keys to any authenticated user",
         "api/auth/authorized_store.py",
         "check_reads(single_key_range(key))\n        return self._store.deleted_before",
         "permissions()\n        return self._store.deleted_before",
@@ -127,8 +127,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "condition-without-the-right-to-read",
-        "who may only write a key could find out whether it is there, and its ETag",
+        "condition-without-read-permission",
+        "a write-only user can learn whether a key exists, and its ETag",
         "api/auth/authorized_store.py",
         "if condition is not None:",
         "if False:",
@@ -137,16 +137,16 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "keeping-without-the-right-to-read",
-        "who may only write a key could find out whether it is there, by keeping its value",
+        "keep-value-without-read-permission",
+        "a write-only user can learn whether a key exists by keeping its value",
         "fsm/transaction.py",
         "if operation.value is None or operation.keeps_lifetime:",
         "if operation.value is None and operation.keeps_lifetime:",
         Tested("tests/fsm/test_transaction.py::test_what_an_operation_looks_at_and_what_it_writes"),
     ),
     Mutant(
-        "version-without-the-right-to-read",
-        "who may only write a key would be told how often it was written",
+        "version-without-read-permission",
+        "a write-only user learns a key's version",
         "api/kv/transactions.py",
         "if isinstance(store, AuthorizedStore) and not store.authorizer.may_read(operation.key):",
         "if False:",
@@ -156,8 +156,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "state-told-to-strangers",
-        "whoever asks for nonsense would be told who leads, and how much is written",
+        "error-leaks-cluster-state",
+        "an invalid, unauthenticated request reveals the leader and the applied index",
         "api/kv/single_key.py",
         "if self.judge is not None and self.judge.permissions() is None:",
         "if problem.status == 401:",
@@ -167,8 +167,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "reasons-told-to-strangers",
-        "whoever asks whether a node is ready would be told who its peers are",
+        "readiness-leaks-peers",
+        "an unauthenticated readiness check reveals the node's peers",
         "api/auth/authorized_store.py",
         "if self._authorizer.permissions() is not None:\n            return checks",
         "if True:\n            return checks",
@@ -178,8 +178,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "taken-for-who-asked-before",
-        "behind a proxy a stranger would be told what others may know",
+        "caller-identity-reused",
+        "behind a proxy, an unauthenticated request gets the previous caller's identity",
         "api/server/dispatch.py",
         "self._authorizer.clear_caller()",
         "pass",
@@ -189,8 +189,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "call-refused-in-other-words",
-        "etcd's clients would not know why they are refused",
+        "etcd-rejection-in-wrong-format",
+        "etcd clients get a rejection in a format that they cannot parse",
         "api/server/dispatch.py",
         "return self._gateway.refuse(error, token) if is_gateway else self._key_values.refuse(error)",
         "return self._key_values.refuse(error)",
@@ -200,8 +200,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "right-taken-back-binds-late",
-        "a member that is behind could have a write done whose right is gone",
+        "revocation-enforced-late",
+        "a lagging member gets a write committed after its permission was revoked",
         "replica/auth_revision.py",
         "if judged_by < machine.access_version:",
         "if judged_by < 0:",
@@ -210,8 +210,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "told-after-a-right-was-taken-back",
-        "who asks among others is told what he may not know any more",
+        "callback-response-after-revocation",
+        "the callback path responds with data whose permission was revoked meanwhile",
         "api/server/callback_path.py",
         "self._access_version != self._judge.records.access_version",
         "False",
@@ -222,8 +222,8 @@ RIGHTS = (
         ),
     ),
     Mutant(
-        "conditions-among-others-unjudged",
-        "who writes among others uses the sessions and idempotency keys of any user",
+        "callback-options-unauthorized",
+        "a write on the callback path can use any user's sessions and idempotency keys",
         "api/server/callback_path.py",
         " and self._judge is None and ",
         " and ",

@@ -1,4 +1,4 @@
-"""Copies of the sources, each with one fault in it."""
+"""Makes copies of the sources with one mutant applied."""
 
 from __future__ import annotations
 
@@ -15,36 +15,36 @@ PACKAGE = "anchor"
 PARTS = (PACKAGE, "tests")
 
 
-class Outdated(Exception):  # noqa: N818 - what the mutant is
-    """The text that a mutant replaces is not there any more, or more than once."""
+class Outdated(Exception):  # noqa: N818 - describes the mutant
+    """The text that a mutant replaces is missing or occurs more than once."""
 
 
 def mutated(mutant: Mutant, source: str) -> str:
-    """Give the text of a file with the fault in it; raises Outdated."""
+    """Return a file's source with the mutant applied. Raises Outdated."""
     count = source.count(mutant.text)
     if count != 1:
         raise Outdated(
-            f"{mutant.name}: {PACKAGE}/{mutant.path} has the text that it replaces {count} times, "
-            "not once; say anew how to break what it breaks"
+            f"{mutant.name}: {PACKAGE}/{mutant.path} contains the text to replace {count} times, "
+            "not once; rewrite the mutant for the current code"
         )
     return source.replace(mutant.text, mutant.instead)
 
 
 def copy_sources(target: Path, mutant: Mutant) -> None:
-    """Make a directory that the code runs from, with the fault in it; raises Outdated.
+    """Create a runnable copy of the sources with the mutant applied. Raises Outdated.
 
-    Compiled files go with it, for speed; but not those that an interpreter is just writing. All
-    but the one file are hard links where there can be any: a copy took a second of a short check.
+    For speed, compiled files are included (except those still being written), and all other files
+    are hard links where possible; copying takes about a second.
     """
     unwanted = shutil.ignore_patterns("*.pyc.*")
     for part in PARTS:
         shutil.copytree(ROOT / part, target / part, ignore=unwanted, copy_function=_link)
-    shutil.copy(ROOT / "pyproject.toml", target)  # pytest looks there
+    shutil.copy(ROOT / "pyproject.toml", target)  # for pytest's configuration
     path = target / PACKAGE / mutant.path
     text = mutated(mutant, path.read_text())
-    path.unlink()  # it may be the original
+    path.unlink()  # it may be a hard link to the original
     path.write_text(text)
-    os.utime(path, (0, 0))  # no compiled file is of a source of that time
+    os.utime(path, (0, 0))  # invalidates the compiled file
 
 
 def _link(source: str, target: str) -> None:

@@ -1,4 +1,4 @@
-"""Faults of the state machine: members that make something else of the same log."""
+"""Faults that make state machines diverge on the same log."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.mutants.mutant import Mutant, Simulated, Tested
 STATE = (
     Mutant(
         "index-apart-from-data",
-        "what a batch changes and how far the log is applied are two writes (trap 16)",
+        "a batch's changes and the applied index are written separately (pitfall 16)",
         "fsm/machine.py",
         "self._store.write({**changes, **self._sessions.changes(), **applied_record})",
         "self._store.write({**changes, **self._sessions.changes()})\n"
@@ -16,40 +16,40 @@ STATE = (
         Simulated(plans.FALLING, "state machines differ"),
     ),
     Mutant(
-        "condition-judged-early",
-        "a condition is judged by the state before the entries that are applied with it",
+        "staged-changes-ignored",
+        "a command does not see earlier entries that are applied in the same call",
         "fsm/apply/kv.py",
         "if stored_key in self.changes:\n            return self.changes[stored_key]",
         "if not stored_key:\n            return self.changes[stored_key]",
         Simulated(plans.FALLING, "state machines differ"),
     ),
     Mutant(
-        "prepared-for-good",
-        "what a leader prepared and nobody committed stays in its sessions",
+        "prepared-sessions-not-undone",
+        "session changes of prepared entries remain although they never commit",
         "fsm/machine.py",
         "            self._prepared = None\n            self._sessions.undo()",
         "            self._prepared = None",
         Simulated(plans.DEPOSED, "state machines differ"),
     ),
     Mutant(
-        "batches-forgotten",
-        "a snapshot, or a restart, loses which batches were applied (trap 13)",
+        "origins-lost-on-restart",
+        "a snapshot or restart loses which batches were applied (pitfall 13)",
         "fsm/machine.py",
         "self._origins = _load_origins(store)",
         "self._origins = {}",
         Simulated(plans.HANDED_OVER, "state machines differ"),
     ),
     Mutant(
-        "sessions-forgotten",
-        "a snapshot, or a restart, loses the sessions (thesis §6.3)",
+        "sessions-lost-on-restart",
+        "a snapshot or restart loses the sessions (thesis §6.3)",
         "fsm/machine.py",
         "Sessions(store.iterate(records.SESSION_PREFIX), ",
         "Sessions((), ",
         Simulated(plans.FALLING, "state machines differ"),
     ),
     Mutant(
-        "configuration-forgotten",
-        "a snapshot says who belonged when the cluster was founded (trap 10)",
+        "configuration-not-stored",
+        "a snapshot has the bootstrap configuration instead of the newest (pitfall 10)",
         "fsm/apply/batch.py",
         "        if self.configuration is not None:\n            self._changes",
         "        if self.configuration is not None and self.configuration[0] == 1:\n"
@@ -58,7 +58,7 @@ STATE = (
     ),
     Mutant(
         "clock-of-the-host",
-        "sessions end by each host's own clock (trap 14)",
+        "sessions expire by each host's own clock (pitfall 14)",
         "replica/replica.py",
         "        self.writes.expire(now, self._leader_known)\n",
         "        self.writes.expire(now, self._leader_known)\n"
@@ -68,15 +68,15 @@ STATE = (
     ),
     Mutant(
         "clock-goes-back",
-        "the time of a new leader may be before that of the last one",
+        "a new leader can set the clock back",
         "fsm/apply/batch.py",
         "self._clock_ms = max(previous_ms, clock_ms)",
         "self._clock_ms = clock_ms",
         Tested("tests/fsm/test_sessions.py::test_the_clock_never_goes_back"),
     ),
     Mutant(
-        "keys-end-while-nobody-leads",
-        "a new leader gives keys no more than what is left of their time",
+        "no-grace-for-keys",
+        "keys get no grace period after an election",
         "fsm/apply/expiry.py",
         "expires_at_ms = context.grace.expiry_ms(expiry.since_ms, expiry.ttl_ms)",
         "expires_at_ms = expiry.since_ms + expiry.ttl_ms",
@@ -86,7 +86,7 @@ STATE = (
     ),
     Mutant(
         "digest-of-the-log-alone",
-        "members that make different things of the same entry have the same digest",
+        "members that apply an entry differently have the same digest",
         "fsm/apply/batch.py",
         'content = b"".join((head, entry.payload, *trace))',
         'content = b"".join((head, entry.payload))',
@@ -94,7 +94,7 @@ STATE = (
     ),
     Mutant(
         "minority-stops-majority",
-        "a member stops because its digest is not that of any other one",
+        "a member stops because its digest differs from a minority's",
         "node/membership/corruption_check.py",
         "return digest if count > voters // 2 else None",
         "return digest",
@@ -104,7 +104,7 @@ STATE = (
     ),
     Mutant(
         "two-leases-of-one-number",
-        "a place in the log gives a session the number that a client has chosen for another",
+        "a derived session number collides with one that a client chose",
         "fsm/apply/sessions.py",
         "while self.id_of(number) is not None:",
         "while not number:",
@@ -112,7 +112,7 @@ STATE = (
     ),
     Mutant(
         "undone-leases-keep-their-numbers",
-        "a member that worked out what was never committed finds other leases than the others",
+        "discarded prepared sessions keep their numbers, so members diverge",
         "fsm/apply/sessions.py",
         "for full_id in changed - self._by_id.keys():",
         "for full_id in ():",

@@ -1,4 +1,4 @@
-"""Faults of the disk: what is called durable and is not, or whole and is damaged."""
+"""Faults in durability and in the detection of corruption."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from tests.mutants.mutant import Mutant, Tested
 STORAGE = (
     Mutant(
         "sync-without-fsync",
-        "what was written is called durable while it is in the page cache (Figure 2)",
+        "data is reported as durable while it is only in the page cache (Figure 2)",
         "storage/raft_database.py",
         "self._rocks.flush_wal(True)",
         "self._rocks.flush_wal(False)",
@@ -15,7 +15,7 @@ STORAGE = (
     ),
     Mutant(
         "sync-of-one-log-of-two",
-        "what went to an earlier write-ahead log is called durable with the newest one",
+        "data in an earlier write-ahead log is reported as durable after syncing only the newest",
         "storage/rocksdb_files/current_log.py",
         "self._first <= number + 1 and",
         "self._first and",
@@ -26,7 +26,7 @@ STORAGE = (
     ),
     Mutant(
         "mark-covers-too-much",
-        "the sync mark vouches for what was written while the sync was under way",
+        "the sync mark covers data written during the sync",
         "storage/rocks_log.py",
         "self._mark.note(counts)",
         "self._mark.note(self._database.counts)",
@@ -34,7 +34,7 @@ STORAGE = (
     ),
     Mutant(
         "damaged-log-is-cut",
-        "a log that is damaged in its middle is taken for one that ends there",
+        "a log that is corrupt in the middle is silently truncated there",
         "storage/rocks.py",
         "DBRecoveryMode.tolerate_corrupted_tail_records()",
         "DBRecoveryMode.point_in_time()",
@@ -43,7 +43,7 @@ STORAGE = (
         ),
     ),
     Mutant(
-        "torn-tail-is-refused",
+        "torn-tail-rejected",
         "a node stays down after a power cut left a zero-filled page in an unsynced record",
         "storage/rocksdb_files/unwritten.py",
         "if content.count(0, start, stop) == stop - start:",
@@ -66,7 +66,7 @@ STORAGE = (
     ),
     Mutant(
         "damaged-snapshot-is-installed",
-        "a member takes a snapshot in that is not what was sent",
+        "a member installs a snapshot that differs from what was sent",
         "storage/snapshots.py",
         "if found != file:",
         "if found.name != file.name:",
@@ -76,8 +76,8 @@ STORAGE = (
         ),
     ),
     Mutant(
-        "overruled-entries-come-back",
-        "entries that another leader overruled are in the log again after a restart (§5.3)",
+        "truncated-entries-come-back",
+        "truncated entries reappear in the log after a restart (§5.3)",
         "storage/rocks_log.py",
         "for index in range(start, last + 1):\n                changes.delete_entry(index)",
         "for index in range(start, start + 1):\n                changes.delete_entry(index)",

@@ -1,4 +1,4 @@
-"""Each fault that is put into the code on purpose is seen by the check that is there for it."""
+"""Each mutant is caught by its check."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 HARMLESS = Mutant(
     "harmless",
-    "nothing at all",
+    "changes nothing",
     "raft/elections.py",
     "core.send_after_persist(\n            RequestVoteResponse(",
     "core.send_after_persist(\n            RequestVoteResponse(",
@@ -31,9 +31,9 @@ SHARES = 4
 
 
 def in_turn() -> list[str]:
-    """Name a quarter of them, for each commit another: all take a quarter of the time of all tests.
+    """Return a quarter of the mutants, chosen by commit hash, because all of them take long.
 
-    ``python -m tests.mutants`` tries all.
+    ``python -m tests.mutants`` runs all of them.
     """
     command = ["git", "-C", str(ROOT), "rev-parse", "HEAD"]
     head = subprocess.run(command, capture_output=True, text=True, check=False).stdout
@@ -42,7 +42,7 @@ def in_turn() -> list[str]:
 
 @pytest.mark.parametrize("name", in_turn())
 def test_a_mutant_is_seen(name: str) -> None:
-    """For the right reason; and the same check finds nothing wrong with the code as it is."""
+    """It fails for the right reason, and the same check passes on the unmodified code."""
     verdict = judge(MUTANTS[name])
     if verdict.is_skipped:
         pytest.skip(verdict.said)
@@ -50,8 +50,8 @@ def test_a_mutant_is_seen(name: str) -> None:
 
 
 def test_what_breaks_nothing_is_not_seen() -> None:
-    """Else a check that always fails would see every mutant."""
-    assert "does not see it" in judge(HARMLESS).said
+    """Otherwise a check that always fails would catch every mutant."""
+    assert "does not catch it" in judge(HARMLESS).said
 
 
 def test_a_mutant_whose_test_is_skipped_is_reported_as_skipped(
@@ -64,18 +64,17 @@ def test_a_mutant_whose_test_is_skipped_is_reported_as_skipped(
 
 
 def test_a_mutant_that_does_not_apply_says_so() -> None:
-    """Whoever changes the code has to say anew how to break it."""
     verdict = judge(replace(HARMLESS, text="no such text"))
     assert not verdict.is_caught
     assert "0 times" in verdict.said
 
 
 def test_each_mutant_applies() -> None:
-    """Told in a moment, before anybody waits for all of them to be tried."""
+    """This fails fast, without running any check."""
     for each in ALL:
         mutated(each, (ROOT / PACKAGE / each.path).read_text())
 
 
 def test_no_two_mutants_have_one_name() -> None:
-    """One of them would never be tried."""
+    """A duplicate would never be run."""
     assert len(MUTANTS) == len(ALL)

@@ -1,8 +1,7 @@
-"""What runs inside a copy of the sources: ``python -m tests.mutants.trying NAME RUNS [random]``.
+"""Runs inside a mutated copy: ``python -m tests.mutants.simulate NAME RUNS [random]``.
 
-It simulates the world in which the mutant of that name is to be seen, with one seed after the
-other, until a run fails as it shall, and says as JSON what came of it. If ``random``, each run is
-in a world of its own, and any failure will do.
+It runs the named mutant's plan with successive seeds until one violates the expected claim, and
+prints the result as JSON. With ``random``, each run uses a random plan and any failure counts.
 """
 
 from __future__ import annotations
@@ -25,16 +24,16 @@ if TYPE_CHECKING:
 
 
 class Tries(NamedTuple):
-    """What came of some runs: ``seed`` is that of the one that failed as it shall, if any did."""
+    """The result of several runs. ``seed`` is that of the run with the expected failure, if any."""
 
     runs: int
     seed: int | None
     failure: str
-    others: dict[str, int]  # what else was denied, and how often
+    others: dict[str, int]  # other violated claims, with their counts
 
 
 def failure_of(plan: Plan) -> SimulationFailed | None:
-    """Run a plan once."""
+    """Run a plan and return its failure, or None."""
     try:
         Simulation(plan).run()
     except SimulationFailed as failure:
@@ -43,7 +42,7 @@ def failure_of(plan: Plan) -> SimulationFailed | None:
 
 
 def try_plans(plans: Iterable[Plan], claim: str) -> Tries:
-    """Go on until a run denies this claim."""
+    """Run the plans until one violates ``claim``."""
     runs, others = 0, Counter[str]()
     for plan in plans:
         runs += 1
@@ -57,7 +56,7 @@ def try_plans(plans: Iterable[Plan], claim: str) -> Tries:
 
 
 def main(name: str, runs: str, *how: str) -> None:
-    """Try one mutant."""
+    """Simulate one mutant and print the result."""
     check, seeds = MUTANTS[name].check, range(int(runs))
     if how:
         tries = try_plans(map(generate_plan, seeds), "")

@@ -114,19 +114,19 @@ def _last(message: RequestVote) -> str:
 
 
 class Chronicle(Checker):
-    """Writes down what servers do, in words."""
+    """Records the events of all servers as lines of text."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
         self._known: dict[str, tuple[object, ...]] = {}
 
     def take(self) -> list[str]:
-        """Give what was written since last asked."""
+        """Return the lines recorded since the last call."""
         lines, self.lines = self.lines, []
         return lines
 
     def ready(self, server: Server, ready: Ready) -> None:
-        """Write what is to be written, installed and answered."""
+        """Record the snapshot, entries and reads of a Ready."""
         self._note_role(server)
         if ready.snapshot is not None:
             at = ready.snapshot.snapshot.last_included_index
@@ -140,11 +140,11 @@ class Chronicle(Checker):
             self.lines.append(f"  {server.id} aborts read {context}")
 
     def applied(self, server: Server, entry: Entry) -> None:
-        """Write what is applied."""
+        """Record an applied entry."""
         self.lines.append(f"  {server.id} applies {entry_text(entry)}")
 
     def changed(self, server: Server) -> None:
-        """Write who is what now."""
+        """Record a change of role."""
         self._note_role(server)
 
     def _note_role(self, server: Server) -> None:
@@ -158,13 +158,13 @@ class Chronicle(Checker):
 
 
 def _link(ids: Sequence[str]) -> Which:
-    """Match what the first id sends, to the second where there is one."""
+    """Match messages from the first ID, and to the second if given."""
     sender, recipient, *_ = [*ids, None, None]
     return between(sender, recipient)
 
 
 class Story:
-    """A cluster that obeys a transcript's commands."""
+    """A cluster driven by the commands of a transcript."""
 
     def __init__(self) -> None:
         self.cluster = Cluster(1)

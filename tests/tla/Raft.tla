@@ -28,9 +28,9 @@ Nil == "nil"
 VARIABLES
     server,     \* each server's volatile state: role, term, vote, log, commit, votes, match
     disk,       \* the states that a crash may leave: the first is durable, the rest unsynced
-    pending,   \* the messages that each server may send once they are durable
+    pending,    \* the messages that each server may send once they are durable
     sent,       \* all sent messages; each may arrive at any time, or never
-    leaderLog,        \* the log of each term's leader
+    leaderLog,  \* the log of each term's leader
     committed   \* all committed entries
 
 vars == <<server, disk, pending, sent, leaderLog, committed>>

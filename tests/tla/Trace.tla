@@ -23,7 +23,8 @@ Matches(own, step) ==
     /\ LastTerm(own.log) = step.last
 
 RequestOf(step) ==
-    [by |-> step.for, term |-> step.term, type |-> "request vote", index |-> step.index, last |-> step.last]
+    [by |-> step.for, term |-> step.term, type |-> "request vote",
+     index |-> step.index, last |-> step.last]
 
 \* The entries in the message are those of the leader's log.
 MatchesLeaderLog(step) ==

@@ -148,7 +148,7 @@ FAULTS: list[Callable[[], Telling]] = [
 
 
 # The mutants in tests.mutants whose faults the specification covers.
-FAULTS_OF_THE_CORE = ("figure-8", "vote-forgotten", "acknowledgement-before-sync")
+FAULTS_OF_THE_CORE = ("figure-8", "vote-lost-on-restart", "acknowledgement-before-sync")
 
 
 @pytest.fixture(autouse=True)

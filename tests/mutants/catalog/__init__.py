@@ -1,0 +1,1 @@
+"""The mutants, one module per area. ``tests.mutants.table`` lists them all."""
