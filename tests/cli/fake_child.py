@@ -1,6 +1,6 @@
-"""A program that looks to the supervisor like a node: takes its flags, answers /status, stops.
+"""A fake node for the supervisor's tests: accepts node flags and serves ``/status``.
 
-What else it does is told by the environment: ``FAKE_node2=crash stubborn``…
+The environment selects extra behaviors, such as ``FAKE_node2="crash stubborn"``.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import NoReturn
 
 
 def main() -> None:
-    """Be a node until told to stop."""
+    """Run until SIGTERM."""
     flags = dict(word.removeprefix("--").split("=", 1) for word in sys.argv[1:])
     directory = Path(flags["dir"])
     directory.mkdir(parents=True, exist_ok=True)
@@ -47,12 +47,12 @@ def main() -> None:
 
 
 def say(flags: dict[str, str], what: str) -> None:
-    """Write one line, as a log would be."""
+    """Write one log line."""
     os.write(2, f"{flags['id']} {what}\n".encode())
 
 
 def serve(flags: dict[str, str], tricks: list[str]) -> None:
-    """Answer /status as a member of a healthy cluster; crash later if that is the trick."""
+    """Serve ``/status`` as a member of a healthy cluster; ``/crash`` exits with 7."""
     host, _, port = flags["http-advertise"].rpartition(":")
 
     class Handler(BaseHTTPRequestHandler):

@@ -1,4 +1,4 @@
-"""The program as a process, started as a user starts it."""
+"""Runs the program as a process, as a user would."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ COMMAND = [sys.executable, "-m", "anchor"]
 
 
 def environment(**extra: str) -> dict[str, str]:
-    """The environment without any setting of ours but these."""
+    """Return the environment with no ``ANCHOR_*`` variables except ``extra``."""
     clean = {name: value for name, value in os.environ.items() if not name.startswith("ANCHOR_")}
     return {**clean, "PYTHONPATH": str(ROOT), **extra}
 
@@ -21,7 +21,7 @@ def environment(**extra: str) -> dict[str, str]:
 def run(
     *arguments: str | bytes, stdin: bytes | None = None, cwd: Path | None = None, **environ: str
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run it to its end."""
+    """Run the program and wait for it to exit."""
     return subprocess.run(
         [*COMMAND, *arguments],
         input=stdin,

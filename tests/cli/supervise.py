@@ -1,4 +1,4 @@
-"""Runs the supervisor over fake children: what ``anchor --cluster`` is, but for the nodes."""
+"""Runs ``anchor --cluster`` with fake nodes as its children."""
 
 from __future__ import annotations
 

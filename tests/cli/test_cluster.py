@@ -1,4 +1,4 @@
-"""The supervisor of ``--cluster``, over children that only look like nodes."""
+"""The supervisor of ``--cluster``, with fake nodes as its children."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ SECONDS = 30.0
 
 
 class Supervised:
-    """A supervisor at work. ``until(text)`` waits for a line of its output."""
+    """A running supervisor process and its output."""
 
     def __init__(
         self,
@@ -91,7 +91,7 @@ class Supervised:
             self._news.notify_all()
 
     def until(self, text: str) -> str:
-        """Return the first line with this text in it, once it is there."""
+        """Wait for the first output line that contains the text, and return it."""
 
         def found() -> list[str]:
             return [line for line in self.lines if text in line]
@@ -102,18 +102,18 @@ class Supervised:
             return found()[0]
 
     def end(self) -> int:
-        """Wait for its exit code."""
+        """Wait for the supervisor to exit, and return its exit code."""
         code = self.process.wait(SECONDS)
         self._reader.join()
         return code
 
     def pids(self) -> list[int]:
-        """The processes of all children."""
+        """Return the PIDs of all children."""
         return [int(path.read_text()) for path in self.directory.glob("node*/pid")]
 
 
 def is_alive(pid: int) -> bool:
-    """Whether a process is there and not merely unburied."""
+    """Return whether a process exists and is not a zombie."""
     try:
         state = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0]
     except OSError:
@@ -122,18 +122,17 @@ def is_alive(pid: int) -> bool:
 
 
 def wait_until_gone(pids: list[int]) -> None:
-    """Other processes cannot tell us when they end."""
+    """Poll until the processes have exited."""
     deadline = time.monotonic() + SECONDS
     while any(is_alive(pid) for pid in pids):
         assert time.monotonic() < deadline, f"still alive: {pids}"
         time.sleep(0.01)
 
 
-# --------------------------------------------------------------------- the plain course
+# --------------------------------------------------------------------- normal operation
 
 
 def test_all_nodes_start_get_ready_and_stop_cleanly_by_one_signal(tmp_path: Path) -> None:
-    """Prefixed lines, a welcome with what to type, exit code 0, nobody left."""
     with Supervised(tmp_path) as cluster:
         cluster.until("3 nodes are ready")
         cluster.until(f"curl -X POST http://127.0.0.1:{cluster.http_port}/kv/mykey -d 'myvalue'")
@@ -152,7 +151,6 @@ def test_all_nodes_start_get_ready_and_stop_cleanly_by_one_signal(tmp_path: Path
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_other_signals_to_stop_are_obeyed_too(tmp_path: Path, number: signal.Signals) -> None:
-    """A service manager's, and the terminal's last."""
     with Supervised(tmp_path, size=2) as cluster:
         cluster.until("ready")
         cluster.process.send_signal(number)
@@ -160,7 +158,6 @@ def test_other_signals_to_stop_are_obeyed_too(tmp_path: Path, number: signal.Sig
 
 
 def test_a_terminals_ctrl_c_reaches_each_child_once(tmp_path: Path) -> None:
-    """It goes to the foreground group, which children are not in; they get SIGTERM from us."""
     terminal, end = pty.openpty()
     first = consecutive_ports(4)
     process = subprocess.Popen(
@@ -176,7 +173,7 @@ def test_a_terminals_ctrl_c_reaches_each_child_once(tmp_path: Path) -> None:
         stderr=end,
         cwd=ROOT,
         env=environment(FAKE_IDS="node1 node2", TERM="xterm"),
-        preexec_fn=lambda: _own_terminal(end),  # noqa: PLW1509 - the child touches no lock of ours
+        preexec_fn=lambda: _own_terminal(end),  # noqa: PLW1509 - takes no lock
     )
     os.close(end)
     try:
@@ -208,7 +205,6 @@ def _own_terminal(end: int) -> None:
 
 
 def test_the_same_command_starts_them_again(tmp_path: Path) -> None:
-    """By the same flags: with their data, none of them founds anything new."""
     first = None
     for _ in range(2):
         with Supervised(tmp_path, size=2, first=first) as cluster:
@@ -219,48 +215,44 @@ def test_the_same_command_starts_them_again(tmp_path: Path) -> None:
             assert f"node1 | node1 starts with peers 127.0.0.1:{first + 1}" in cluster.lines
 
 
-# --------------------------------------------------------------------- trouble
+# --------------------------------------------------------------------- failures
 
 
 def test_a_child_that_fails_before_all_are_ready_stops_all(tmp_path: Path) -> None:
-    """Exit code 1, and its own words stand above ours."""
     with Supervised(tmp_path, FAKE_node2="crash") as cluster:
         assert cluster.end() == 1
         cluster.until("node2 | node2 crashes")
-        cluster.until("anchor: node2 exited with 1 before all were ready; stopping")
+        cluster.until("anchor: node2 exited with 1 before the cluster was ready; stopping")
         assert not any(is_alive(pid) for pid in cluster.pids())
 
 
 def test_a_child_that_ends_later_leaves_the_others_running(tmp_path: Path) -> None:
-    """It is said, with what it means for the majority; stopping is still clean."""
     with Supervised(tmp_path) as cluster:
         cluster.until("ready")
         crash(cluster.http_port + 1)
-        cluster.until("anchor: node2 exited with 7; the others go on")
+        cluster.until("anchor: node2 exited with 7; the others keep running")
         crash(cluster.http_port + 2)
-        cluster.until("anchor: node3 exited with 7; too few are left for a majority")
+        cluster.until("anchor: node3 exited with 7; quorum is lost")
         cluster.process.send_signal(signal.SIGTERM)
         assert cluster.end() == 0
 
 
 def test_when_no_child_is_left_the_supervisor_ends_too(tmp_path: Path) -> None:
-    """There is nothing to wait for; exit code 1."""
     with Supervised(tmp_path, size=2) as cluster:
         cluster.until("ready")
         for pid in cluster.pids():
             os.kill(pid, signal.SIGKILL)
         assert cluster.end() == 1
-        cluster.until("was killed by SIGKILL; none is left")
+        cluster.until("was killed by SIGKILL; no nodes are left")
 
 
 def crash(http_port: int) -> None:
-    """Make a fake child end by itself."""
+    """Make a fake child exit with 7."""
     with pytest.raises(OSError, match=r"."):
         urllib.request.urlopen(f"http://127.0.0.1:{http_port}/crash", timeout=SECONDS)
 
 
 def test_a_child_that_will_not_stop_is_killed_after_a_while(tmp_path: Path) -> None:
-    """With all that it started; the exit code tells."""
     with Supervised(
         tmp_path, size=2, FAKE_node1="stubborn grandchild", FAKE_STOP_SECONDS="0.3"
     ) as cluster:
@@ -268,17 +260,16 @@ def test_a_child_that_will_not_stop_is_killed_after_a_while(tmp_path: Path) -> N
         grandchild = int((tmp_path / "node1/grandchild").read_text())
         cluster.process.send_signal(signal.SIGTERM)
         assert cluster.end() == 1
-        cluster.until("killed what had not stopped")
+        cluster.until("killed the nodes that did not stop")
         wait_until_gone([*cluster.pids(), grandchild])
 
 
 def test_a_second_ctrl_c_kills_at_once(tmp_path: Path) -> None:
-    """For whoever cannot wait."""
     with Supervised(tmp_path, size=2, FAKE_node1="stubborn") as cluster:
         cluster.until("ready")
         cluster.process.send_signal(signal.SIGINT)
         cluster.until("node2 stops")
-        cluster.process.send_signal(signal.SIGINT)  # in vain, if it comes too soon
+        cluster.process.send_signal(signal.SIGINT)  # ignored if it comes too soon
         while cluster.process.poll() is None:
             cluster.process.send_signal(signal.SIGINT)
             time.sleep(0.05)
@@ -296,7 +287,6 @@ def test_a_signal_sent_twice_by_a_wrapper_is_one_stop(tmp_path: Path) -> None:
 
 
 def test_a_child_that_fails_while_stopping_is_told(tmp_path: Path) -> None:
-    """A stop that was not clean is no success."""
     with Supervised(tmp_path, size=2, FAKE_node2="sulky") as cluster:
         cluster.until("ready")
         cluster.process.send_signal(signal.SIGTERM)
@@ -304,9 +294,8 @@ def test_a_child_that_fails_while_stopping_is_told(tmp_path: Path) -> None:
         cluster.until("anchor: node2 exited with 3 while stopping")
 
 
-@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="PR_SET_PDEATHSIG is Linux's")
+@pytest.mark.skipif(not sys.platform.startswith("linux"), reason="PR_SET_PDEATHSIG requires Linux")
 def test_children_do_not_outlive_a_supervisor_that_was_killed(tmp_path: Path) -> None:
-    """Even by kill -9, which it cannot see coming."""
     with Supervised(tmp_path) as cluster:
         cluster.until("ready")
         pids = cluster.pids()
@@ -315,7 +304,6 @@ def test_children_do_not_outlive_a_supervisor_that_was_killed(tmp_path: Path) ->
 
 
 def test_long_and_unfinished_lines_arrive(tmp_path: Path) -> None:
-    """In pieces where they are very long."""
     with Supervised(tmp_path, size=2, FAKE_node1="chatty") as cluster:
         cluster.until("ready")
         cluster.process.send_signal(signal.SIGTERM)
@@ -343,19 +331,18 @@ def test_a_reader_that_goes_away_stops_the_cluster(tmp_path: Path) -> None:
         wait_until_gone(pids)
 
 
-# --------------------------------------------------------------------- before the start
+# --------------------------------------------------------------------- preflight
 
 
 @pytest.fixture
 def taken() -> Iterator[int]:
-    """A port that is in use, with enough free ones behind it."""
+    """The first of six consecutive ports, of which the second is in use."""
     first = consecutive_ports(6)
     with socket.create_server(("127.0.0.1", first + 1)):
         yield first
 
 
 def test_all_that_stands_against_a_start_is_told_at_once(tmp_path: Path, taken: int) -> None:
-    """Ports in use and data of more nodes; nothing has been started."""
     (tmp_path / "node3").mkdir()
     done = subprocess.run(
         [*SUPERVISE, "--cluster=2", f"--port={taken}", f"--http-port={taken + 4}",
@@ -366,18 +353,17 @@ def test_all_that_stands_against_a_start_is_told_at_once(tmp_path: Path, taken: 
     assert done.stderr.splitlines() == [
         (
             f"anchor: 127.0.0.1:{taken + 1}: the port is in use. "
-            "Stop what listens there, or give another --port."
+            "Stop the process using it, or choose another --port."
         ),
         (
-            f"anchor: --cluster 2: {tmp_path} holds the data of node3 too. "
-            "Give --cluster 3, or another --dir."
+            f"anchor: --cluster 2: {tmp_path} also holds the data of node3. "
+            "Use --cluster 3, or another --dir."
         ),
     ]
     assert sorted(path.name for path in tmp_path.iterdir()) == ["node3"]
 
 
 def test_nodes_may_move_to_other_ports_between_starts(tmp_path: Path) -> None:
-    """Each is told where the others are now, and that is how they find each other."""
     for _ in range(2):
         with Supervised(tmp_path, size=2) as cluster:
             cluster.until("ready")
@@ -387,18 +373,17 @@ def test_nodes_may_move_to_other_ports_between_starts(tmp_path: Path) -> None:
             assert f"node1 | node1 starts with peers {second}" in cluster.lines
 
 
-# --------------------------------------------------------------------- what children are told
+# --------------------------------------------------------------------- the children's flags
 
 
 def planned(*words: str) -> RunCluster:
-    """Plan a cluster."""
+    """Parse a ``--cluster 3`` command line."""
     made = parse_command_line(["--cluster", "3", *words], {}, "anchor")
     assert isinstance(made, RunCluster)
     return made
 
 
 def test_a_childs_flags_mean_exactly_the_settings_planned_for_it() -> None:
-    """Whatever the supervisor was told reaches the child unchanged."""
     made = planned(
         "--heartbeat=50", "--max-value-bytes=2MiB", "--max-sessions=7", "--host=::",
         "--workers=2",
@@ -412,13 +397,12 @@ def test_a_childs_flags_mean_exactly_the_settings_planned_for_it() -> None:
 
 
 def test_children_write_json_if_that_was_asked_for() -> None:
-    """Else text, as the supervisor's prefix is for people."""
     assert "--log-format=json" in node_arguments(planned("--log-format=json").nodes[0], [])
     assert "--log-format=text" in node_arguments(planned().nodes[0], [])
 
 
 def test_no_node_founds_a_cluster_without_the_others() -> None:
-    """One whose data is gone would found a second one beside that of the others."""
+    """Otherwise a node that lost its data would bootstrap a second cluster."""
     node, *others = planned().nodes
     again = parse_command_line(
         node_arguments(node, [other.address for other in others]), {}, "anchor"
@@ -429,16 +413,14 @@ def test_no_node_founds_a_cluster_without_the_others() -> None:
 
 
 def test_readiness_is_one_leader_and_every_node_a_voter() -> None:
-    """What is missing is put in words."""
 
     def answer(leader: str | None, *ids: str, role: str = "follower") -> dict[str, object]:
         return {"leader_id": leader, "role": role, "peers": [{"id": each} for each in ids]}
 
     assert not_ready_reason({"a": answer("a", "b"), "b": answer("a", "a")}) == ""
-    assert not_ready_reason({"a": answer("a", "b"), "b": None}) == "no answer from b"
+    assert not_ready_reason({"a": answer("a", "b"), "b": None}) == "no response from b"
     assert (
-        not_ready_reason({"a": answer("a", "b"), "b": answer(None, "a")})
-        == "no leader is seen by b"
+        not_ready_reason({"a": answer("a", "b"), "b": answer(None, "a")}) == "no leader known to b"
     )
     assert "agree" in not_ready_reason({"a": answer("a", "b"), "b": answer("b", "a")})
     said = not_ready_reason({"a": answer("a"), "b": answer("a", "a")})
@@ -448,7 +430,6 @@ def test_readiness_is_one_leader_and_every_node_a_voter() -> None:
 
 
 def test_json_lines_of_children_stay_json(tmp_path: Path) -> None:
-    """No prefix: each line names its node already."""
     with Supervised(tmp_path, "--log-format=json", size=2) as cluster:
         cluster.until("ready")
         cluster.process.send_signal(signal.SIGTERM)

@@ -1,4 +1,4 @@
-"""``import`` of what etcd's ``snapshot save`` wrote: the keys that ``etcdctl get`` finds there."""
+"""Importing real etcd snapshots, compared with the output of ``etcdctl get``."""
 
 from __future__ import annotations
 
@@ -32,17 +32,17 @@ META = struct.Struct("<16xIIIIQQQQQQ")
 
 
 class Saved(NamedTuple):
-    """What an etcd saved at several moments, and what ``etcdctl get`` told then."""
+    """Snapshots of one etcd at several points, and the output of ``etcdctl get`` at each."""
 
     snapshots: list[bytes]
     gets: list[bytes]
     database: bytes
-    """The member's own file, once it had stopped."""
+    """The member's database file after it stopped."""
 
 
 @pytest.fixture(scope="module", params=["bookworm", "trixie"])
 def saved(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Saved:
-    """Have an etcd, 3.4 or 3.5, live through all that leaves traces in its file."""
+    """Run etcd 3.4 or 3.5 through every operation that affects its file."""
     programs = require_packages(request.param, "etcd-server", "etcd-client") / "usr" / "bin"
     directory = tmp_path_factory.mktemp("etcd")
     snapshots, gets = [], []
@@ -69,7 +69,7 @@ def saved(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFacto
 
 
 def _live(etcd: Stubs, chance: random.Random, keys: int) -> None:
-    """Write, overwrite, delete, and forget a part of it."""
+    """Write, overwrite, delete and compact keys."""
     lease = etcd.ask(pb.LeaseGrantRequest(TTL=1000)).ID  # type: ignore[attr-defined]
     for _ in range(10):
         puts = [
@@ -88,12 +88,12 @@ def _live(etcd: Stubs, chance: random.Random, keys: int) -> None:
 
 
 def content(file: bytes) -> ImportSource:
-    """Take a file for what it is."""
+    """Open the bytes as an import file."""
     return read_source(io.BytesIO(file), 1 << 20)
 
 
 def keys_in(taken: ImportSource) -> dict[bytes, bytes]:
-    """Give the keys and values that are sent."""
+    """Return the keys and values that would be imported."""
     lines = [json.loads(line) for line in b"".join(taken.chunks).splitlines()]
     keys = {b64decode(line["key"]): b64decode(line["value"]) for line in lines}
     assert len(keys) == len(lines)
@@ -101,7 +101,6 @@ def keys_in(taken: ImportSource) -> dict[bytes, bytes]:
 
 
 def test_the_keys_are_those_that_etcdctl_gets(saved: Saved) -> None:
-    """Whatever was overwritten, deleted, compacted and defragmented; none at first."""
     for file, got in zip(saved.snapshots, saved.gets, strict=True):
         taken, expected = content(file), content(got)
         assert keys_in(taken) == keys_in(expected)
@@ -110,7 +109,7 @@ def test_the_keys_are_those_that_etcdctl_gets(saved: Saved) -> None:
 
 
 def test_pages_may_have_another_size(saved: Saved) -> None:
-    """It is that of the machine where etcd ran."""
+    """bbolt uses the page size of the machine that ran etcd."""
     file, size = saved.snapshots[1][:-DIGEST], 16 * PAGE
     moved = bytearray()
     for at in range(0, len(file), PAGE):
@@ -125,25 +124,23 @@ def test_pages_may_have_another_size(saved: Saved) -> None:
 
 
 def test_a_file_that_was_cut_off_is_never_taken(saved: Saved) -> None:
-    """Wherever that was: but for the checksum as a whole, without which it is a member's file."""
+    """The exception is a file that lacks exactly the checksum, like a member's database."""
     for file in saved.snapshots[1:3]:
         lengths = {*range(PAGE, len(file), PAGE + 9), *range(len(file) - 40, len(file))}
         for length in lengths - {len(file) - DIGEST}:
-            with pytest.raises(ImportFormatError, match="cut off"):
+            with pytest.raises(ImportFormatError, match="truncated"):
                 content(file[:length])
 
 
 def test_a_wrong_byte_is_found_by_the_checksum(saved: Saved) -> None:
-    """Before anything is written."""
     file = bytearray(saved.snapshots[2])
     file[len(file) // 2] ^= 1
-    with pytest.raises(ImportFormatError, match="its checksum is not that of its content"):
+    with pytest.raises(ImportFormatError, match="checksum mismatch"):
         content(bytes(file))
 
 
 @pytest.mark.parametrize("saved", ["trixie"], indirect=True)
 def test_damage_without_a_checksum_never_does_more_than_to_end_it(saved: Saved) -> None:
-    """Whichever byte it is: nothing else is raised, and it ends."""
     small, large = (bytearray(file[:-DIGEST]) for file in saved.snapshots[1:3])
     chance = random.Random(1)
     heads = [page + chance.randrange(400) for page in range(0, len(large), PAGE)]
@@ -164,21 +161,19 @@ def test_damage_without_a_checksum_never_does_more_than_to_end_it(saved: Saved) 
 @pytest.mark.parametrize(
     ("limit", "said"),
     [
-        ("MAX_KEY_BYTES", r"the key \S+ has . bytes, and a key may have 4; delete it in etcd"),
-        ("MAX_VALUE_BYTES_LIMIT", r"the key \S+ has a value of [0-9]+ bytes, and one may have 4"),
+        ("MAX_KEY_BYTES", r"the key \S+ has . bytes, over the limit of 4; delete it in etcd"),
+        ("MAX_VALUE_BYTES_LIMIT", r"the key \S+ has a value of [0-9]+ bytes, over the limit of 4"),
     ],
 )
 def test_what_is_too_large_for_any_node_is_named_before_anything_is_written(
     saved: Saved, monkeypatch: pytest.MonkeyPatch, limit: str, said: str
 ) -> None:
-    """With what helps."""
     monkeypatch.setattr(etcd_snapshot, limit, 4)
     with pytest.raises(ImportFormatError, match=said):
         content(saved.snapshots[2])
 
 
 def test_a_key_that_a_node_refuses_is_named(saved: Saved, tmp_path: Path) -> None:
-    """No line of the file has its number."""
     file = tmp_path / "saved.db"
     file.write_bytes(saved.snapshots[1])
     refused = problem(413, "value_too_large", detail="line 2: a value may have at most 0 bytes")
@@ -192,26 +187,23 @@ def test_a_key_that_a_node_refuses_is_named(saved: Saved, tmp_path: Path) -> Non
 
 
 def test_a_snapshot_from_a_pipe_says_what_helps(saved: Saved) -> None:
-    """It is read here and there."""
     done = run("import", "-", stdin=saved.snapshots[1])
     assert done.returncode == 1
-    assert done.stderr.startswith(b"anchor: import: a snapshot of etcd cannot be read from a pipe;")
+    assert done.stderr.startswith(b"anchor: import: cannot read an etcd snapshot from a pipe;")
 
 
 def test_the_file_of_a_running_member_is_refused(saved: Saved, tmp_path: Path) -> None:
-    """Its pages change while they are read; etcd locks it so."""
     file = tmp_path / "db"
     file.write_bytes(saved.database)
     with file.open("rb") as opened:
         fcntl.flock(opened, fcntl.LOCK_EX)
         done = run("import", str(file))
     assert done.returncode == 1
-    assert done.stderr.startswith(b"anchor: import: etcd is running on this file; stop it, or ")
+    assert done.stderr.startswith(b"anchor: import: etcd is using this file; stop etcd, or ")
 
 
 @pytest.mark.parametrize("saved", ["trixie"], indirect=True)
 def test_a_node_has_all_keys_after_an_import(saved: Saved, tmp_path: Path) -> None:
-    """As a client of etcd reads them; and it is said that leases are left behind."""
     file = tmp_path / "saved.db"
     file.write_bytes(saved.snapshots[-1])
     expected = content(saved.gets[-1])
@@ -222,6 +214,6 @@ def test_a_node_has_all_keys_after_an_import(saved: Saved, tmp_path: Path) -> No
         found = node.ask(everything).kvs  # type: ignore[attr-defined]
     assert {each.key: each.value for each in found} == keys
     assert done.stdout.decode() == (
-        f"{len(keys)} keys are done; {expected.leased.count} of them had leases, "
-        "and stay until they are written anew\n"
+        f"{len(keys)} keys are done; {expected.leased.count} of them had leases "
+        "and were imported without a TTL\n"
     )

@@ -1,7 +1,7 @@
-"""As process 1, in a container: nothing stays a zombie, every signal arrives, nobody's end is lost.
+"""Running as PID 1: orphans are reaped, signals are forwarded and exit codes are preserved.
 
-The program itself is tried in a PID namespace, where the system allows one to be made. What process
-1 does is tried everywhere, by a process that orphans come to as well (PR_SET_CHILD_SUBREAPER).
+The whole program is tested in a PID namespace where the system allows one. The init logic is tested
+everywhere, in a process that adopts orphans with PR_SET_CHILD_SUBREAPER.
 """
 
 from __future__ import annotations
@@ -26,17 +26,17 @@ from tests.tui.terminal import Terminal
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="PID namespaces are Linux's")
+pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="PID namespaces require Linux")
 
 NAMESPACE = (
     "unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc",
 )  # fmt: skip
-# What the program finds when it becomes process 1: a child that is not its own, and an orphan.
+# The program becomes PID 1 with an inherited child and an orphan.
 CONTAINER = (*NAMESPACE, "sh", "-c", '(sleep 0.2 &); sleep 0.3 & exec "$@"', "sh", *COMMAND)
 
 
 def may_make_namespaces() -> bool:
-    """Whether the system lets us; in some containers it does not."""
+    """Return whether PID namespaces can be created; some containers forbid it."""
     try:
         return (
             subprocess.run([*NAMESPACE, "true"], capture_output=True, check=False).returncode == 0
@@ -45,11 +45,11 @@ def may_make_namespaces() -> bool:
         return False
 
 
-needs_namespaces = pytest.mark.skipif(not may_make_namespaces(), reason="may make no namespace")
+needs_namespaces = pytest.mark.skipif(not may_make_namespaces(), reason="needs PID namespaces")
 
 
 def flags(directory: Path) -> Sequence[str]:
-    """Where a node or a cluster lives, with room for three nodes."""
+    """Return the port and directory flags for a node, or for a cluster of up to three."""
     port = free_ports(1)[0]
     return f"--port={port}", f"--http-port={port + 3}", f"--dir={directory}"
 
@@ -62,7 +62,6 @@ def flags(directory: Path) -> Sequence[str]:
 def test_in_a_container_orphans_are_waited_for_and_sigterm_stops(
     tmp_path: Path, arguments: Sequence[str], ready: str
 ) -> None:
-    """A node, and a cluster; it ends in order, with exit code 0."""
     log = tmp_path / "log"
     with log.open("wb") as output:
         namespace = subprocess.Popen(
@@ -84,7 +83,6 @@ def test_in_a_container_orphans_are_waited_for_and_sigterm_stops(
 
 @needs_namespaces
 def test_in_a_container_the_dashboard_has_its_terminal(tmp_path: Path) -> None:
-    """With a node behind it, whose end it hears of."""
     arguments = ("--id=n1", *flags(tmp_path / "n1"), "--tui")
     with Terminal(*arguments, command=CONTAINER) as terminal:
         terminal.shows("n1 leads")
@@ -96,12 +94,12 @@ def test_in_a_container_the_dashboard_has_its_terminal(tmp_path: Path) -> None:
         assert terminal.end() == 0
 
 
-# What runs in the place of the program: it does as it is told, line by line.
+# A stand-in for the program that executes each line of its standard input.
 PROGRAM = """
 import ctypes, signal, subprocess, sys
-from anchor.cli import first_process
-ctypes.CDLL(None).prctl(36, 1)  # PR_SET_CHILD_SUBREAPER: orphans come to us, as to process 1
-first_process.leave_it_to_another()
+from anchor.cli.process import pid1
+ctypes.CDLL(None).prctl(36, 1)  # PR_SET_CHILD_SUBREAPER: adopt orphans as PID 1 does
+pid1.fork_init()
 signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGUSR1})
 print("ready", flush=True)
 for line in sys.stdin:
@@ -110,7 +108,7 @@ for line in sys.stdin:
 
 
 def stand_in(terminal: int | None = None) -> subprocess.Popen[str]:
-    """Start a process that stays behind, with one that does as it is told."""
+    """Start the init process with PROGRAM as its child."""
 
     def take_terminal() -> None:
         if terminal is not None:
@@ -131,7 +129,7 @@ def stand_in(terminal: int | None = None) -> subprocess.Popen[str]:
 
 
 def told(process: subprocess.Popen[str], line: str) -> str:
-    """Tell the program to do something, and read what it prints."""
+    """Execute a line in the program and return the line that it prints."""
     assert process.stdin is not None
     assert process.stdout is not None
     print(line, file=process.stdin, flush=True)
@@ -139,13 +137,12 @@ def told(process: subprocess.Popen[str], line: str) -> str:
 
 
 def test_the_program_learns_how_its_own_children_end() -> None:
-    """And nobody keeps the orphans they leave behind."""
     with stand_in() as process:
         run = "subprocess.run('sleep 0.1 & echo $!; exit 3', shell=True, stdout=-1)"
         done = told(process, f"done = {run}; print(done.returncode, int(done.stdout), flush=True)")
         code, orphan = done.split()
         assert code == "3"
-        eventually("the orphan is gone for good", lambda: not Path(f"/proc/{orphan}").exists())
+        eventually("the orphan is reaped", lambda: not Path(f"/proc/{orphan}").exists())
         assert process.poll() is None
         process.terminate()
     assert process.returncode == 128 + signal.SIGTERM
@@ -155,22 +152,22 @@ def test_the_program_learns_how_its_own_children_end() -> None:
     ("end", "code"), [("sys.exit(7)", 7), ("import os; os.kill(os.getpid(), 9)", 137)]
 )
 def test_process_1_ends_as_the_program_does(end: str, code: int) -> None:
-    """Killed by a signal: 128 and its number, as shells have it."""
+    """A signal becomes 128 plus its number, as in shells."""
     with stand_in() as process:
         told(process, end)
     assert process.returncode == code
 
 
 def test_a_signal_arrives_once_wherever_it_comes_from() -> None:
-    """A terminal sends Ctrl-C to both; ``docker kill`` to process 1 alone."""
+    """A terminal sends Ctrl-C to both processes; ``docker kill`` signals only PID 1."""
     heard = "print(signal.sigwait({signal.SIGINT, signal.SIGUSR1}).name, flush=True)"
     ours, theirs = pty.openpty()
     with stand_in(theirs) as process:
-        process.send_signal(signal.SIGSTOP)  # so that the program has heard it when 1 wakes up
+        process.send_signal(signal.SIGSTOP)  # so that the program gets it before PID 1 does
         os.write(ours, b"\x03")
         assert told(process, heard) == "SIGINT"
         process.send_signal(signal.SIGCONT)
-        # The kernel hands out the lowest number first: a SIGINT passed on would come before this.
+        # Lower signal numbers are delivered first, so a forwarded SIGINT would precede this.
         process.send_signal(signal.SIGUSR1)
         assert told(process, heard) == "SIGUSR1"
         process.send_signal(signal.SIGINT)

@@ -1,4 +1,4 @@
-"""Files that other tools wrote: ``import`` takes them where it is clear what is meant."""
+"""Detection and conversion of the file formats that ``import`` accepts."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TEXTS = {"app/a": "1", "app/ä": "zwei\n", "empty": ""}
 
 
 def in_base64(text: str) -> str:
-    """As Consul and etcd write it."""
+    """Encode text as Consul and etcd do."""
     return b64encode(text.encode()).decode()
 
 
@@ -40,17 +40,17 @@ ETCD = {
 }
 FILES = {
     "an array": json.dumps(ENTRIES),
-    "an array for people": json.dumps(ENTRIES, indent=2),
-    "objects for people": "\n".join(json.dumps(each, indent=2) for each in ENTRIES),
+    "an indented array": json.dumps(ENTRIES, indent=2),
+    "indented objects": "\n".join(json.dumps(each, indent=2) for each in ENTRIES),
     "Consul": json.dumps(CONSUL, indent="\t"),
     "Consul over HTTP": json.dumps(CONSUL_HTTP),
     "etcd": json.dumps(ETCD),
-    "etcd for people": json.dumps(ETCD, indent=2),
+    "indented etcd": json.dumps(ETCD, indent=2),
 }
 
 
 def meant(lines: bytes) -> dict[str, str]:
-    """Read lines as a node does."""
+    """Parse JSON lines as a node does."""
     return {
         _text(line["key"], line.get("key_encoding")): _text(line["value"], line.get("encoding"))
         for line in map(json.loads, filter(None, lines.splitlines()))
@@ -62,21 +62,19 @@ def _text(text: str, encoding: str | None) -> str:
 
 
 def made_of(content: bytes, size: int = 1 << 20) -> bytes:
-    """Give all that is imported of a file."""
+    """Return the JSON lines that a file is converted to."""
     return b"".join(read_source(io.BytesIO(content), size).chunks)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("file", FILES)
 def test_what_is_beyond_doubt_becomes_lines(file: str, encoding: str) -> None:
-    """With or without a byte-order mark, whatever the line ends, and wherever a piece ends."""
     for text in (FILES[file], FILES[file].replace("\n", "\r\n")):
         for size in (1 << 20, 50):
             assert meant(made_of(text.encode(encoding), size)) == TEXTS
 
 
 def test_several_documents_in_a_file_all_count() -> None:
-    """As of ``cat`` of several exports, also if each has a mark, or nothing stands between."""
     other = json.dumps([{"key": "b", "value": "2"}])
     for encoding in ("utf-8", "utf-8-sig"):
         both = FILES["etcd"].encode(encoding) + other.encode(encoding)
@@ -89,14 +87,13 @@ def test_several_documents_in_a_file_all_count() -> None:
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-16"])
 @pytest.mark.parametrize("file", FILES)
 def test_utf_16_passes_as_it_is(file: str, encoding: str) -> None:
-    """The node says what helps, also where there is no mark."""
+    """The node rejects it with a hint, even without a byte order mark."""
     content = FILES[file].encode(encoding)
     assert made_of(content) == content
 
 
 @pytest.mark.parametrize("kvs", [{}, {"kvs": []}, {"kvs": None}, {"count": 0}])
 def test_an_export_of_nothing_is_no_lines(kvs: dict[str, object]) -> None:
-    """As etcd writes it where there is no such key."""
     assert made_of(json.dumps({"header": {"revision": 9}, **kvs}).encode()) == b""
     assert made_of(b"[]") == b""
 
@@ -107,7 +104,6 @@ def test_an_export_of_nothing_is_no_lines(kvs: dict[str, object]) -> None:
     | st.sampled_from([b"a=1\nb=2\n", b"key,value\n", b'[{"a": 1}]', b'[1, {"key": "a"}]', b"{"])
 )
 def test_anything_else_passes_as_it_is(content: bytes) -> None:
-    """The node says what is wrong with it; or it is said where it cannot be read on."""
     taken = read_source(io.BytesIO(content), 64)
     if taken.is_verbatim:
         assert b"".join(taken.chunks) == content
@@ -120,17 +116,16 @@ def test_anything_else_passes_as_it_is(content: bytes) -> None:
 @pytest.mark.parametrize(
     ("content", "count", "said"),
     [
-        (b'[\n {"key": "a"},\n {"key": "b",}\n]', 1, "line 3, character 14: it is not JSON: "),
-        (b'[{"key": "a"}, {"key": "b"}', 2, "line 1, character 28: the file ends in the middle"),
-        (b'[{"key": "a"} {"key": "b"}]', 1, "line 1, character 15: there is no , or ]"),
-        (b'{\n"key": "a"}\n{\n"key": ', 1, "line 4, character 8: it is not JSON: "),
+        (b'[\n {"key": "a"},\n {"key": "b",}\n]', 1, "line 3, character 14: invalid JSON: "),
+        (b'[{"key": "a"}, {"key": "b"}', 2, "line 1, character 28: unexpected end of file"),
+        (b'[{"key": "a"} {"key": "b"}]', 1, "line 1, character 15: expected , or ]"),
+        (b'{\n"key": "a"}\n{\n"key": ', 1, "line 4, character 8: invalid JSON: "),
         (b'[{"key": "a"}, {"key": "\xe4"}]', 1, "save the file as UTF-8"),
     ],
 )
 def test_what_cannot_be_read_is_named_by_its_place_behind_all_before_it(
     content: bytes, count: int, said: str
 ) -> None:
-    """A file that was cut off is not taken for a whole one."""
     for size in (1 << 20, 64):
         pieces = read_source(io.BytesIO(content), size).chunks
         read: list[bytes] = []
@@ -140,7 +135,7 @@ def test_what_cannot_be_read_is_named_by_its_place_behind_all_before_it(
 
 
 class Endless(io.RawIOBase):
-    """A file larger than any memory: a beginning, then the same again and again."""
+    """An infinite file: a prefix, then a repeated pattern."""
 
     def __init__(self, beginning: bytes, again: bytes) -> None:
         self._next = beginning
@@ -148,7 +143,7 @@ class Endless(io.RawIOBase):
         self.bytes_read = 0
 
     def read(self, size: int = -1) -> bytes:
-        """Give as much as is asked for."""
+        """Return exactly ``size`` bytes."""
         assert size >= 0, "it would not end"
         self._next += self._again * (size // len(self._again) + 1)
         given, self._next = self._next[:size], self._next[size:]
@@ -173,7 +168,6 @@ LINE = b'{"key": "a", "value": "1"}\n'
     ],
 )
 def test_no_file_is_read_whole(beginning: bytes, again: bytes) -> None:
-    """It may be larger than the memory, and is imported while it is read."""
     file = Endless(beginning, again)
     pieces = read_source(file, 1000).chunks  # type: ignore[arg-type]
     assert sum(len(next(pieces)) for _ in range(10)) >= 5000
@@ -184,7 +178,6 @@ def test_no_file_is_read_whole(beginning: bytes, again: bytes) -> None:
 def test_what_does_not_end_is_given_up(
     beginning: bytes, again: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Nothing that belongs in a line is that long."""
     monkeypatch.setattr(json_exports, "MAX_ELEMENT_CHARACTERS", 10_000)
     monkeypatch.setattr(csv_env, "MAX_LINE_BYTES", 10_000)
     file = Endless(beginning, again)
@@ -207,7 +200,6 @@ NONE=""
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("end", ["\n", "\r\n"])
 def test_variables_become_lines_where_all_read_the_same_in_them(encoding: str, end: str) -> None:
-    """Neither quotes, line ends nor ``export`` get into keys and values."""
     text = VARIABLES.decode().replace(" \\\n", " \n").replace("\n", end)
     lines = made_of(text.encode(encoding))
     assert lines.count(b"\n") == text.count("\n")
@@ -232,11 +224,11 @@ def test_variables_become_lines_where_all_read_the_same_in_them(encoding: str, e
             'B="a"b',
             "B",
         ),
-        *("B=1\rC=2", 'B="1\rC=2"', "B='1\rC=2'"),  # lines of an old Mac
+        *("B=1\rC=2", 'B="1\rC=2"', "B='1\rC=2'"),  # classic Mac line endings
     ],
 )
 def test_a_variable_that_may_be_read_in_two_ways_is_left_to_be_refused(line: str) -> None:
-    """By its number in the file, with what helps."""
+    """The node then rejects it with its line number and a hint."""
     assert made_of(f"A=1\n{line}\n".encode()).split(b"\n")[1:-1] == [line.encode()]
 
 
@@ -246,7 +238,6 @@ def test_a_variable_that_may_be_read_in_two_ways_is_left_to_be_refused(line: str
 def test_a_table_becomes_lines_as_spreadsheets_mean_it(
     separator: str, end: str, encoding: str
 ) -> None:
-    """Quotes hold separators, quotes and line ends; the lines keep their numbers."""
     rows = ["key|value", 'a|"x|y"', '"b"|"say ""hi"""', '"c|d"|"two\nlines"', "", "ä|ö"]
     text = "".join(row.replace("|", separator) + end for row in rows)
     lines = made_of(text.encode(encoding))
@@ -259,7 +250,6 @@ def test_a_table_becomes_lines_as_spreadsheets_mean_it(
 
 @pytest.mark.parametrize("separator", [",", ";", "\t"])
 def test_what_spreadsheets_leave_in_a_table_does_not_matter(separator: str) -> None:
-    """The line that names the separator, and cells that were used once."""
     rows = [f"sep={separator}", "key|value||", "a|1||", "|||", "b|2||", "|||"]
     text = "".join(row.replace("|", separator) + "\r\n" for row in rows)
     lines = made_of(text.encode("utf-8-sig"))
@@ -269,12 +259,10 @@ def test_what_spreadsheets_leave_in_a_table_does_not_matter(separator: str) -> N
 
 @pytest.mark.parametrize("row", [b"b,2,3", b"b", b'"b,2', b"b,\xe4", b'"b"c,2'])
 def test_a_row_that_is_none_is_left_to_be_refused(row: bytes) -> None:
-    """By its number in the file."""
     assert made_of(b"key,value\na,1\n" + row + b"\n").splitlines()[2:] == [row]
 
 
 def test_import_takes_an_export_of_consul() -> None:
-    """From standard input, too."""
     with FakeNode(lambda _: json_reply({"lines_done": 3, "deleted": 0})) as node:
         content = FILES["Consul"].encode()
         done = run("import", "-", "--endpoints", node.endpoint, stdin=content)

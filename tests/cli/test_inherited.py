@@ -1,4 +1,4 @@
-"""Whatever a process is given by the one that starts it: a node starts, serves and stops."""
+"""The program works regardless of the process state that it inherits."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.ports import free_ports
 if TYPE_CHECKING:
     from pathlib import Path
 
-# Each of these alone kept a node from starting, or made another one of it.
+# Each of these variables would break a node or change its behavior.
 OF_OTHER_PROGRAMS = {
     "WEB_CONCURRENCY": "auto",
     "GUNICORN_PID": "1",
@@ -31,7 +31,7 @@ OF_OTHER_PROGRAMS = {
 
 
 def test_a_node_minds_nothing_that_it_inherits(tmp_path: Path) -> None:
-    """Variables of other programs, a deleted directory, closed streams, blocked signals."""
+    """Library variables, a deleted working directory, closed streams and blocked signals."""
     port, http_port = free_ports(2)
     node = NodeProcess("a", (port, http_port), tmp_path / "a", [])
     gone = tmp_path / "gone"
@@ -61,7 +61,7 @@ def test_a_node_minds_nothing_that_it_inherits(tmp_path: Path) -> None:
 
 
 def answers(node: NodeProcess) -> bool:
-    """Whether a node leads, alone as it is."""
+    """Return whether the node is ready."""
     try:
         return node.request("GET", "/readyz")[0] == 200
     except OSError:
@@ -73,7 +73,6 @@ def answers(node: NodeProcess) -> bool:
     [((0,), f"anchor {VERSION}\n".encode()), ((1, 2), b""), ((0, 1, 2), b"")],
 )
 def test_a_verb_minds_no_closed_stream(closed: tuple[int, ...], expected: bytes) -> None:
-    """Nobody reads what it says; that is no failure."""
 
     def close() -> None:
         for stream in closed:
@@ -90,10 +89,9 @@ def test_a_verb_minds_no_closed_stream(closed: tuple[int, ...], expected: bytes)
 
 
 def test_what_is_printed_to_a_closed_stream_ends_up_in_no_file(tmp_path: Path) -> None:
-    """The next file to be opened would have its number otherwise."""
     program = (
         "import os, sys; os.close(1); os.close(2); sys.stdout = sys.stderr = None\n"
-        "from anchor.cli import inherited; inherited.put_in_order()\n"
+        "from anchor.cli.process import sanitize; sanitize.reset_streams_and_signals()\n"
         "file = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY); os.write(file, b'data')\n"
         "print('said'); print('said', file=sys.stderr, flush=True); os.write(2, b'said')"
     )
@@ -103,10 +101,9 @@ def test_what_is_printed_to_a_closed_stream_ends_up_in_no_file(tmp_path: Path) -
 
 
 def test_ctrl_c_ends_a_start_without_a_word() -> None:
-    """Later it is for whatever is carried out to hear."""
     program = (
-        "import os, signal; from anchor.__main__ import main; from anchor.cli import plan\n"
-        "plan.plan_for = lambda *_: os.kill(os.getpid(), signal.SIGINT)\n"
+        "import os, signal; from anchor.__main__ import main; from anchor.cli import parse\n"
+        "parse.parse_command_line = lambda *_: os.kill(os.getpid(), signal.SIGINT)\n"
         "main()\n"
     )
     started = subprocess.run([COMMAND[0], "-c", program], capture_output=True, check=False)

@@ -1,4 +1,4 @@
-"""What was meant for somebody else, or changes nothing, keeps no node from starting."""
+"""Irrelevant or harmless input in the environment or the file does not prevent a start."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ from tests.cli.processes import ROOT
 if TYPE_CHECKING:
     from anchor.settings import Settings
 
-# What Kubernetes sets in every container of a namespace with the Services "anchor" and
-# "anchor-http" (a port of the first has a name).
+# The variables that Kubernetes injects for the Services "anchor" (with a named port) and
+# "anchor-http".
 SERVICE_LINKS = {
     "ANCHOR_SERVICE_HOST": "10.0.0.1",
     "ANCHOR_SERVICE_PORT": "8001",
@@ -41,12 +41,12 @@ SERVICE_LINKS = {
 
 
 def plan(line: str, **environ: str) -> Plan:
-    """Plan a command line whose words hold no blanks."""
+    """Parse a command line whose arguments contain no spaces."""
     return parse_command_line(line.split(), environ, "anchor")
 
 
 def node(line: str, **environ: str) -> Settings:
-    """Plan a command line that must make a node, and leave nothing to warn of."""
+    """Parse a command line that must be a valid node without warnings."""
     made = plan(line, **environ)
     assert isinstance(made, RunNode), made
     assert made.warnings == ()
@@ -54,7 +54,6 @@ def node(line: str, **environ: str) -> Settings:
 
 
 def test_a_kubernetes_service_that_is_called_anchor_is_no_setting() -> None:
-    """Its variables are passed over, without a word, whoever reads the environment."""
     assert node("--id a", **SERVICE_LINKS) == node("--id a")
     assert node("--id a --port 5", **SERVICE_LINKS) == node("--id a --port 5")
     assert plan("get k", **SERVICE_LINKS) == plan("get k")
@@ -65,7 +64,6 @@ def test_a_kubernetes_service_that_is_called_anchor_is_no_setting() -> None:
 
 
 def test_only_what_a_service_sets_is_passed_over() -> None:
-    """A port written wrongly, or a variable misspelt, is still told."""
     made = plan("--id a", ANCHOR_PORT="http://10.0.0.1:8001")
     assert isinstance(made, UsageErrors)
     made = plan("--id a", ANCHOR_PORTS="tcp://10.0.0.1:8001", ANCHOR_HOST_PORT="5")
@@ -74,7 +72,6 @@ def test_only_what_a_service_sets_is_passed_over() -> None:
 
 
 def test_what_a_flag_or_a_variable_overrides_may_be_as_wrong_as_it_likes(tmp_path: Path) -> None:
-    """Flags win over the environment, and that over the file, whatever stands there."""
     path = tmp_path / "a.toml"
     path.write_text('port = "x"\nheartbeat = true\nrequest-timeout = 30\n')
     flags = f"--id a --config {path} --port 5 --heartbeat 50ms"
@@ -84,7 +81,6 @@ def test_what_a_flag_or_a_variable_overrides_may_be_as_wrong_as_it_likes(tmp_pat
 
 
 def test_verbs_pass_over_what_a_flag_overrides_too() -> None:
-    """Each of them has sources of its own."""
     made = plan("get k --timeout 3 --endpoints h:1", ANCHOR_TIMEOUT="x", ANCHOR_ENDPOINTS="y")
     assert isinstance(made, RunSubcommand)
     for line, environ in (
@@ -98,13 +94,12 @@ def test_verbs_pass_over_what_a_flag_overrides_too() -> None:
 
 @pytest.mark.parametrize("nothing", ["", " ", "\r", '""', "''"])
 def test_a_variable_that_holds_nothing_is_not_set(nothing: str) -> None:
-    """Blanks and quotes are what is left of an empty one in a file of variables."""
     environ = dict.fromkeys(("ANCHOR_PORT", "ANCHOR_PEERS", "ANCHOR_LEARNER"), nothing)
     assert node("--id a", **environ) == node("--id a")
 
 
 def test_blanks_and_quotes_around_a_value_mean_nothing() -> None:
-    """``docker --env-file`` keeps both, and the ends of Windows' lines."""
+    """``docker --env-file`` keeps quotes and Windows line endings."""
     settings = node("", ANCHOR_ID='"n1"', ANCHOR_PORT="5 ", ANCHOR_PEERS="'[::1]:1,localhost:2'\r")
     assert (settings.node_id, settings.port, settings.peers) == (
         "n1",
@@ -115,12 +110,12 @@ def test_blanks_and_quotes_around_a_value_mean_nothing() -> None:
 
 
 def test_the_data_directory_is_taken_as_it_is_written() -> None:
-    """Somebody's data may be there; but it is said, since nobody sees it."""
+    """Data may already exist at the literal path."""
     made = plan("--id a", ANCHOR_DIR="/data\r")
     assert isinstance(made, RunNode)
     assert made.settings.directory == Path("/data\r")
     (warning,) = made.warnings
-    assert warning.startswith(r"ANCHOR_DIR=/data\r: blanks and quotes around it are part of")
+    assert warning.startswith(r"ANCHOR_DIR=/data\r: the surrounding spaces or quotes are part of")
 
 
 @pytest.mark.parametrize(
@@ -136,7 +131,6 @@ def test_the_data_directory_is_taken_as_it_is_written() -> None:
     ids=["byte order mark", "latin-1", "capitals", "variables", "twice the same", "empty"],
 )
 def test_a_file_may_be_written_in_other_ways(tmp_path: Path, content: bytes) -> None:
-    """As editors, templates and people do; what it means is clear."""
     path = tmp_path / "a.toml"
     path.write_bytes(content)
     assert node(f"--config {path}") == node("--id a --port 5")
@@ -145,14 +139,13 @@ def test_a_file_may_be_written_in_other_ways(tmp_path: Path, content: bytes) -> 
 @pytest.mark.parametrize(
     ("content", "expected"),
     [
-        ("port = 5\nport = 5\n", "is not TOML: a key is there twice (at line 2"),
-        ("port = 5\nPORT = 6", "PORT: given twice, as different things; give it once"),
-        ("[anchor]\nport = 5", "anchor: no such setting; the settings of this file stand above"),
-        ("HTTP_PROT = 5", "HTTP_PROT: no such setting; did you mean http-port?"),
+        ("port = 5\nport = 5\n", "invalid TOML: duplicate key (at line 2"),
+        ("port = 5\nPORT = 6", "PORT: set twice with different values; set it once"),
+        ("[anchor]\nport = 5", "anchor: unknown setting; put settings at the top level"),
+        ("HTTP_PROT = 5", "HTTP_PROT: unknown setting; did you mean http-port?"),
     ],
 )
 def test_what_is_not_clear_in_a_file_is_told(tmp_path: Path, content: str, expected: str) -> None:
-    """With what to do."""
     path = tmp_path / "a.toml"
     path.write_text(content)
     made = plan(f"--id a --config {path}")
@@ -161,12 +154,12 @@ def test_what_is_not_clear_in_a_file_is_told(tmp_path: Path, content: str, expec
 
 
 def test_a_flag_may_be_repeated_as_long_as_it_says_the_same() -> None:
-    """A wrapper adds what its user has written already."""
+    """A wrapper script may add a flag that the user also passed."""
     assert node("--id a --port 5 --port 5 --learner=no --learner=no") == node("--id a --port 5")
 
 
 def test_a_verb_asks_a_node_of_a_file_whatever_else_stands_there(tmp_path: Path) -> None:
-    """The node may have been told better by its flags."""
+    """The node's flags may override them."""
     path = tmp_path / "a.toml"
     path.write_text('heartbeat = "soon"\nhttp-port = 5\n')
     made = plan(f"status --config {path}")
@@ -176,14 +169,13 @@ def test_a_verb_asks_a_node_of_a_file_whatever_else_stands_there(tmp_path: Path)
 
 @pytest.mark.parametrize("flag", ["--bootstrap-expect=3", "--learner", "--replace"])
 def test_a_node_that_has_nobody_to_join_founds_no_cluster_by_mistake(flag: str) -> None:
-    """An empty ``--peers $PEERS`` is none."""
+    """``--peers $PEERS`` with an empty variable must not bootstrap a cluster."""
     made = plan(f"--id a --peers= {flag}")
     assert isinstance(made, UsageErrors)
-    assert "needs --peers" in made.lines[0]
+    assert "requires --peers" in made.lines[0]
 
 
 def test_a_restored_node_is_what_it_would_be(tmp_path: Path) -> None:
-    """It reads the same file; slips in it are told here too."""
     path = tmp_path / "a.toml"
     path.write_text('id = "a"\nrequest-timeout = 30\npeers = "nonsense"\nreplace-lost = true\n')
     made = plan(f"snapshot restore f --config {path}")
@@ -192,7 +184,7 @@ def test_a_restored_node_is_what_it_would_be(tmp_path: Path) -> None:
 
 
 def test_the_example_unit_never_gives_a_node_up() -> None:
-    """Systemd stops trying after five quick failures, unless the [Unit] says otherwise."""
+    """By default systemd gives up after five quick failures."""
     unit = configparser.ConfigParser(interpolation=None)
     unit.read(ROOT / "examples" / "anchor.service")
     assert unit["Unit"]["StartLimitIntervalSec"] == "0"

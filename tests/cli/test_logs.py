@@ -1,4 +1,4 @@
-"""Log lines: readable for people, JSON for programs, never forged."""
+"""Log formats: text, JSON, journald priorities and escaping."""
 
 from __future__ import annotations
 
@@ -25,16 +25,15 @@ if TYPE_CHECKING:
 
 
 class Terminal(io.StringIO):
-    """A stream that says it is a terminal."""
+    """A stream that claims to be a terminal."""
 
     def isatty(self) -> bool:
-        """Yes."""
         return True
 
 
 @pytest.fixture(autouse=True)
 def _restored_logging() -> Iterator[None]:
-    """Leave logging as it was found."""
+    """Restore the logging configuration after the test."""
     root = logging.getLogger()
     handlers, level = list(root.handlers), root.level
     yield
@@ -44,12 +43,11 @@ def _restored_logging() -> Iterator[None]:
 
 
 def json_lines(stream: io.StringIO) -> list[dict[str, object]]:
-    """Read back what was logged."""
+    """Parse the logged JSON lines."""
     return [json.loads(line) for line in stream.getvalue().splitlines()]
 
 
 def test_journald_gets_the_same_lines_with_their_levels(tmp_path: Path) -> None:
-    """Only where it reads them itself; each line of a traceback is one of its own there."""
     written = {}
     for name in ("journal", "elsewhere"):
         with (tmp_path / name).open("w+") as stream:
@@ -70,7 +68,6 @@ def test_journald_gets_the_same_lines_with_their_levels(tmp_path: Path) -> None:
 
 
 def test_what_keeps_a_node_from_starting_is_an_error_in_the_journal(tmp_path: Path) -> None:
-    """And a warning is one."""
     command = [sys.executable, "-m", "anchor", "--id", "a", "--port", "0"]
     with (tmp_path / "journal").open("w") as stream:
         status = os.fstat(stream.fileno())
@@ -82,7 +79,6 @@ def test_what_keeps_a_node_from_starting_is_an_error_in_the_journal(tmp_path: Pa
 
 
 def test_a_terminal_gets_one_readable_line() -> None:
-    """Time, level, node, who, what."""
     stream = Terminal()
     logs.configure("node1", stream=stream, environ={"NO_COLOR": "1"})
     logging.getLogger("anchor.raft").info("became leader of term %d", 3)
@@ -91,7 +87,6 @@ def test_a_terminal_gets_one_readable_line() -> None:
 
 
 def test_anything_else_gets_json_lines() -> None:
-    """With the time in RFC 3339 and what was added to the record."""
     stream = io.StringIO()
     logs.configure("node1", stream=stream, environ={})
     logging.getLogger("anchor.raft").warning("lost %s", "node2", extra={"term": 3, "key": b"\xff"})
@@ -118,7 +113,6 @@ def test_anything_else_gets_json_lines() -> None:
 def test_levels_are_coloured_where_that_is_welcome(
     environ: dict[str, str], *, terminal: bool, coloured: bool
 ) -> None:
-    """On a terminal, unless NO_COLOR; under --cluster the parent decides."""
     stream = Terminal() if terminal else io.StringIO()
     logs.configure("n", log_format="text", stream=stream, environ=environ)
     logging.getLogger("anchor.x").error("e")
@@ -126,7 +120,7 @@ def test_levels_are_coloured_where_that_is_welcome(
 
 
 def test_the_node_is_not_named_twice_under_a_supervisor() -> None:
-    """Its prefix names it already."""
+    """The supervisor's prefix already names the node."""
     stream = io.StringIO()
     environ = {"ANCHOR_SUPERVISED": "plain"}
     logs.configure("node1", log_format="text", stream=stream, environ=environ)
@@ -135,7 +129,6 @@ def test_the_node_is_not_named_twice_under_a_supervisor() -> None:
 
 
 def test_an_exception_is_a_field_in_json_and_indented_lines_in_text() -> None:
-    """One JSON text for each record, whatever happened."""
     for log_format in ("json", "text"):
         stream = io.StringIO()
         logs.configure("n", log_format=log_format, stream=stream, environ={})
@@ -155,7 +148,6 @@ def test_an_exception_is_a_field_in_json_and_indented_lines_in_text() -> None:
 
 @given(st.text(), st.text())
 def test_no_message_can_forge_a_line(message: str, extra: str) -> None:
-    """Keys with CRLF, escapes for the terminal, half surrogates: one line, and encodable."""
     for formatter in (logs.TextFormatter("n", color=False), logs.JsonFormatter("n")):
         record = logging.makeLogRecord(
             {"name": "a.b", "msg": "%s", "args": (message,), "what": extra}
@@ -169,7 +161,6 @@ def test_no_message_can_forge_a_line(message: str, extra: str) -> None:
 
 
 def test_levels_below_the_one_asked_for_are_silent() -> None:
-    """And libraries speak from warnings on."""
     stream = io.StringIO()
     logs.configure("n", "warning", "json", stream, {})
     logging.getLogger("anchor.x").info("no")
@@ -182,12 +173,11 @@ def test_levels_below_the_one_asked_for_are_silent() -> None:
 
 
 def test_warnings_of_python_are_log_lines() -> None:
-    """They would otherwise be written past the format."""
     stream = io.StringIO()
     logs.configure("n", log_format="json", stream=stream, environ={})
     with warnings.catch_warnings():
         warnings.simplefilter("always")
-        # catch_warnings has put the original back; configure's takes over again.
+        # catch_warnings restored the original hook, so install the logging one again.
         logging.captureWarnings(capture=False)
         logging.captureWarnings(capture=True)
         warnings.warn("careful", UserWarning, stacklevel=1)
@@ -196,7 +186,6 @@ def test_warnings_of_python_are_log_lines() -> None:
 
 
 def test_a_log_call_that_is_wrong_hurts_nobody() -> None:
-    """It is logged as what it is."""
     stream = io.StringIO()
     logs.configure("n", log_format="json", stream=stream, environ={})
     logging.getLogger("anchor.x").error("%d", "x")
@@ -204,7 +193,6 @@ def test_a_log_call_that_is_wrong_hurts_nobody() -> None:
 
 
 def test_a_closed_stream_hurts_nobody() -> None:
-    """The terminal is gone; the node goes on."""
     stream = io.StringIO()
     logs.configure("n", stream=stream, environ={})
     stream.close()
@@ -212,7 +200,6 @@ def test_a_closed_stream_hurts_nobody() -> None:
 
 
 def test_standard_error_is_the_default(capsys: pytest.CaptureFixture[str]) -> None:
-    """Standard output belongs to results."""
     logs.configure("n", environ={})
     logging.getLogger("anchor.x").error("e")
     captured = capsys.readouterr()
@@ -222,7 +209,6 @@ def test_standard_error_is_the_default(capsys: pytest.CaptureFixture[str]) -> No
 
 
 def test_reserved_names_are_not_overwritten_by_extras() -> None:
-    """A field named like ours gets an underscore."""
     record = logging.makeLogRecord({"msg": "m", "level": "x", "node": "y"})
     line = json.loads(logs.JsonFormatter("n").format(record))
     assert (line["level_"], line["node_"], line["node"]) == ("x", "y", "n")

@@ -1,4 +1,4 @@
-"""The line that shows how far a transfer is."""
+"""The progress indicator."""
 
 from __future__ import annotations
 
@@ -10,26 +10,23 @@ from anchor.cli.progress import Progress, format_size
 
 
 class Terminal(io.StringIO):
-    """Says that it is one."""
+    """A stream that claims to be a terminal."""
 
     def isatty(self) -> bool:
-        """It is."""
         return True
 
 
 class Clock:
-    """Time that passes when it is told to."""
+    """A manually advanced clock."""
 
     def __init__(self) -> None:
         self.now = 0.0
 
     def __call__(self) -> float:
-        """Give it."""
         return self.now
 
 
 def test_a_bar_shows_share_size_and_rate_and_is_gone_at_the_end() -> None:
-    """Where the size of the whole is known."""
     terminal, clock = Terminal(), Clock()
     with Progress("restoring", 4 << 20, stream=terminal, clock=clock) as progress:
         clock.now = 2.0
@@ -40,7 +37,6 @@ def test_a_bar_shows_share_size_and_rate_and_is_gone_at_the_end() -> None:
 
 
 def test_without_a_whole_there_is_size_and_rate() -> None:
-    """No bar is made up."""
     terminal, clock = Terminal(), Clock()
     progress = Progress("saving", stream=terminal, clock=clock)
     clock.now = 1.0
@@ -49,7 +45,6 @@ def test_without_a_whole_there_is_size_and_rate() -> None:
 
 
 def test_a_shorter_line_leaves_nothing_of_a_longer_one() -> None:
-    """It is filled up with blanks."""
     terminal, clock = Terminal(), Clock()
     progress = Progress("saving", stream=terminal, clock=clock)
     for now, size_bytes in ((1.0, 1_000_000), (100.0, 48_576)):
@@ -60,7 +55,6 @@ def test_a_shorter_line_leaves_nothing_of_a_longer_one() -> None:
 
 
 def test_it_is_not_drawn_more_often_than_anybody_can_see() -> None:
-    """Many small steps cost nothing, and what is over at once has no line."""
     terminal, clock = Terminal(), Clock()
     with Progress("saving", stream=terminal, clock=clock) as progress:
         for _ in range(1000):
@@ -70,7 +64,6 @@ def test_it_is_not_drawn_more_often_than_anybody_can_see() -> None:
 
 
 def test_a_pipe_gets_nothing() -> None:
-    """Logs of scripts stay readable."""
     pipe, clock = io.StringIO(), Clock()
     with Progress("saving", stream=pipe, clock=clock) as progress:
         clock.now = 5.0
@@ -89,5 +82,4 @@ def test_a_pipe_gets_nothing() -> None:
     ],
 )
 def test_sizes_are_written_for_people(size_bytes: int, text: str) -> None:
-    """In the unit that fits."""
     assert format_size(size_bytes) == text

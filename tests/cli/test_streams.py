@@ -1,4 +1,4 @@
-"""Where a verb writes to: what was there before keeps its place, its name and its content."""
+"""Output files: symbolic links, failed writes and standard output."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ LINES = b'{"key":"a","value":"1"}\n'
 def test_a_symbolic_link_stays_and_leads_to_the_new_content(
     tmp_path: Path, before: bytes | None
 ) -> None:
-    """Through several links, in other directories; also if the file is not there yet."""
     (tmp_path / "far").mkdir()
     file, link, latest = tmp_path / "far/file", tmp_path / "far/link", tmp_path / "latest"
     link.symlink_to("file")
@@ -39,7 +38,6 @@ def test_a_symbolic_link_stays_and_leads_to_the_new_content(
 
 
 def test_a_link_stays_as_it_was_if_there_is_no_whole_file(tmp_path: Path) -> None:
-    """And so does what it leads to."""
     file, link = tmp_path / "file", tmp_path / "link"
     file.write_bytes(b"old")
     link.symlink_to(file)
@@ -55,7 +53,6 @@ def test_a_link_stays_as_it_was_if_there_is_no_whole_file(tmp_path: Path) -> Non
 def test_standard_output_by_its_other_name_is_written_to(
     tmp_path: Path, verb: tuple[str, ...], sent: bytes
 ) -> None:
-    """Where a file collects it, nothing of that is lost, and nothing else gets in between."""
     collected = tmp_path / "collected"
     collected.write_bytes(b"before\n")
     with FakeNode(Reply(200, sent)) as node, collected.open("ab") as file:

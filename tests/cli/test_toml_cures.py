@@ -1,4 +1,4 @@
-"""Settings files that are no TOML yet: the one line says how they become it."""
+"""Hints for configuration files that are not valid TOML."""
 
 from __future__ import annotations
 
@@ -23,34 +23,35 @@ if TYPE_CHECKING:
         ("learner = yes", "write learner = true"),
         ("learner = off", "write learner = false"),
         ("learner = True", "write learner = true"),
-        ("id = \u201cn1\u201d", "these are typographic quotes; write \" or '"),
-        ("id\u00a0= 'n1'", "there is a no-break space; type a blank in its place"),
-        ("```toml", "that line is no setting; leave it out"),
-        ("id: n1", 'a setting is written with =, like id = "node1"'),
-        ('dir = "C:\\data"', "a backslash is an escape; put the text in single quotes"),
-        ('peers = "a:1", "b:2"', 'several stand in a list: ["host1:7001", "host2:7001"]'),
+        ("id = \u201cn1\u201d", "replace the typographic quotes with \" or '"),
+        ("id\u00a0= 'n1'", "replace the no-break space with an ordinary space"),
+        ("```toml", "that line is not a setting; remove it"),
+        ("id: n1", 'use = instead of a colon, such as id = "node1"'),
+        (
+            'dir = "C:\\data"',
+            "a backslash starts an escape sequence; put the text in single quotes",
+        ),
+        ('peers = "a:1", "b:2"', 'put several values in a list: ["host1:7001", "host2:7001"]'),
     ],
 )
 @pytest.mark.parametrize("before", ["", '# settings\r\nhost = "::1"\r\n'])
 def test_what_is_no_toml_says_how_to_write_it(
     tmp_path: Path, written: str, cure: str, before: str
 ) -> None:
-    """Behind what the parser says, and on the same line."""
     assert complaint_of(tmp_path, (before + written + "\r\n").encode()).endswith(f"; {cure}")
 
 
 def test_another_kind_of_file_is_named(tmp_path: Path) -> None:
-    """JSON, and the encoding of an editor on Windows."""
     said = complaint_of(tmp_path, 'id = "n1"\r\n'.encode("utf-16"))
-    assert said.endswith("; it is UTF-16, as Windows writes it; save it as UTF-8")
+    assert said.endswith("; the file is UTF-16; save it as UTF-8")
     said = complaint_of(tmp_path, b'id = "n1"\rport = 7001\r')
     assert said.endswith("; save it with the line ends of Unix or Windows")
     said = complaint_of(tmp_path, b'{"id": "n1"}')
-    assert said.endswith('; it is JSON; a setting is written id = "node1", one a line')
+    assert said.endswith('; the file is JSON; write one setting per line, such as id = "node1"')
 
 
 def complaint_of(directory: Path, content: bytes) -> str:
-    """Read a settings file that cannot be read."""
+    """Return the one error for an invalid configuration file."""
     file = directory / "anchor.toml"
     file.write_bytes(content)
     problems: list[str] = []

@@ -1,4 +1,4 @@
-"""A node has as many front processes as its machine has cores for."""
+"""The default number of front-end processes."""
 
 from __future__ import annotations
 
@@ -18,23 +18,21 @@ GIB = 1 << 30
     [
         (1, 64 * GIB, 1, 0), (3, 64 * GIB, 1, 0), (4, 64 * GIB, 1, 2), (6, 64 * GIB, 1, 3),
         (8, 64 * GIB, 1, 4), (128, 64 * GIB, 1, 4),
-        (8, 64 * GIB, 3, 0), (12, 64 * GIB, 3, 2),  # they share them
+        (8, 64 * GIB, 3, 0), (12, 64 * GIB, 3, 2),  # the nodes share the cores
         (8, GIB, 1, 2), (8, GIB // 4, 1, 0), (16, GIB, 2, 1),
     ],
 )  # fmt: skip
 def test_half_as_many_as_cores(
     monkeypatch: pytest.MonkeyPatch, cores: int, memory_bytes: int, nodes: int, expected: int
 ) -> None:
-    """None on small machines, and no more than pay."""
     monkeypatch.setattr(default_workers, "core_count", lambda: cores)
     monkeypatch.setattr(default_workers, "memory_bytes", lambda: memory_bytes)
     assert default_workers.default_worker_count(nodes, "linux") == expected
     assert default_workers.default_worker_count(nodes, "darwin") == 0
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="front processes are Linux's")
+@pytest.mark.skipif(sys.platform != "linux", reason="front-end processes require Linux")
 def test_nodes_of_a_cluster_on_one_machine_share_its_cores(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each is told its part, unless somebody has said how many."""
     monkeypatch.setattr(default_workers, "core_count", lambda: 12)
     monkeypatch.setattr(default_workers, "memory_bytes", lambda: 64 * GIB)
     for words, flag in ([], "--workers=2"), (["--workers=1"], "--workers=1"):

@@ -1,4 +1,4 @@
-"""What several tests of the client need."""
+"""Fixtures for the client's tests."""
 
 from __future__ import annotations
 
@@ -18,45 +18,44 @@ __all__ = ["pytest_generate_tests", "waits"]
 
 
 class Naps:
-    """Counts the pauses a client takes instead of taking them."""
+    """Records a client's backoff sleeps, and passes them to a replacement ``sleep``."""
 
     def __init__(self, sleep: Callable[[float], None]) -> None:
         self.seconds: list[float] = []
         self._sleep = sleep
 
     def __call__(self, seconds: float) -> None:
-        """Note a pause."""
         self.seconds.append(seconds)
         self._sleep(seconds)
 
 
 @pytest.fixture
 def naps() -> Naps:
-    """Pauses of a client under test: tiny ones."""
+    """A sleep function that records each sleep and shortens it to 1 ms."""
     return Naps(lambda seconds: time.sleep(min(seconds, 0.001)))
 
 
 class SleepingMachine:
-    """Moves the clock that goes on in a sleep, and no other."""
+    """Simulates system suspend by advancing only CLOCK_BOOTTIME."""
 
     def __init__(self) -> None:
         self._slept_seconds = 0.0
         self._read = time.clock_gettime
 
     def clock_gettime(self, which: int) -> float:
-        """Stand in for the function of that name."""
+        """A replacement for ``time.clock_gettime``."""
         return self._read(which) + self._slept_seconds * (which == time.CLOCK_BOOTTIME)
 
     def sleep(self, seconds: float) -> None:
-        """Wake up later."""
+        """Simulate a suspend of this duration."""
         self._slept_seconds += seconds
 
 
 @pytest.fixture
 def machine(monkeypatch: pytest.MonkeyPatch) -> SleepingMachine:
-    """The machine that the client is on."""
+    """Patch the clock so that the test can simulate a suspend."""
     if not hasattr(time, "CLOCK_BOOTTIME"):
-        pytest.skip("no clock here goes on in a sleep")
+        pytest.skip("requires CLOCK_BOOTTIME")
     machine = SleepingMachine()
     monkeypatch.setattr(time, "clock_gettime", machine.clock_gettime)
     return machine
@@ -64,13 +63,13 @@ def machine(monkeypatch: pytest.MonkeyPatch) -> SleepingMachine:
 
 @pytest.fixture
 def leaps(machine: SleepingMachine) -> Naps:
-    """Pauses that only move the clock: a deadline comes soon, and no answer has to hurry for it."""
+    """A sleep function that only advances the clock, so that deadlines pass without real waiting."""
     return Naps(machine.sleep)
 
 
 @pytest.fixture
 def nowhere() -> Iterator[str]:
-    """An endpoint that refuses connections: bound, so nobody else gets it, and not listening."""
+    """An endpoint that refuses connections: bound, which reserves the port, but not listening."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         yield f"127.0.0.1:{bound.getsockname()[1]}"
@@ -78,11 +77,11 @@ def nowhere() -> Iterator[str]:
 
 @pytest.fixture
 def deaf() -> Iterator[tuple[str, int]]:
-    """An address that neither accepts connections nor refuses them."""
+    """An address at which connection attempts hang."""
     with socket.socket() as listening, contextlib.ExitStack() as waiting:
         listening.bind(("127.0.0.1", 0))
         listening.listen(0)
-        for _ in range(3):  # more than it lets wait
+        for _ in range(3):  # overflow the backlog
             sock = waiting.enter_context(socket.socket())
             sock.setblocking(False)
             sock.connect_ex(listening.getsockname())

@@ -1,4 +1,4 @@
-"""``snapshot save`` as a process, against answers of every kind: what is left behind, and said."""
+"""``snapshot save`` and ``info`` as processes: their files and messages for each kind of response."""
 
 from __future__ import annotations
 
@@ -24,26 +24,25 @@ WHOLE = Reply(200, written(RECORDS), {"Content-Type": "application/octet-stream"
 
 @pytest.fixture
 def nobody() -> Iterator[str]:
-    """Give an endpoint where nobody listens."""
+    """An endpoint that refuses connections."""
     with socket.socket() as reserved:
         reserved.bind(("127.0.0.1", 0))
         yield f"127.0.0.1:{reserved.getsockname()[1]}"
 
 
 def save(directory: Path, *endpoints: str, timeout: str = "3s") -> CompletedProcess[bytes]:
-    """Save to ``f`` in a directory."""
+    """Run ``snapshot save`` with the file ``f`` in a directory."""
     at = ",".join(endpoints)
     return run("snapshot", "save", str(directory / "f"), "--endpoints", at, "--timeout", timeout)
 
 
 def the_line(done: CompletedProcess[bytes]) -> str:
-    """Give the only line of standard error."""
+    """Return the only line of standard error."""
     (line,) = done.stderr.decode().splitlines()
     return line
 
 
 def test_endpoints_are_tried_in_turn(tmp_path: Path, nobody: str) -> None:
-    """One that is not there, or has no leader, keeps nobody from asking the next."""
     leaderless = problem(503, "no_leader", retryable=True)
     with FakeNode(leaderless) as first, FakeNode(WHOLE) as second:
         done = save(tmp_path, nobody, first.endpoint, second.endpoint)
@@ -56,7 +55,6 @@ def test_endpoints_are_tried_in_turn(tmp_path: Path, nobody: str) -> None:
 
 @pytest.mark.parametrize("named", ["-", "/dev/stdout"])
 def test_a_backup_goes_down_a_pipe(tmp_path: Path, named: str) -> None:
-    """As ``snapshot save - | gzip`` wants it; and comes back out of one."""
     with FakeNode(WHOLE) as node:
         done = run("snapshot", "save", named, "--endpoints", node.endpoint, cwd=tmp_path)
     assert (done.returncode, done.stdout) == (0, WHOLE.body)
@@ -66,7 +64,7 @@ def test_a_backup_goes_down_a_pipe(tmp_path: Path, named: str) -> None:
 
 
 def test_a_pipe_that_is_named_is_written_to_and_stays(tmp_path: Path) -> None:
-    """To put a file in its place would leave whoever reads it waiting."""
+    """Replacing it with a file would leave its reader blocked."""
     pipe = tmp_path / "pipe"
     os.mkfifo(pipe)
     with FakeNode(WHOLE) as node, ThreadPoolExecutor(1) as pool:
@@ -77,19 +75,18 @@ def test_a_pipe_that_is_named_is_written_to_and_stays(tmp_path: Path) -> None:
 
 
 def test_exit_codes_tell_what_is_missing(tmp_path: Path, nobody: str) -> None:
-    """A node, a leader, or the right to have it; nothing is left behind."""
     done = save(tmp_path, nobody, timeout="300ms")
     assert done.returncode == 7
     assert "connection refused" in the_line(done)
     with FakeNode(problem(503, "no_leader", retryable=True)) as node:
         done = save(tmp_path, node.endpoint, timeout="500ms")
         assert done.returncode == 5
-        assert "--consistency stale does without one" in the_line(done)
+        assert "--consistency stale works without a leader" in the_line(done)
         assert len(node.seen) > 1
     with FakeNode(problem(410, "removed")) as node:
         done = save(tmp_path, node.endpoint)
         assert done.returncode == 1
-        assert the_line(done) == "anchor: snapshot save: refused: removed: why"
+        assert the_line(done) == "anchor: snapshot save: rejected: removed: why"
     for act in (Act.CLOSE, Act.GARBAGE, Act.HANG):
         with FakeNode(act) as node:
             done = save(tmp_path, node.endpoint, timeout="500ms")
@@ -110,7 +107,6 @@ def test_exit_codes_tell_what_is_missing(tmp_path: Path, nobody: str) -> None:
 def test_what_is_no_whole_backup_takes_nobodys_place(
     tmp_path: Path, reply: Reply | Act, code: int
 ) -> None:
-    """The file that was there stays as it was."""
     (tmp_path / "f").write_bytes(b"the last good one")
     with FakeNode(reply) as node:
         done = save(tmp_path, node.endpoint)
@@ -121,7 +117,6 @@ def test_what_is_no_whole_backup_takes_nobodys_place(
 
 
 def test_a_place_that_cannot_be_written_is_told(tmp_path: Path) -> None:
-    """In one line, with the path."""
     with FakeNode(WHOLE) as node:
         done = save(tmp_path / "missing", node.endpoint)
         assert done.returncode == 1
@@ -134,7 +129,6 @@ def test_a_place_that_cannot_be_written_is_told(tmp_path: Path) -> None:
 
 
 def test_info_is_a_table_and_an_object(tmp_path: Path) -> None:
-    """Of what the file says it is, once all of it was checked."""
     (tmp_path / "f").write_bytes(WHOLE.body)
     table = run("snapshot", "info", str(tmp_path / "f")).stdout.decode()
     assert "LAST INCLUDED INDEX  7\n" in table

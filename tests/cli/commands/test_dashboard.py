@@ -1,4 +1,4 @@
-"""The verb ``dashboard`` and ``--tui``: what is planned, and a node with the dashboard in front."""
+"""``dashboard`` and ``--tui``: parsing, and running a node behind the dashboard."""
 
 from __future__ import annotations
 
@@ -26,12 +26,11 @@ if TYPE_CHECKING:
 
 
 def plan(*arguments: str, **environ: str) -> Plan:
-    """Plan a command line."""
+    """Parse a command line."""
     return parse_command_line(arguments, environ, "anchor")
 
 
 def test_the_dashboard_takes_endpoints_and_its_looks() -> None:
-    """From flags and from the environment."""
     assert plan("dashboard") == RunDashboard(("localhost:8001",))
     made = plan("--theme", "light", "dashboard", "--endpoints=h:1,i:2", "--ascii", "--read-only")
     assert made == RunDashboard(("h:1", "i:2"), "light", ascii_only=True, is_read_only=True)
@@ -44,18 +43,16 @@ def test_the_dashboard_takes_endpoints_and_its_looks() -> None:
 
 
 def test_what_is_wrong_with_it_is_told_at_once() -> None:
-    """Each in a line that names what is at fault."""
     made = plan("dashboard", "h:1", "--theme", "pink", "--port", "1")
     assert isinstance(made, UsageErrors)
     assert made.lines == (
-        "--port: belongs to a node; dashboard takes --endpoints",
+        "--port: is a node option; use --endpoints with dashboard",
         "--theme pink: must be one of dark, light, mono",
-        "h:1: dashboard takes no such word; give --endpoints HOST:PORT",
+        "h:1: unexpected argument; use --endpoints HOST:PORT",
     )
 
 
 def test_a_node_behind_the_dashboard_is_started_by_the_same_command() -> None:
-    """Without what is for the dashboard alone."""
     given = ("--tui", "--id", "n", "--theme", "mono", "--host=0.0.0.0", "--ascii", "--advertise=h")
     made = plan(*given)
     assert isinstance(made, RunDashboard)
@@ -65,7 +62,6 @@ def test_a_node_behind_the_dashboard_is_started_by_the_same_command() -> None:
 
 
 def test_a_cluster_behind_the_dashboard_is_watched_whole() -> None:
-    """Every node is an endpoint; the environment may ask for it too."""
     made = plan("--cluster", "3", ANCHOR_TUI="yes")
     assert isinstance(made, RunDashboard)
     assert isinstance(made.background, RunCluster)
@@ -75,19 +71,17 @@ def test_a_cluster_behind_the_dashboard_is_watched_whole() -> None:
 @pytest.mark.parametrize(
     ("environ", "does"),
     [
-        ({}, True),  # as in a container: the terminal is somewhere else, and knows it
+        ({}, True),  # as in a container, which has no locale
         ({"LANG": "de_DE.UTF-8"}, True),
         ({"LANG": "de_DE.UTF-8", "LC_ALL": "de_DE.ISO-8859-1"}, False),
         ({"TERM": "linux", "LANG": "C.UTF-8"}, False),
     ],
 )
 def test_unicode_is_drawn_where_the_terminal_has_it(environ: dict[str, str], *, does: bool) -> None:
-    """As far as the environment tells."""
     assert supports_unicode(environ) == does
 
 
 def test_a_node_runs_behind_the_dashboard_and_stops_with_it(tmp_path: Path) -> None:
-    """It serves, it can be written to from here, and its log is in a file."""
     port, http_port = free_ports(2)
     flags = (f"--port={port}", f"--http-port={http_port}", f"--dir={tmp_path / 'n1'}")
     with Terminal("--id=n1", *flags, "--tui") as terminal:
@@ -100,20 +94,19 @@ def test_a_node_runs_behind_the_dashboard_and_stops_with_it(tmp_path: Path) -> N
         terminal.shows("Stop n1?")
         terminal.type("stop\r")
         assert terminal.end() == 0
-        assert "anchor: stops n1" in terminal.text
+        assert "anchor: stopping n1" in terminal.text
     assert "became leader" in (tmp_path / "n1.log").read_text()
     with socket.socket() as probe:
         assert probe.connect_ex(("127.0.0.1", http_port)) != 0
 
 
 def test_a_node_that_cannot_start_says_why(tmp_path: Path) -> None:
-    """On the terminal, not only in its log."""
     with socket.create_server(("127.0.0.1", 0)) as taken:
         port = taken.getsockname()[1]
         flags = (f"--port={port}", f"--http-port={free_ports(1)[0]}", f"--dir={tmp_path / 'n1'}")
         (tmp_path / "n1.log").write_text("of an earlier run\n")
         with Terminal("--id=n1", *flags, "--tui", size=(200, 30)) as terminal:
             assert terminal.end() == 1
-            assert "n1 exited with 1; the end of" in terminal.text
+            assert "n1 exited with 1; last lines of" in terminal.text
             assert f"127.0.0.1:{port}: the port is in use." in terminal.text
             assert "earlier run" not in terminal.text

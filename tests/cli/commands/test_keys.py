@@ -1,4 +1,4 @@
-"""The verbs as processes: output, exit codes, one line on standard error."""
+"""Client subcommands as processes: output, exit codes and error lines."""
 
 from __future__ import annotations
 
@@ -31,7 +31,6 @@ LEADERLESS = json_reply({**STATUS, "leader_id": None, "role": "follower", "repli
 
 
 def test_put_get_and_del_work_on_bytes() -> None:
-    """What goes in by argument or standard input comes out byte for byte."""
     with FakeNode() as node:
         at = ("--endpoints", node.endpoint)
         assert run("put", "k", "värld", *at).stdout == b"OK\n"
@@ -48,7 +47,6 @@ def test_put_get_and_del_work_on_bytes() -> None:
 
 
 def test_ls_prints_all_keys_of_all_pages() -> None:
-    """One a line, byte for byte."""
     entry = {"key_encoding": "utf-8", "mod_index": 1, "version": 1, "size_bytes": 1}
     pages = [
         json_reply({"entries": [{**entry, "key": "ä"}], "next": "ä", "next_encoding": "utf-8"}),
@@ -62,7 +60,6 @@ def test_ls_prints_all_keys_of_all_pages() -> None:
 
 
 def test_keys_and_values_may_be_any_bytes_an_argument_can_hold() -> None:
-    """Also what is not UTF-8."""
     with FakeNode() as node:
         at = ("--endpoints", node.endpoint)
         assert run("put", b"\xff/k", b"\xfe", *at).returncode == 0
@@ -73,7 +70,6 @@ def test_keys_and_values_may_be_any_bytes_an_argument_can_hold() -> None:
 
 
 def test_get_ends_with_a_newline_on_a_terminal_only() -> None:
-    """The prompt starts on a line of its own; a pipe gets the value and nothing else."""
     with FakeNode(Reply(200, b"value")) as node:
         terminal, end = pty.openpty()
         try:
@@ -91,12 +87,11 @@ def test_get_ends_with_a_newline_on_a_terminal_only() -> None:
 
 
 def test_endpoints_come_from_the_environment_too() -> None:
-    """And a misspelt variable is warned of."""
     with FakeNode() as node:
         done = run("put", "k", "v", ANCHOR_ENDPOINTS=node.endpoint, ANCHOR_ENPOINTS="x")
         assert done.returncode == 0
         assert done.stderr == (
-            b"anchor: warning: ANCHOR_ENPOINTS: no such variable, ignored; "
+            b"anchor: warning: ANCHOR_ENPOINTS: unknown variable, ignored; "
             b"did you mean ANCHOR_ENDPOINTS?\n"
         )
 
@@ -105,15 +100,14 @@ def test_endpoints_come_from_the_environment_too() -> None:
     ("reply", "code", "said"),
     [
         (problem(503, "no_leader", retryable=True), 5, b"no leader: why"),
-        (problem(504, "commit_unknown"), 1, b"outcome unknown: why; read the key to see"),
-        (problem(413, "value_too_large"), 1, b"refused: value_too_large: why"),
+        (problem(504, "commit_unknown"), 1, b"outcome unknown: why; check the key before retrying"),
+        (problem(413, "value_too_large"), 1, b"rejected: value_too_large: why"),
         (Act.CLOSE, 1, b"outcome unknown: "),
     ],
 )
 def test_what_went_wrong_is_one_line_and_an_exit_code(
     reply: Reply | Act, code: int, said: bytes
 ) -> None:
-    """Scripts look at the code, people at the line."""
     with FakeNode(reply) as node:
         done = run("put", "k", "v", "--endpoints", node.endpoint, "--timeout", "1s")
     assert done.returncode == code
@@ -123,7 +117,6 @@ def test_what_went_wrong_is_one_line_and_an_exit_code(
 
 
 def test_nobody_there_is_exit_code_7() -> None:
-    """Soon, without waiting for the whole default timeout."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         endpoint = f"127.0.0.1:{bound.getsockname()[1]}"
@@ -140,7 +133,6 @@ def test_nobody_there_is_exit_code_7() -> None:
 def test_nobody_at_the_default_endpoint_names_the_way_to_another(
     verb: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Who has not said where the nodes are learns how to say it."""
     with socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         nobody = (f"127.0.0.1:{bound.getsockname()[1]}",)
@@ -151,11 +143,10 @@ def test_nobody_at_the_default_endpoint_names_the_way_to_another(
         else:
             assert dispatch.run(asked) == 7
     (line,) = capsys.readouterr().err.splitlines()
-    assert "connection refused; name your nodes with --endpoints HOST:PORT,… or ANCHOR_ENDP" in line
+    assert "connection refused; specify your nodes with --endpoints HOST:PORT,… or ANCHOR_" in line
 
 
 def test_ready_waits_until_all_nodes_are() -> None:
-    """And says of which one, and why, if they are not in time."""
     asked: list[Seen] = []
 
     def soon(seen: Seen) -> Reply:
@@ -173,20 +164,20 @@ def test_ready_waits_until_all_nodes_are() -> None:
 
 
 def test_a_verb_finds_a_node_by_its_file(tmp_path: Path) -> None:
-    """Where it serves clients on this machine; --endpoints wins."""
-    with FakeNode() as node:
+    with FakeNode() as node, socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
         host, port = node.endpoint.split(":")
         file = tmp_path / "anchor.toml"
         file.write_text(f'id = "n1"\nhost = "{host}"\nhttp-port = {port}\n')
         assert run("put", "k", "v", "--config", str(file)).returncode == 0
-        file.write_text("http-port = 1\n")
+        file.write_text(f'host = "127.0.0.1"\nhttp-port = {closed.getsockname()[1]}\n')
         assert run("get", "k", "--config", str(file)).returncode == 7
         at = ("--endpoints", node.endpoint)
         assert run("get", "k", "--config", str(file), *at).stdout == b"v"
 
 
 def test_a_read_that_ran_out_of_time_for_want_of_a_leader_is_exit_code_5() -> None:
-    """A node waits for a leader longer than some callers do: it is not unreachable for that."""
+    """The node is waiting for a leader, so it is not unreachable."""
 
     def script(seen: Seen) -> Reply | Act:
         return LEADERLESS if seen.target == "/status" else Act.HANG
@@ -194,47 +185,45 @@ def test_a_read_that_ran_out_of_time_for_want_of_a_leader_is_exit_code_5() -> No
     with FakeNode(script) as node:
         done = run("get", "k", "--endpoints", node.endpoint, "--timeout", "300ms")
     assert done.returncode == 5
-    said = f"anchor: get k: no leader: {node.endpoint} did not answer in time\n"
+    said = f"anchor: get k: no leader: {node.endpoint} did not respond in time\n"
     assert done.stderr.decode() == said
 
 
 def test_the_port_for_nodes_is_told_from_the_one_for_clients() -> None:
-    """Who asks where no HTTP is spoken learns so, and sees none of the bytes that came back."""
     with FakeNode(Act.GARBAGE) as node:
         done = run("get", "k", "--endpoints", node.endpoint, "--timeout", "300ms")
     assert done.returncode == 7
     assert done.stderr.decode() == (
-        f"anchor: get k: unreachable: {node.endpoint} does not speak HTTP; "
-        "is that its --port? HTTP is usually 1000 higher\n"
+        f"anchor: get k: unreachable: {node.endpoint} is not an HTTP server; "
+        "is that its peer port (--port)? The HTTP port is usually 1000 higher\n"
     )
 
 
 def test_a_sentence_for_people_is_passed_on() -> None:
-    """A node's port for other nodes answers HTTP with one."""
+    """A node's peer port responds to HTTP requests with one."""
     headers = {"Content-Type": "text/plain"}
     with FakeNode(Reply(400, b"clients have a port of their own\n", headers)) as node:
         done = run("get", "k", "--endpoints", node.endpoint)
     assert done.returncode == 1
-    assert done.stderr == b"anchor: get k: refused: http_400: clients have a port of their own\n"
+    assert done.stderr == b"anchor: get k: rejected: http_400: clients have a port of their own\n"
 
 
 def test_what_a_node_says_is_not_cut() -> None:
-    """What helps stands at the end."""
+    """The hint comes last."""
     detail = "it is odd; " * 60 + "start this node once with --replace"
     with FakeNode(problem(503, "removed", detail=detail)) as node:
         done = run("put", "k", "v", "--endpoints", node.endpoint, "--timeout", "300ms")
-    assert done.stderr.decode() == f"anchor: put k: refused: removed: {detail}\n"
+    assert done.stderr.decode() == f"anchor: put k: rejected: removed: {detail}\n"
 
 
 def test_usage_mistakes_are_exit_code_2() -> None:
-    """All of them at once, before anything is sent."""
     done = run("get", "--endpoints", "x", "--timeout", "y")
     assert done.returncode == 2
     assert done.stderr.count(b"anchor: ") == 3
 
 
 def test_put_from_a_terminal_wants_a_value() -> None:
-    """Waiting for typing that nobody expects would look like hanging."""
+    """Silently waiting for input would look like a hang."""
     terminal, end = pty.openpty()
     try:
         done = subprocess.run(
@@ -249,11 +238,10 @@ def test_put_from_a_terminal_wants_a_value() -> None:
         os.close(terminal)
         os.close(end)
     assert done.returncode == 2
-    assert b"give a VALUE" in done.stderr
+    assert b"missing VALUE" in done.stderr
 
 
 def test_a_value_too_large_for_any_node_is_not_sent() -> None:
-    """Standard input may be endless."""
     with FakeNode() as node:
         done = run("put", "k", "--endpoints", node.endpoint, stdin=b"x" * ((3 << 20) + 1))
         assert (done.returncode, node.seen) == (1, [])
@@ -278,7 +266,6 @@ def test_a_reader_that_goes_away_is_no_traceback() -> None:
 
 
 def test_status_is_a_row_for_each_endpoint() -> None:
-    """Those that do not answer say why, and decide the exit code."""
     with FakeNode(lambda _: json_reply(STATUS)) as node, socket.socket() as bound:
         bound.bind(("127.0.0.1", 0))
         dead = f"127.0.0.1:{bound.getsockname()[1]}"
@@ -291,7 +278,6 @@ def test_status_is_a_row_for_each_endpoint() -> None:
 
 
 def test_status_without_a_leader_is_exit_code_5() -> None:
-    """Somebody answers, but nothing can be written."""
     with FakeNode(lambda _: LEADERLESS) as node:
         done = run("status", "--endpoints", node.endpoint)
     assert done.returncode == 5
@@ -299,7 +285,7 @@ def test_status_without_a_leader_is_exit_code_5() -> None:
 
 
 def test_status_says_who_is_in_the_wrong_cluster() -> None:
-    """Who leads that one leads nobody."""
+    """That node's leadership does not count."""
     alone = json_reply({**STATUS, "wrong_cluster": "n2 misses it", "peers": []})
     with FakeNode(lambda _: alone) as node:
         done = run("status", "--endpoints", node.endpoint)
@@ -308,7 +294,6 @@ def test_status_says_who_is_in_the_wrong_cluster() -> None:
 
 
 def test_status_as_json_is_what_the_nodes_said() -> None:
-    """By endpoint, for programs."""
     with (
         FakeNode(lambda _: json_reply(STATUS)) as node,
         FakeNode(lambda _: Reply(200, b"?")) as other,
@@ -321,7 +306,6 @@ def test_status_as_json_is_what_the_nodes_said() -> None:
 
 
 def test_members_are_listed_with_how_far_they_are() -> None:
-    """Columns that nobody knows anything for are left out."""
     with FakeNode(lambda _: json_reply(STATUS)) as node:
         at = ("--endpoints", node.endpoint)
         lines = run("members", *at).stdout.decode().splitlines()
@@ -335,16 +319,17 @@ def test_members_are_listed_with_how_far_they_are() -> None:
 
 
 def test_members_without_a_leader_are_listed_with_exit_code_5() -> None:
-    """What a node last knew is shown, and said to be no more than that."""
     with FakeNode(lambda _: LEADERLESS) as node:
         for more in ((), ("--json",)):
             done = run("members", *more, "--endpoints", node.endpoint)
             assert done.returncode == 5
             assert b"n2" in done.stdout
-            assert done.stderr == (b"anchor: members: no leader: this is what one node last knew\n")
+            assert done.stderr == (
+                b"anchor: members: no leader: this is one node's last known member list\n"
+            )
 
 
-# --------------------------------------------------------------------- changing the members
+# --------------------------------------------------------------------- membership changes
 
 LEADER = {"leader_id": "n2", "http_address": "h:8002", "term": 4}
 
@@ -365,7 +350,6 @@ LEADER = {"leader_id": "n2", "http_address": "h:8002", "term": 4}
 def test_a_change_of_the_members_is_asked_for_and_said_to_be_done(
     words: tuple[str, ...], target: str, body: dict[str, object]
 ) -> None:
-    """OK on standard output, nothing else."""
     with FakeNode(Reply()) as node:
         done = run(*words, "--endpoints", node.endpoint)
         (seen,) = node.seen
@@ -376,14 +360,13 @@ def test_a_change_of_the_members_is_asked_for_and_said_to_be_done(
 @pytest.mark.parametrize(
     ("reply", "code", "said"),
     [
-        (problem(404, "not_a_member"), 3, b"refused: not_a_member: why"),
-        (problem(409, "quorum_would_be_lost"), 1, b"refused: quorum_would_be_lost: why"),
+        (problem(404, "not_a_member"), 3, b"rejected: not_a_member: why"),
+        (problem(409, "quorum_would_be_lost"), 1, b"rejected: quorum_would_be_lost: why"),
         (problem(503, "no_leader", retryable=True), 5, b"no leader: why"),
-        (Act.CLOSE, 1, b"read the members to see"),
+        (Act.CLOSE, 1, b"check the members before retrying"),
     ],
 )
 def test_a_change_that_is_refused_is_an_exit_code(reply: Reply, code: int, said: bytes) -> None:
-    """As with all verbs."""
     with FakeNode(reply) as node:
         done = run("member", "promote", "n4", "--endpoints", node.endpoint, "--timeout", "500ms")
     assert (done.returncode, done.stdout) == (code, b"")
@@ -391,7 +374,6 @@ def test_a_change_that_is_refused_is_an_exit_code(reply: Reply, code: int, said:
 
 
 def test_the_members_are_listed_with_their_versions() -> None:
-    """Each says its own, where it can be reached from here."""
     cluster = FakeCluster()
     with FakeNode(cluster=cluster) as one, FakeNode(cluster=cluster, node_id="n2"):
         cluster.versions = {"n1": "0.1.0", "n2": "0.2.0"}
@@ -400,18 +382,17 @@ def test_the_members_are_listed_with_their_versions() -> None:
 
 
 def test_removing_nobody_says_so() -> None:
-    """A mistyped id is no success, but scripts that ask twice expect one."""
+    """The warning catches typos, and the exit code lets scripts retry."""
     with FakeNode() as node:
         node.script = lambda seen: Reply() if seen.target == "/remove" else Act.SERVE
         done = run("member", "remove", "n11", "--endpoints", node.endpoint)
         known = run("member", "remove", "n1", "--endpoints", node.endpoint)
     assert (done.returncode, done.stdout) == (0, b"OK\n")
-    assert done.stderr == (b"anchor: member remove n11: there was no such member; there are n1\n")
+    assert done.stderr == (b"anchor: member remove n11: no such member; the members are n1\n")
     assert (known.returncode, known.stderr) == (0, b"")
 
 
 def test_the_leader_is_shown_and_changed() -> None:
-    """As a row, or as JSON."""
     with FakeNode(json_reply(LEADER)) as node:
         at = ("--endpoints", node.endpoint)
         lines = run("leader", *at).stdout.decode().splitlines()
@@ -430,13 +411,11 @@ def test_the_leader_is_shown_and_changed() -> None:
 
 
 def test_a_table_cannot_be_forged_by_what_a_server_says() -> None:
-    """Control characters are escaped."""
     text = table(("A", "B"), [("x\ny", "\x1b[2J"), ("z", None)])
     assert text == "A     B\nx\\ny  \\x1b[2J\nz     -\n"
     assert table(("A", "B"), []) == "A  B\n"
 
 
 def test_every_verb_that_asks_a_cluster_is_found() -> None:
-    """It is looked for by its name when it is used; the others have a plan of their own."""
     for verb in dispatch.HANDLERS:
         assert callable(dispatch.load_handler(verb)), verb

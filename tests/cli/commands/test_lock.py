@@ -1,9 +1,10 @@
-"""The verbs ``lock`` and ``elect``, typed as a user types them."""
+"""``lock`` and ``elect`` as processes, against a real node."""
 
 from __future__ import annotations
 
 import os
 import signal
+import socket
 import subprocess
 from typing import TYPE_CHECKING
 
@@ -23,26 +24,25 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One node is enough."""
+    """A single-node cluster."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), 1) as running:
         yield running
 
 
 @pytest.fixture
 def at(cluster: Cluster) -> str:
-    """Where it is."""
+    """The node's endpoint."""
     return f"127.0.0.1:{cluster.nodes[0].http_port}"
 
 
 def started(*arguments: str) -> subprocess.Popen[bytes]:
-    """A verb that goes on, with all that it and its command say."""
+    """Start a subcommand, and capture its output together with that of its command."""
     return subprocess.Popen(
         [*COMMAND, *arguments], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, env=environment()
     )
 
 
 def test_a_command_belongs_to_it() -> None:
-    """And a name, before the dashes."""
     plan = parse_command_line(
         ["lock", "nightly", "--wait", "1m", "--", "./backup.sh", "-v"], {}, "anchor"
     )
@@ -59,7 +59,6 @@ def test_a_command_belongs_to_it() -> None:
 
 
 def test_the_command_has_the_token_and_its_status_is_ours(at: str) -> None:
-    """The next holder's is higher. What is piped in reaches the command."""
     show = (
         "lock",
         "n",
@@ -79,25 +78,20 @@ def test_the_command_has_the_token_and_its_status_is_ours(at: str) -> None:
 
 
 def test_a_misspelt_command_is_told_before_others_are_done(at: str) -> None:
-    """Not after an hour in line."""
     with Client(at) as client, client.lock("long"):
         done = run("lock", "long", "--endpoints", at, "--", "/no/such")
-    assert done.stderr == (
-        b"anchor: lock long: /no/such: there is no such program, or it may not be run\n"
-    )
+    assert done.stderr == (b"anchor: lock long: /no/such: command not found or not executable\n")
     assert done.returncode == 1
 
 
 def test_six_says_that_the_time_to_wait_ran_out(at: str) -> None:
-    """And who has the lock; without a leader it is five."""
     with Client(at) as client, client.lock("busy", value="ann"):
         done = run("lock", "busy", "--wait", "200ms", "--endpoints", at, "--", "echo", "in")
     assert (done.returncode, done.stdout) == (6, b"")
-    assert done.stderr == b"anchor: lock busy: it is held by 'ann'\n"
+    assert done.stderr == b"anchor: lock busy: the lock is held by 'ann'\n"
 
 
 def test_a_lost_lock_ends_the_command_with_all_it_started(at: str, tmp_path: Path) -> None:
-    """First it is asked to; whoever does not hear is killed before anybody else has the lock."""
     pids = tmp_path / "pids"
     program = f"trap '' TERM; sleep 60 & echo $$ $! > {pids}; wait; wait"
     with (
@@ -110,7 +104,7 @@ def test_a_lost_lock_ends_the_command_with_all_it_started(at: str, tmp_path: Pat
         assert all(is_running(int(each)) for each in found)
         client.delete_prefix("lost/")
         assert verb.stdout is not None
-        assert verb.stdout.read() == b"anchor: lock lost: it is lost; the command is ended\n"
+        assert verb.stdout.read() == b"anchor: lock lost: lock lost; terminating the command\n"
         assert verb.wait(30) == 128 + signal.SIGKILL
         assert not any(is_running(int(each)) for each in found)
 
@@ -119,7 +113,6 @@ def test_a_lost_lock_ends_the_command_with_all_it_started(at: str, tmp_path: Pat
 def test_what_a_command_leaves_behind_ends_before_anybody_else_begins(
     at: str, tmp_path: Path, *, is_lost: bool
 ) -> None:
-    """Also if it does not hear, and the command did."""
     pid = tmp_path / "pid"
     deaf = f"sh -c 'trap \"\" TERM; echo $$ > {pid}; exec sleep 60' >&- 2>&- &"
     program = f"{deaf} until [ -s {pid} ]; do sleep 0.01; done; {'exec sleep 60' * is_lost}"
@@ -133,7 +126,6 @@ def test_what_a_command_leaves_behind_ends_before_anybody_else_begins(
 
 
 def test_who_campaigns_stays_while_the_cluster_is_away(cluster: Cluster, at: str) -> None:
-    """Also if it has never led. But where there is none at the beginning, that is an error."""
     words = ("elect", "patient", "--ttl", "2s", "--timeout", "1s", "--endpoints", at, "--")
     with (
         Client(at) as client,
@@ -143,16 +135,18 @@ def test_who_campaigns_stays_while_the_cluster_is_away(cluster: Cluster, at: str
         eventually("it waits", lambda: len(client.keys("patient/").entries) == 2)
         with paused(cluster.nodes[0]):
             assert verb.stdout is not None
-            assert verb.stdout.readline().endswith(b"; waits for the cluster\n")
+            assert verb.stdout.readline().endswith(b"; retrying\n")
         eventually("it waits again", lambda: len(client.keys("patient/").entries) == 2)
         client.delete_prefix("patient/")
         assert verb.stdout.read() == b"in\n"
         assert verb.wait(30) == 0
-    assert run("elect", "patient", "--endpoints", "127.0.0.1:1", "--", "echo").returncode == 7
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        unreachable = f"127.0.0.1:{closed.getsockname()[1]}"
+        assert run("elect", "patient", "--endpoints", unreachable, "--", "echo").returncode == 7
 
 
 def test_a_holder_who_hears_nothing_ends_its_command_in_time(cluster: Cluster, at: str) -> None:
-    """By its own clock."""
     program = "trap 'exit 0' TERM; while :; do sleep 0.05; done"
     with started(
         "lock", "cut", "--ttl", "3s", "--endpoints", at, "--", "sh", "-c", program
@@ -162,14 +156,13 @@ def test_a_holder_who_hears_nothing_ends_its_command_in_time(cluster: Cluster, a
         with paused(cluster.nodes[0]):
             with Stopwatch() as watch:
                 assert verb.stdout is not None
-                assert verb.stdout.readline().endswith(b"it is lost; the command is ended\n")
-            assert watch.seconds < 3 + 1  # its ttl, and one more
-        assert verb.wait(30) == 1  # it ended well, and yet others may have been there
+                assert verb.stdout.readline().endswith(b"lock lost; terminating the command\n")
+            assert watch.seconds < 3 + 1  # the TTL plus a margin
+        assert verb.wait(30) == 1  # the command succeeded, but the lock was lost
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_signals_end_the_command_or_the_waiting(at: str, number: signal.Signals) -> None:
-    """And the lock is free at once."""
     name = f"told {number}"
     program = "trap 'exit 3' TERM INT; echo in; while :; do sleep 0.05; done"
     words = ("lock", name, "--endpoints", at, "--", "sh", "-c", program)
@@ -187,7 +180,7 @@ def test_signals_end_the_command_or_the_waiting(at: str, number: signal.Signals)
 
 
 def test_the_command_dies_with_a_killed_holder(at: str) -> None:
-    """And so does all that it has started, even if he dies when the command has just begun."""
+    """This holds even if the command has only just started."""
     program = "kill -9 $PPID; sleep 60 & echo $$ $!; wait"
     with started("lock", "dies", "--endpoints", at, "--", "sh", "-c", program) as verb:
         assert verb.stdout is not None
@@ -196,7 +189,6 @@ def test_the_command_dies_with_a_killed_holder(at: str) -> None:
 
 
 def test_who_leads_runs_its_command_until_that_ends(at: str, tmp_path: Path) -> None:
-    """Who loses the lead campaigns again."""
     go = tmp_path / "go"
     os.mkfifo(go)
     program = f"echo $ANCHOR_LOCK_TOKEN; read code < {go}; exit $code"
@@ -208,7 +200,7 @@ def test_who_leads_runs_its_command_until_that_ends(at: str, tmp_path: Path) -> 
         assert leader is not None
         assert (leader.value, leader.token) == (b"ann", first)
         client.delete_prefix("lead/")
-        assert verb.stdout.readline() == b"anchor: elect lead: it is lost; the command is ended\n"
+        assert verb.stdout.readline() == b"anchor: elect lead: lock lost; terminating the command\n"
         assert int(verb.stdout.readline()) > first
         go.write_text("4\n")
         assert verb.wait(30) == 4

@@ -1,4 +1,4 @@
-"""The verb ``recover`` as a process: what it shows, what it asks, how it ends."""
+"""``recover`` as a process: its output, confirmation and exit codes."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ ALONE = f"node1={ADDRESSES['node1']}"
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
-    """Give what is left of one of three nodes: 20 entries, 10 of them applied."""
+    """The data directory of one of three nodes, with 20 entries of which 10 are applied."""
     follower(tmp_path / "d")
     return tmp_path / "d"
 
 
 def typed(directory: Path, answer: bytes) -> tuple[int, str]:
-    """Recover it on a terminal, where somebody answers."""
+    """Run ``recover`` on a terminal and type ``answer`` at the prompt."""
     terminal, end = pty.openpty()
     arguments = ["recover", "--dir", str(directory), "--members", ALONE]
     with subprocess.Popen(
@@ -42,14 +42,13 @@ def typed(directory: Path, answer: bytes) -> tuple[int, str]:
                 output += os.read(terminal, 1 << 16)
             except OSError:
                 break
-            if output.endswith(b"to go on: "):
+            if output.endswith(b"to confirm: "):
                 os.write(terminal, answer)
         os.close(terminal)
     return process.returncode, output.decode()
 
 
 def test_show_says_what_is_there(directory: Path) -> None:
-    """For people, and for programs that compare several."""
     shown = run("recover", "--dir", str(directory), "--show")
     assert (shown.returncode, shown.stderr) == (0, b"")
     text = shown.stdout.decode()
@@ -62,50 +61,46 @@ def test_show_says_what_is_there(directory: Path) -> None:
 
 
 def test_it_tells_what_may_be_lost_and_wants_the_nodes_id(directory: Path) -> None:
-    """Anything else changes nothing."""
     before = examine(directory)
     for answer in (b"yes\n", b"\n", b"\x04"):
         code, output = typed(directory, answer)
         assert code == 1
-        assert "LOST is every write after entry 20 of term 1" in output
+        assert "Every write after entry 20 of term 1 will be LOST" in output
         assert "Entries 11 to 20 may never have been committed." in output
-        assert "node2, node3 are out" in output
+        assert "node2, node3 will be removed" in output
         assert "not confirmed; nothing was changed" in output
         assert examine(directory) == before
     code, output = typed(directory, b"node1\n")
     assert code == 0
-    assert "Done: node1 in cluster " in output
+    assert "Recovered cluster " in output
     after = examine(directory)
     assert after.configuration.voters == {"node1"}
     assert after.identity.cluster_id in output
 
 
 def test_without_a_terminal_it_wants_yes(directory: Path) -> None:
-    """A script must say so; it is told what may be lost all the same."""
     before = examine(directory)
     asked = run("recover", "--dir", str(directory), "--members", ALONE)
     assert asked.returncode == 2
     assert asked.stderr == (
-        b"anchor: recover: it asks before it does anything: give --yes without a terminal\n"
+        b"anchor: recover: cannot ask for confirmation without a terminal; pass --yes\n"
     )
     assert examine(directory) == before
     done = run("recover", "--dir", str(directory), "--members", ALONE, "--yes")
     assert (done.returncode, done.stderr) == (0, b"")
-    assert b"LOST is every write" in done.stdout
+    assert b"will be LOST" in done.stdout
     assert examine(directory).configuration.voters == {"node1"}
 
 
 def test_several_members_come_with_a_warning(directory: Path) -> None:
-    """Those left out must not come back: the cluster keeps its id."""
     both = f"{ALONE},node3={ADDRESSES['node3']}"
     done = run("recover", "--dir", str(directory), "--members", both, "--yes")
     assert done.returncode == 0
-    assert b"must NEVER be started again" in done.stdout
+    assert b"must NEVER be restarted" in done.stdout
     assert examine(directory).identity.cluster_id == "old"
 
 
 def test_mistakes_that_only_the_directory_shows_are_told_at_once(directory: Path) -> None:
-    """Exit code 2, as for any other mistake in what was typed."""
     done = run("recover", "--dir", str(directory), "--members", "node2=h:1,node8=h:2", "--yes")
     assert done.returncode == 2
     assert done.stderr.decode().splitlines() == [
@@ -118,7 +113,6 @@ def test_mistakes_that_only_the_directory_shows_are_told_at_once(directory: Path
 
 
 def test_a_directory_that_cannot_be_recovered_is_an_error(directory: Path, tmp_path: Path) -> None:
-    """In use, or none: one line, exit code 1."""
     with opened(directory):
         done = run("recover", "--dir", str(directory), "--show")
     assert done.returncode == 1

@@ -1,4 +1,4 @@
-"""The verb ``secure`` as a process."""
+"""``secure`` as a process."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ if TYPE_CHECKING:
 def own_configuration(
     tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
 ) -> Path:
-    """Let no other test find what is made here."""
+    """Isolate the default credentials directory from other tests."""
     configuration = tmp_path_factory.mktemp("configuration")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(configuration))
     return configuration
 
 
 def contents(directory: Path) -> dict[str, bytes]:
-    """All files below it."""
+    """Return the contents of all files under a directory."""
     paths = sorted(path for path in directory.rglob("*") if path.is_file())
     return {str(path.relative_to(directory)): path.read_bytes() for path in paths}
 
 
 def test_new_makes_all_that_a_cluster_needs(tmp_path: Path) -> None:
-    """Secrets are for their owner alone, and no node's folder has one that is not its own."""
+    """Secrets are private, and a node's directory has only its own key."""
     made = run(
         "secure", "new", "./s", "--node", "a=10.0.0.1,a.example", "--node=b=::1", cwd=tmp_path
     )
     assert (made.returncode, made.stderr) == (0, b"")
-    assert made.stdout.startswith(b"Made ./s/a, ./s/b.\n")
+    assert made.stdout.startswith(b"Created ./s/a, ./s/b.\n")
     found = contents(tmp_path / "s")
     in_folders = ["admin.hash", "ca.crt", "node.crt", "node.key"]
     assert sorted(found) == sorted(
@@ -54,7 +54,6 @@ def test_new_makes_all_that_a_cluster_needs(tmp_path: Path) -> None:
 
 
 def test_nothing_is_written_over(tmp_path: Path) -> None:
-    """Neither by new nor by add; renew is there for that."""
     directory = str(tmp_path / "s")
     run("secure", "new", directory, "--node", "a=localhost")
     before = contents(tmp_path)
@@ -67,7 +66,6 @@ def test_nothing_is_written_over(tmp_path: Path) -> None:
 
 
 def test_more_nodes_and_users_are_added_and_all_renewed(tmp_path: Path) -> None:
-    """A renewed certificate has another key, and the same authority."""
     directory = str(tmp_path / "s")
     run("secure", "new", directory, "--any-node", "anchor,*.anchor.default.svc")
     assert run("secure", "add", directory, "--node=c=10.0.0.3", "--user=bob").returncode == 0
@@ -82,7 +80,6 @@ def test_more_nodes_and_users_are_added_and_all_renewed(tmp_path: Path) -> None:
 
 
 def test_a_lost_administrators_token_is_replaced(tmp_path: Path) -> None:
-    """In all folders here, or in the one that is left on a node's machine."""
     run("secure", "new", str(tmp_path / "s"), "--node", "a=localhost", "--node=b=localhost")
     old = contents(tmp_path / "s")
     assert run("secure", "admin", str(tmp_path / "s")).returncode == 0
@@ -94,16 +91,16 @@ def test_a_lost_administrators_token_is_replaced(tmp_path: Path) -> None:
         (tmp_path / "s" / "a" / name).read_text().strip() for name in ("admin.token", "admin.hash")
     )
     assert sha256(token.encode()).hexdigest() == admin_hash
-    assert f"{admin_hash[:12]} in token list" in made.stdout.decode()
+    assert f"ID {admin_hash[:12]} in 'token list'" in made.stdout.decode()
 
 
 def test_an_administrators_token_is_made_for_certificates_from_elsewhere(
     tmp_path: Path, configuration: Path
 ) -> None:
-    """In a folder of its own; clients do not look there for an authority."""
+    """Its directory has no CA, so it does not become the clients' default."""
     made = run("secure", "admin", "admin", cwd=tmp_path)
     assert made.returncode == 0
-    assert b"--secure ./admin, beside --tls-cert" in made.stdout
+    assert b"--secure ./admin in addition to\n--tls-cert" in made.stdout
     assert contents(tmp_path).keys() == {"admin/admin.hash", "admin/admin.token"}
     assert run("secure", "admin", "admin", cwd=tmp_path).returncode == 0
     assert not list(configuration.iterdir())
@@ -114,9 +111,8 @@ def test_an_administrators_token_is_made_for_certificates_from_elsewhere(
 def test_on_the_same_machine_nothing_more_has_to_be_told(
     tmp_path: Path, configuration: Path
 ) -> None:
-    """Verbs find authority and token; what goes wrong without them is one line."""
     made = run("secure", "new", "s", "--node", "node1=localhost", cwd=tmp_path)
-    assert b"find what they need" in made.stdout
+    assert b"now use these by default" in made.stdout
     with serving({"TEST_SECURE": str(tmp_path / "s/node1")}) as node:
         at = ("--endpoints", f"localhost:{node.port}")
         assert run("put", "k", "v", *at).returncode == 0
@@ -126,28 +122,27 @@ def test_on_the_same_machine_nothing_more_has_to_be_told(
         assert (told.returncode, told.stdout) == (0, b"v")
         nobody = run("get", "k", *at)
         assert nobody.returncode == 1
-        assert b"this port speaks TLS: https://a.example:1; name the file" in nobody.stderr
+        assert b"https://a.example:1; specify its CA certificate" in nobody.stderr
         assert nobody.stderr.count(b"\n") == 1
         wrong = run("get", "k", *at, "--ca", "s/ca.key", cwd=tmp_path)
-        line = f"anchor: get k: {tmp_path}/s/ca.key: is no certificate in PEM\n"
+        line = f"anchor: get k: {tmp_path}/s/ca.key: is not a PEM certificate\n"
         assert (wrong.returncode, wrong.stderr.decode()) == (1, line)
 
 
 def test_who_makes_a_second_cluster_is_told_how_to_ask_the_first(tmp_path: Path) -> None:
-    """Its folder is not what verbs find any more, and they say what helps."""
     run("secure", "new", "one", "--node", "node1=localhost", cwd=tmp_path)
     made = run("secure", "new", "two", "--node", "node1=localhost", cwd=tmp_path)
     assert made.stdout.endswith(b"  --ca ./one/ca.crt --token-file ./one/admin.token\n")
-    assert b"They found" not in run("secure", "admin", "two", cwd=tmp_path).stdout
+    assert b"previous default" not in run("secure", "admin", "two", cwd=tmp_path).stdout
     with serving({"TEST_SECURE": str(tmp_path / "one/node1")}) as node:
         at = ("--endpoints", f"localhost:{node.port}")
-        assert run("get", "k", *at).stderr.endswith(b"name that one's: --ca and --token-file\n")
+        assert run("get", "k", *at).stderr.endswith(b"pass that --ca and --token-file\n")
         told = ("--ca=one/ca.crt", "--token-file=one/admin.token")
         assert run("put", "k", "v", *at, *told, cwd=tmp_path).returncode == 0
 
 
 def test_no_token_stands_in_a_command_line(tmp_path: Path) -> None:
-    """There all could read it; nor is one that was typed there repeated."""
+    """Other users can read command lines."""
     refused = run("get", "k", "--token", "anchor_secret", cwd=tmp_path)
     assert refused.returncode == 2
     assert b"did you mean --token-file?" in refused.stderr
@@ -157,20 +152,19 @@ def test_no_token_stands_in_a_command_line(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("arguments", "said"),
     [
-        ("", "secure: is followed by one of new, add, renew and admin"),
-        ("new", "secure new: is written secure new DIR"),
-        ("new s", "secure new: name a node, like --node node1=10.0.0.1"),
-        ("new s --node a", "--node a: a node is written ID=HOST, like node1=10.0.0.1"),
-        ("new s --node a=", "--node a=: a node is written ID=HOST, like node1=10.0.0.1"),
-        ("new s --node a=1.2.3.4:5", "a certificate holds for every port; leave it out"),
-        ("new s --node a=b --user c", "--user: belongs to secure add"),
-        ("renew s --node a=b", "is for all that is there"),
+        ("", "secure: missing action; use new, add, renew or admin"),
+        ("new", "secure new: usage: secure new DIR"),
+        ("new s", "secure new: specify a node, such as --node node1=10.0.0.1"),
+        ("new s --node a", "--node a: expected ID=HOST, such as node1=10.0.0.1"),
+        ("new s --node a=", "--node a=: expected ID=HOST, such as node1=10.0.0.1"),
+        ("new s --node a=1.2.3.4:5", "a certificate is valid for all ports; remove the port"),
+        ("new s --node a=b --user c", "--user: applies only to secure add"),
+        ("renew s --node a=b", "applies to the whole directory"),
     ],
 )
 def test_mistakes_are_told_before_anything_is_made(
     tmp_path: Path, arguments: str, said: str
 ) -> None:
-    """With exit code 2."""
     refused = run("secure", *arguments.split(), cwd=tmp_path)
     assert refused.returncode == 2
     assert said in refused.stderr.decode()
@@ -178,7 +172,6 @@ def test_mistakes_are_told_before_anything_is_made(
 
 
 def test_a_folder_without_an_authority_is_named(tmp_path: Path) -> None:
-    """It is not one that secure new has made."""
     refused = run("secure", "add", str(tmp_path), "--user", "bob")
     assert refused.returncode == 1
     assert f"{tmp_path}/ca.crt is missing" in refused.stderr.decode()

@@ -1,4 +1,4 @@
-"""``import`` and ``export``: what is sent, what is left behind, and what is said."""
+"""``import`` and ``export``: requests, files and messages."""
 
 from __future__ import annotations
 
@@ -26,19 +26,19 @@ DONE = json_reply({"lines_done": 3, "deleted": 0})
 
 @pytest.fixture(autouse=True)
 def _small_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Three lines and a bit at a time."""
+    """Use blocks of slightly more than three lines."""
     monkeypatch.setattr(import_export, "BLOCK_BYTES", 80)
 
 
 def bad_line(number: int) -> Reply:
-    """Refuse a line, as nodes do."""
+    """Return a node's error response for an invalid line."""
     refused = problem(400, "bad_request", detail=f"line {number}: it is odd")
     body = {**json.loads(refused.body), "lines_done": number - 1}
     return Reply(400, json.dumps(body).encode(), refused.headers)
 
 
 def import_file(node: FakeNode, file: Path) -> None:
-    """Do it in this process."""
+    """Run ``import`` in this process."""
     with Client(node.endpoint, timeout=2, sessions=False) as client:
         import_export.import_lines(client, RunSubcommand("import", (str(file),)))
 
@@ -46,7 +46,6 @@ def import_file(node: FakeNode, file: Path) -> None:
 def test_a_file_is_sent_in_blocks_of_whole_lines(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """In their order; the last line needs no end."""
     file = tmp_path / "lines"
     file.write_bytes(LINES[:-1])
     with FakeNode(lambda _seen: DONE) as node:
@@ -62,7 +61,6 @@ def test_a_file_is_sent_in_blocks_of_whole_lines(
 def test_a_bad_line_is_named_by_its_place_in_the_file(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """And all before it are known to be done."""
     file = tmp_path / "lines"
     file.write_bytes(LINES)
     with (
@@ -71,13 +69,13 @@ def test_a_bad_line_is_named_by_its_place_in_the_file(
     ):
         import_file(node, file)
     assert node.seen[0].body.count(b"\n") == 3
-    assert "4 lines are done; to go on, leave those 4 out" in capsys.readouterr().err
+    assert "4 lines are done; to resume, skip the first 4" in capsys.readouterr().err
 
 
 def test_a_bad_element_is_named_by_its_number_in_the_array(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """The lines that it was sent in are nowhere in the file, so none of them can be left out."""
+    """A converted file has no lines to skip, so it must be imported again in full."""
     file = tmp_path / "array"
     file.write_text(json.dumps([json.loads(line) for line in LINES.splitlines()], indent=2))
     with (
@@ -87,36 +85,34 @@ def test_a_bad_element_is_named_by_its_number_in_the_array(
         import_file(node, file)
     assert node.seen[0].body.count(b"\n") == 3
     (said,) = capsys.readouterr().err.splitlines()
-    assert said.endswith(": 4 elements are done; to go on, import the whole file again")
+    assert said.endswith(": 4 elements are done; to resume, import the whole file again")
 
 
 def test_a_file_that_cannot_be_read_to_its_end_says_where(tmp_path: Path) -> None:
-    """And what is done."""
     file = tmp_path / "array"
     file.write_text('[{"key": "a", "value": "1"},\n {"key": "b", "val')
     with FakeNode(DONE) as node:
         done = run("import", str(file), "--endpoints", node.endpoint)
     assert done.returncode == 1
     how_far, why = done.stderr.decode().splitlines()
-    assert how_far.endswith(": 1 elements are done; to go on, import the whole file again")
-    assert why.startswith("anchor: import: line 2, character 15: it is not JSON: Unterminated")
+    assert how_far.endswith(": 1 elements are done; to resume, import the whole file again")
+    assert why.startswith("anchor: import: line 2, character 15: invalid JSON: Unterminated")
 
 
 def test_a_line_that_does_not_end_is_given_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Whatever that file is, it may be larger than the memory."""
+    """The file may be larger than memory."""
     monkeypatch.setattr(import_export, "MAX_LINE_BYTES", 1000)
     file = tmp_path / "lines"
     file.write_bytes(LINES[:75] + bytes(5000))
-    with FakeNode(DONE) as node, pytest.raises(ImportFormatError, match="does not end"):
+    with FakeNode(DONE) as node, pytest.raises(ImportFormatError, match="longer than"):
         import_file(node, file)
     assert [seen.body for seen in node.seen] == [LINES[:75]]
-    assert "3 lines are done; to go on" in capsys.readouterr().err
+    assert "3 lines are done; to resume" in capsys.readouterr().err
 
 
 def test_a_block_is_sent_again_once_a_node_says_that_it_stopped(tmp_path: Path) -> None:
-    """No copy of it is under way then."""
     file = tmp_path / "lines"
     file.write_bytes(LINES[:25])
     with FakeNode([problem(503, "no_leader"), problem(503, "overloaded"), DONE]) as node:
@@ -128,17 +124,16 @@ def test_a_block_is_sent_again_once_a_node_says_that_it_stopped(tmp_path: Path) 
 def test_a_block_that_may_be_under_way_is_not_sent_again(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], reply: Reply | Act
 ) -> None:
-    """The first copy could come late, and undo what was written since."""
+    """A delayed first copy could overwrite later writes."""
     file = tmp_path / "lines"
     file.write_bytes(LINES)
     with FakeNode([DONE, reply, DONE]) as node, pytest.raises(CommitUnknown):
         import_file(node, file)
     assert len(node.seen) == 2
-    assert "3 lines are done, and perhaps some of the next 3;" in capsys.readouterr().err
+    assert "3 lines are done, and possibly some of the next 3;" in capsys.readouterr().err
 
 
 def test_an_interrupted_import_says_how_far_it_got(tmp_path: Path) -> None:
-    """What is certain, and what is not."""
     file = tmp_path / "lines"
     file.write_bytes(LINES * 10_000)
 
@@ -154,12 +149,11 @@ def test_an_interrupted_import_says_how_far_it_got(tmp_path: Path) -> None:
             importing.send_signal(signal.SIGINT)
             _, said = importing.communicate()
     first, second = (seen.body.count(b"\n") for seen in node.seen)
-    assert f"{first} lines are done, and perhaps some of the next {second};" in said.decode()
+    assert f"{first} lines are done, and possibly some of the next {second};" in said.decode()
     assert importing.returncode == 130
 
 
 def test_an_export_appears_once_it_is_whole(tmp_path: Path) -> None:
-    """As fresh as asked; one that breaks off leaves nothing behind."""
     file = tmp_path / "lines"
     with FakeNode(Reply(200, LINES)) as node:
         done = run("export", str(file), "--consistency", "stale", "--endpoints", node.endpoint)
@@ -172,7 +166,7 @@ def test_an_export_appears_once_it_is_whole(tmp_path: Path) -> None:
     with (
         FakeNode(Act.TRUNCATE) as node,
         Client(node.endpoint, timeout=1) as client,
-        pytest.raises(Unreachable, match="closed the connection in the middle"),
+        pytest.raises(Unreachable, match="the response is incomplete"),
     ):
         import_export.export_lines(client, RunSubcommand("export", (str(file),)))
     assert file.read_bytes() == LINES
@@ -180,7 +174,6 @@ def test_an_export_appears_once_it_is_whole(tmp_path: Path) -> None:
 
 
 def test_an_export_goes_to_standard_output_or_a_pipe() -> None:
-    """Which are no files to be replaced."""
     for arguments in ((), ("-",), ("/dev/stdout",)):
         with FakeNode(Reply(200, LINES)) as node:
             done = run("export", *arguments, "--endpoints", node.endpoint)
@@ -188,7 +181,6 @@ def test_an_export_goes_to_standard_output_or_a_pipe() -> None:
 
 
 def test_a_file_that_is_not_there_is_said() -> None:
-    """In one line."""
     done = run("import", "/nowhere/lines")
     assert (done.returncode, done.stderr) == (
         1, b"anchor: import: /nowhere/lines: No such file or directory\n",

@@ -1,4 +1,4 @@
-"""The verbs ``token`` and ``user`` as processes, with a node that encrypts."""
+"""``token`` and ``user`` as processes, against a node with TLS."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 def anchor(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> Iterator[Callable[..., CompletedProcess[bytes]]]:
-    """Run the program as somebody, who may do everything unless another token is given."""
+    """A function that runs the program, as the administrator unless ``token`` is given."""
     folder = made_in(tmp_path_factory.mktemp("users") / "s", "node1")
     environ = {"TEST_SECURE": str(folder / "node1"), "TEST_USERS": "", "TEST_ADMIN": "root"}
     with serving(environ) as server:
@@ -36,7 +36,6 @@ def anchor(
 def test_a_token_is_all_that_is_printed_and_works(
     anchor: Callable[..., CompletedProcess[bytes]],
 ) -> None:
-    """From its making to its end, by the command line alone."""
     made = anchor("token", "new", "billing", "--read", "app/", "--write", "app/billing/")
     assert (made.returncode, made.stderr) == (0, b"")
     token = made.stdout.decode().removesuffix("\n")
@@ -59,12 +58,11 @@ def test_a_token_is_all_that_is_printed_and_works(
 def test_rights_of_a_user_are_changed_while_it_runs(
     anchor: Callable[..., CompletedProcess[bytes]],
 ) -> None:
-    """One that is not there is made; one that is gone is not found."""
     assert anchor("user", "grant", "ann", "--read", "a/", "--read-key", "k").stdout == b"OK\n"
     assert anchor("user", "revoke", "ann", "--read", "a/").stdout == b"OK\n"
     users = [line.split() for line in anchor("user", "list").stdout.decode().splitlines()]
     assert ["ann", "0", "read", "the", "key", "k"] in users
     missing = anchor("user", "grant", "ann")
-    assert (missing.returncode, b"say which rights" in missing.stderr) == (2, True)
+    assert (missing.returncode, b"specify the permissions" in missing.stderr) == (2, True)
     assert anchor("user", "remove", "ann").stdout == b"OK\n"
     assert anchor("user", "show", "ann").returncode == 3

@@ -1,4 +1,4 @@
-"""The verbs ``watch`` and ``txn``, and the flags that look into the past."""
+"""``watch``, ``txn``, ``--revision`` and ``del --prefix``."""
 
 from __future__ import annotations
 
@@ -33,13 +33,12 @@ if TYPE_CHECKING:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """Three nodes."""
+    """A three-node cluster."""
     with running_cluster(tmp_path_factory.mktemp("cluster"), 3) as running:
         yield running
 
 
 def test_a_command_stands_behind_the_dashes() -> None:
-    """With all its own flags; and there has to be a key before them."""
     plan = parse_command_line(
         ["watch", "app/", "--prefix", "--", "ls", "--since", "x"], {}, "anchor"
     )
@@ -54,7 +53,6 @@ def test_a_command_stands_behind_the_dashes() -> None:
 
 
 def test_what_was_is_asked_for_by_its_revision() -> None:
-    """Of one key, of a list, of all."""
     page = json_reply({"entries": [], "next": None})
     script = [Reply(200, b"old"), page, Reply(200, b"")]
     with FakeNode(script) as node:
@@ -65,7 +63,6 @@ def test_what_was_is_asked_for_by_its_revision() -> None:
 
 
 def test_changes_are_lines_of_json_until_some_are_forgotten() -> None:
-    """As ``GET /watch`` writes them, those of quiet times too; then it says how to go on."""
     lines = put(4, "a", more=True) + line(4, type="delete", key="/w==", key_encoding="base64")
     lines += line(7)
     gone = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 9}, 410)
@@ -76,12 +73,11 @@ def test_changes_are_lines_of_json_until_some_are_forgotten() -> None:
     ]
     assert done.returncode == 1
     assert done.stderr.endswith(
-        b"are forgotten; see what there is now, then go on with --since 9\n"
+        b"were compacted; read the current state and resume with --since 9\n"
     )
 
 
 def test_changes_are_columns_on_a_terminal() -> None:
-    """Each on a line of its own, whatever is in it."""
     wild = line(40, type="put", key="a\nb", value="\x1b[1m" + "x" * 300, **NUMBERS)
     gone = json_reply({"code": "compacted", "detail": "gone", "oldest_revision": 9}, 410)
     with FakeNode([told(wild + line(40) + line(41, type="delete", key="c")), gone]) as node:
@@ -101,7 +97,6 @@ def test_changes_are_columns_on_a_terminal() -> None:
 
 
 def test_a_transaction_says_by_its_exit_code_whether_the_conditions_held(tmp_path: Path) -> None:
-    """From a file or standard input; sent as it is written."""
     answers = [json_reply({"succeeded": each, "revision": 1, "results": []}) for each in (1, 0)]
     (tmp_path / "f").write_bytes(b'{"then":[]}')
     with FakeNode(answers) as node:
@@ -115,7 +110,6 @@ def test_a_transaction_says_by_its_exit_code_whether_the_conditions_held(tmp_pat
 
 
 def test_all_that_begin_so_are_deleted_and_counted() -> None:
-    """Nobody is asked."""
     with FakeNode(json_reply({"deleted": 3, "next": None})) as node:
         done = run("del", "--prefix", "old/", "--endpoints", node.endpoint)
     assert (done.returncode, done.stdout) == (0, b"3 keys are deleted\n")
@@ -125,7 +119,7 @@ def test_all_that_begin_so_are_deleted_and_counted() -> None:
 
 
 class Told:
-    """A watch that ends after these changes."""
+    """A watch that yields changes to these keys and then ends."""
 
     def __init__(self, *keys: bytes, revision: int = 1, misses_some: bool = False) -> None:
         self.revision = revision
@@ -140,12 +134,12 @@ class Told:
             raise Compacted("gone", 9)
 
     def begin_anew(self) -> None:
-        """Nothing changes any more."""
+        """Restart with no further changes."""
         self.revision, self._keys = 9, ()
 
 
 class Runs:
-    """A command that tells of each run in a file, and ends when it is told to."""
+    """Runs a command that logs each run to a file and blocks until ``finish_run``."""
 
     def __init__(self, directory: Path, watch: Told) -> None:
         self._log, self._go = directory / "log", directory / "go"
@@ -154,13 +148,13 @@ class Runs:
         command = ("sh", "-c", f"cd {directory}; {told}; read line < go; exit 3")
         self.mailbox = EventQueue()
         self.changes = PendingChanges(cast("Watch", watch), self.mailbox)
-        no_guard = cast("Reaper", SimpleNamespace(register_own_group=None, rest=lambda: None))
+        no_guard = cast("Reaper", SimpleNamespace(register_own_group=None, unregister=lambda: None))
         self._reactions = CommandRunner(
             RunSubcommand("watch", ("k",), command=command), self.changes, self.mailbox, no_guard
         )
 
     def lines(self, count: int) -> list[str]:
-        """What was told, once there are so many lines."""
+        """Return the log once it has ``count`` lines."""
 
         def look() -> list[str] | None:
             lines = self._log.read_text().splitlines() if self._log.exists() else []
@@ -169,11 +163,11 @@ class Runs:
         return eventually(f"it ran {count} times", look)
 
     def end_one(self) -> None:
-        """Let the run that is under way end."""
+        """Let the current run exit."""
         self._go.write_text("\n")
 
     def react(self, tell: Callable[[], None]) -> object:
-        """React to what a function tells, and give what ended it."""
+        """Run the runner while ``scenario`` runs in a thread; return what stopped the runner."""
         with closing(self.mailbox), ThreadPoolExecutor(1) as pool:
             telling = pool.submit(tell)
             try:
@@ -185,7 +179,6 @@ class Runs:
 def test_changes_while_a_command_runs_make_one_more_run(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    """Which is told of all of them; at the start any key may have changed."""
     runs = Runs(tmp_path, Told(b"a", b"b", b"a"))
 
     def tell() -> None:
@@ -197,12 +190,11 @@ def test_changes_while_a_command_runs_make_one_more_run(
 
     assert runs.react(tell) is signal.SIGTERM
     assert runs.lines(2) == ["k 1", "k 4 a b"]
-    said = "anchor: watch k: sh exited with 3; runs again after the next change\n"
-    assert capfd.readouterr().err == said  # and of the one that was to end nothing is said
+    said = "anchor: watch k: sh exited with 3; it will run again after the next change\n"
+    assert capfd.readouterr().err == said  # the terminated run is not reported
 
 
 def test_keys_that_are_no_lines_are_not_named() -> None:
-    """Nor are more than a variable takes: then any may have changed."""
     for keys in ((b"a", b"\n"), [b"%d" % number + b"x" * 4000 for number in range(20)]):
         watch = cast("Watch", Told(*keys))
         with closing(EventQueue()) as mailbox:
@@ -213,7 +205,6 @@ def test_keys_that_are_no_lines_are_not_named() -> None:
 
 
 def test_who_has_missed_changes_goes_on_and_runs_the_command() -> None:
-    """As any key may have changed."""
     with closing(EventQueue()) as mailbox:
         changes = PendingChanges(cast("Watch", Told(b"a", misses_some=True)), mailbox)
         changes.take()
@@ -223,7 +214,6 @@ def test_who_has_missed_changes_goes_on_and_runs_the_command() -> None:
 
 
 def test_a_command_that_cannot_be_started_is_no_watch(cluster: Cluster) -> None:
-    """As where its name is misspelt."""
     at = ("--endpoints", f"127.0.0.1:{cluster.nodes[0].http_port}")
     done = run("watch", "k", *at, "--", "/no/such/command")
     assert done.returncode == 1
@@ -236,7 +226,6 @@ def test_a_command_that_cannot_be_started_is_no_watch(cluster: Cluster) -> None:
 def test_a_signal_ends_the_command_and_then_the_watch(
     cluster: Cluster, number: signal.Signals
 ) -> None:
-    """Which waits for it, and ends by the same signal; a command asks the same cluster."""
     at = f"127.0.0.1:{cluster.nodes[0].http_port}"
     program = (
         "trap 'echo ends; exit' TERM INT; echo at $ANCHOR_ENDPOINTS; while :; do sleep 0.05; done"
@@ -248,13 +237,12 @@ def test_a_signal_ends_the_command_and_then_the_watch(
         assert process.stdout is not None
         assert process.stdout.readline() == f"at {at}\n".encode()
         process.send_signal(number)
-        # Some shells say before that the signal ended their own command, too.
+        # Some shells first report that the signal killed their own child.
         assert process.stdout.read().splitlines()[-1] == b"ends"
         assert process.wait(30) == -number
 
 
 def test_the_command_dies_with_a_killed_watch(cluster: Cluster) -> None:
-    """The processes that the command started are killed too."""
     at = f"127.0.0.1:{cluster.nodes[0].http_port}"
     program = "sleep 600 & echo $$ $!; wait"
     command = [*COMMAND, "watch", "k", "--endpoints", at, "--", "sh", "-c", program]
@@ -267,7 +255,6 @@ def test_the_command_dies_with_a_killed_watch(cluster: Cluster) -> None:
 
 
 def test_lines_and_commands_go_on_when_the_leader_has_gone(cluster: Cluster) -> None:
-    """From three endpoints or from one that is still there."""
     at = ",".join(f"127.0.0.1:{node.http_port}" for node in cluster.nodes)
     verb = [*COMMAND, "watch", "--prefix", "on/", "--endpoints", at]
     shown = ["sh", "-c", "echo $ANCHOR_WATCH_CHANGED."]

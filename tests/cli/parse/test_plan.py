@@ -1,4 +1,4 @@
-"""From command line, environment and file to a plan: precedence, defaults, all mistakes at once."""
+"""Parsing of the command line, environment and file: defaults, precedence and errors."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ from anchor.settings import VERSION, Settings
 
 
 def plan(line: str = "", **environ: str) -> Plan:
-    """Plan a command line whose words hold no blanks."""
+    """Parse a command line whose arguments contain no spaces."""
     return parse_command_line(line.split(), environ, "anchor")
 
 
 def node(line: str, **environ: str) -> Settings:
-    """Plan a command line that must make a node."""
+    """Parse a command line that must be a valid node."""
     made = plan(line, **environ)
     assert isinstance(made, RunNode), made
     return made.settings
 
 
 def mistakes(line: str, **environ: str) -> tuple[str, ...]:
-    """Plan a command line that must not work."""
+    """Return the usage errors of an invalid command line."""
     made = plan(line, **environ)
     assert isinstance(made, UsageErrors), made
     return made.lines
@@ -47,7 +47,6 @@ def mistakes(line: str, **environ: str) -> tuple[str, ...]:
 
 
 def test_the_first_command_of_the_readme_makes_a_node() -> None:
-    """Flags arrive where they belong, and the rest is defaults."""
     settings = node("--id node1 --port 9001 --http-port 8001 --dir ./data/node1")
     assert settings == Settings(
         node_id="node1",
@@ -60,29 +59,26 @@ def test_the_first_command_of_the_readme_makes_a_node() -> None:
 
 
 def test_http_port_is_the_port_plus_1000() -> None:
-    """Unless it is given."""
     assert node("--id a --port 9001").http_port == 10001
     assert node("--id a").http_port == 8001
 
 
 def test_the_directory_is_named_after_the_node() -> None:
-    """So that two nodes started carelessly do not meet in one directory."""
     assert node("--id a").directory == Path("data/a")
 
 
 def test_equals_sign_and_blank_are_the_same() -> None:
-    """``--port=1`` is ``--port 1``."""
     assert node("--id=a --port=5").port == node("--id a --port 5").port == 5
 
 
 def test_peers_may_be_given_piecemeal_and_may_name_the_node_itself() -> None:
-    """One list of all nodes can be given to each of them."""
+    """Every node can then get the same list."""
     settings = node("--id a --port 5 --peers b:1,127.0.0.1:5 --peers c:2")
     assert settings.peers == ("b:1", "c:2")
 
 
 def test_a_single_member_may_be_expected_and_others_join_it() -> None:
-    """With the same words for all of them: so a chart that begins with one can grow."""
+    """All nodes use the same flags, so a Helm release with one replica can be scaled up."""
     words = "--port 5 --bootstrap-expect 1 --peers a:5 --host 0.0.0.0 --advertise"
     first, second = node(f"--id a {words} a"), node(f"--id b {words} b")
     assert (first.peers, second.peers) == ((), ("a:5",))
@@ -90,7 +86,6 @@ def test_a_single_member_may_be_expected_and_others_join_it() -> None:
 
 
 def test_an_advertised_host_gets_the_ports_listened_on() -> None:
-    """``--advertise`` alone is enough where ports are not mapped."""
     settings = node("--id a --port 5 --host 0.0.0.0 --advertise example.org")
     assert settings.address == "example.org:5"
     assert settings.http_address == "example.org:1005"
@@ -120,7 +115,6 @@ choices = st.fixed_dictionaries(
 def test_flags_win_over_the_environment_and_that_over_the_file(
     flags: dict[str, str], environment: dict[str, str], file: dict[str, str]
 ) -> None:
-    """For every option and every combination of sources the outermost one decides."""
     with TemporaryDirectory() as directory:
         path = Path(directory, "anchor.toml")
         path.write_text("".join(f'{name} = "{text}"\n' for name, text in file.items()))
@@ -130,7 +124,7 @@ def test_flags_win_over_the_environment_and_that_over_the_file(
     expected = {**file, **environment, **flags}
     if "id" not in expected:
         assert isinstance(made, UsageErrors)
-        assert made.lines == ("--id: is missing; give this node a name, like --id node1",)
+        assert made.lines == ("--id: is required; name this node, for example --id node1",)
         return
     assert isinstance(made, RunNode)
     for name, text in expected.items():
@@ -138,7 +132,6 @@ def test_flags_win_over_the_environment_and_that_over_the_file(
 
 
 def test_a_file_can_hold_every_option(tmp_path: Path) -> None:
-    """Numbers, lists and strings in TOML, names with '-' or '_'."""
     path = tmp_path / "anchor.toml"
     path.write_text(
         'id = "a"\nport = 5\nhttp_port = 6\ndir = "x"\npeers = ["b:1", "c:2"]\nhost = "::1"\n'
@@ -157,15 +150,14 @@ def test_a_file_can_hold_every_option(tmp_path: Path) -> None:
 
 
 def test_an_empty_variable_counts_as_not_set() -> None:
-    """Compose files set variables to nothing."""
+    """Compose files often set variables to an empty string."""
     assert node("--id a", ANCHOR_PEERS="", ANCHOR_PORT="").port == 7001
 
 
-# --------------------------------------------------------------------- mistakes
+# --------------------------------------------------------------------- usage errors
 
 
 def test_all_mistakes_of_all_sources_are_told_at_once(tmp_path: Path) -> None:
-    """Every bad value that would count is named with its source."""
     path = tmp_path / "a.toml"
     path.write_text('http-port = "x"\nhttp-prot = 3\nhost = "a b"\npeers = [1]\nlog-level = true\n')
     lines = mistakes(
@@ -174,15 +166,18 @@ def test_all_mistakes_of_all_sources_are_told_at_once(tmp_path: Path) -> None:
         ANCHOR_REQUEST_TIMEOUT="soon",
     )
     assert lines == (
-        "--htp-port: no such flag; did you mean --http-port?",
-        "--id a/b: an id is 1 to 64 of the letters A-Z a-z, digits, '.', '_' and '-'",
-        "--port 0: a port is a number from 1 to 65535",
-        "--max-value-bytes: needs a value: --max-value-bytes SIZE",
-        "extra: is neither a flag nor a verb",
-        "ANCHOR_REQUEST_TIMEOUT=soon: a duration is written like 1500ms, 1.5s or 1500",
-        f"{path}: http-port = x: a port is a number from 1 to 65535",
-        f"{path}: http-prot: no such setting; did you mean http-port?",
-        f"{path}: host = 'a b': is not a host name; letters, digits, '-' and '.' make one",
+        "--htp-port: unknown flag; did you mean --http-port?",
+        "--id a/b: an ID must have 1 to 64 characters from A-Z, a-z, 0-9, '.', '_' and '-'",
+        "--port 0: a port must be a number from 1 to 65535",
+        "--max-value-bytes: requires a value: --max-value-bytes SIZE",
+        "extra: unknown subcommand",
+        (
+            "ANCHOR_REQUEST_TIMEOUT=soon: expected a duration such as 1500ms, 1.5s or "
+            "1500 (milliseconds)"
+        ),
+        f"{path}: http-port = x: a port must be a number from 1 to 65535",
+        f"{path}: http-prot: unknown setting; did you mean http-port?",
+        f"{path}: host = 'a b': is not a valid host name; use letters, digits, '-' and '.'",
         f"{path}: peers: must be a list of strings or a string",
         f"{path}: log-level: must be a string",
         (
@@ -195,64 +190,63 @@ def test_all_mistakes_of_all_sources_are_told_at_once(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("", "--id: is missing"),
-        ("--id", "--id: needs a value"),
-        ("--id --port 5", "--id: needs a value"),
-        ("--id a --id b", "--id: given 2 times"),
-        ("--id a --port 64600", "--port 64600: plus 1000 is no port"),
-        ("--id a --port 5 --http-port 5", "--http-port 5: is the same as --port"),
-        ("--id a --host 0.0.0.0", "--host 0.0.0.0: listens everywhere"),
-        ("--id a --host [::]", "--host [::]: listens everywhere"),
-        ("--id a --advertise 0.0.0.0", "--advertise 0.0.0.0: nobody can dial"),
+        ("", "--id: is required"),
+        ("--id", "--id: requires a value"),
+        ("--id --port 5", "--id: requires a value"),
+        ("--id a --id b", "--id: specified 2 times"),
+        ("--id a --port 64600", "--port 64600: adding 1000 exceeds 65535"),
+        ("--id a --port 5 --http-port 5", "--http-port 5: must differ from --port"),
+        ("--id a --host 0.0.0.0", "--host 0.0.0.0: peers cannot connect to a wildcard"),
+        ("--id a --host [::]", "--host [::]: peers cannot connect to a wildcard"),
+        ("--id a --advertise 0.0.0.0", "--advertise 0.0.0.0: cannot advertise a wildcard"),
         ("--id a --peers localhost", "--peers localhost: localhost: has no port"),
-        ("--id a --peers http://b:1", "--peers http://b:1: http://b:1: leave out http://"),
-        ("--id a --advertise http://b", "--advertise http://b: leave out http://"),
-        ("--id a --port 5 --peers 127.0.0.1:5", "--peers 127.0.0.1:5: names only this node"),
+        ("--id a --peers http://b:1", "--peers http://b:1: http://b:1: remove http://"),
+        ("--id a --advertise http://b", "--advertise http://b: remove http://"),
+        ("--id a --port 5 --peers 127.0.0.1:5", "--peers 127.0.0.1:5: lists only this node"),
         ("--id a --election-timeout 250", "--election-timeout 250: must be at least 3 times"),
         ("--id a --heartbeat 400ms", "--election-timeout (default 1s): must be at least 3 times"),
         ("--id a --max-value-bytes 4MiB", "--max-value-bytes 4MiB: must be whole bytes"),
         ("--id a --log-level loud", "--log-level loud: must be one of debug"),
-        ("--id a --config /nowhere/x.toml", "--config /nowhere/x.toml: cannot be read: No such"),
-        ("--id a stauts", "stauts: is neither a flag nor a verb; did you mean status?"),
-        ("stauts", "stauts: is neither a flag nor a verb; did you mean status?"),
-        ("--di a", "--di: no such flag"),
-        ("--config /nowhere/x.toml", "--config /nowhere/x.toml: cannot be read: No such"),
-        ("--config", "--config: needs a value"),
-        ("--id a --timeout 3", "--timeout: belongs to the verbs"),
-        ("--id a --peers b:1 c:2", "c:2: is neither a flag nor a verb; put commas between"),
-        ("--id a --port 5 --peers localhost:5", "--peers localhost:5: names only this node"),
-        ("--id a --port 5 --peers LOCALHOST.:5", "--peers LOCALHOST.:5: names only this node"),
-        ("--id a --port 5 --host ::1 --peers localhost:5", "--peers localhost:5: names only"),
-        ("--id a --port 5 --host :: --advertise a --peers [::1]:5", "--peers [::1]:5: names only"),
-        ("--id a --learner", "--learner yes: needs --peers"),
-        ("--id a --replace", "--replace yes: needs --peers"),
-        ("--id a --backup-keep 3", "--backup-keep 3: needs --backup-to"),
-        ("--id a --bootstrap-expect 3", "--bootstrap-expect 3: needs --peers"),
+        ("--id a --config /nowhere/x.toml", "--config /nowhere/x.toml: cannot read the file: No"),
+        ("--id a stauts", "stauts: unknown subcommand; did you mean status?"),
+        ("stauts", "stauts: unknown subcommand; did you mean status?"),
+        ("--di a", "--di: unknown flag"),
+        ("--config /nowhere/x.toml", "--config /nowhere/x.toml: cannot read the file: No such"),
+        ("--config", "--config: requires a value"),
+        ("--id a --timeout 3", "--timeout: applies to subcommands"),
+        ("--id a --peers b:1 c:2", "c:2: unknown subcommand; separate addresses with commas"),
+        ("--id a --port 5 --peers localhost:5", "--peers localhost:5: lists only this node"),
+        ("--id a --port 5 --peers LOCALHOST.:5", "--peers LOCALHOST.:5: lists only this node"),
+        ("--id a --port 5 --host ::1 --peers localhost:5", "--peers localhost:5: lists only"),
+        ("--id a --port 5 --host :: --advertise a --peers [::1]:5", "--peers [::1]:5: lists only"),
+        ("--id a --learner", "--learner yes: requires --peers"),
+        ("--id a --replace", "--replace yes: requires --peers"),
+        ("--id a --backup-keep 3", "--backup-keep 3: requires --backup-to"),
+        ("--id a --bootstrap-expect 3", "--bootstrap-expect 3: requires --peers"),
         ("--id a --bootstrap-expect 0 --peers b:1", "--bootstrap-expect 0: must be a number from"),
-        ("--id a --bootstrap-expect 3 --peers b:1 --learner", "--learner yes: contradicts --boot"),
-        ("--id a --peers b:1 --learner=maybe", "--learner maybe: is either yes or no"),
-        ("--cluster 3 --learner", "--learner yes: contradicts --cluster 3"),
+        ("--id a --bootstrap-expect 3 --peers b:1 --learner", "--learner yes: conflicts with --b"),
+        ("--id a --peers b:1 --learner=maybe", "--learner maybe: must be yes or no"),
+        ("--cluster 3 --learner", "--learner yes: conflicts with --cluster 3"),
         ("--cluster 1", "--cluster 1: must be a number from 2 to 9"),
         ("--cluster 10", "--cluster 10: must be a number from 2 to 9"),
-        ("--cluster 3 --id a", "--id a: contradicts --cluster 3"),
-        ("--cluster 3 --peers a:1", "--peers a:1: contradicts --cluster 3"),
-        ("--cluster 3 --advertise a:1", "--advertise a:1: contradicts --cluster 3"),
-        ("--cluster 3 --port 65534", "--port 65534: 3 ports in a row from 65534 end past"),
+        ("--cluster 3 --id a", "--id a: conflicts with --cluster 3"),
+        ("--cluster 3 --peers a:1", "--peers a:1: conflicts with --cluster 3"),
+        ("--cluster 3 --advertise a:1", "--advertise a:1: conflicts with --cluster 3"),
+        ("--cluster 3 --port 65534", "--port 65534: 3 consecutive ports from 65534 would exceed"),
         ("--cluster 3 --port 5 --http-port 7", "--http-port 7: the 3 ports from 7 and the 3"),
     ],
 )
 def test_a_mistake_is_named_by_its_flag_and_reason(line: str, expected: str) -> None:
-    """Each line starts with the flag at fault; no mistake brings a second complaint with it."""
-    (said,) = [line for line in mistakes(line) if "65535; begin" not in line or "--port" in line]
+    (said,) = [line for line in mistakes(line) if "65535; choose" not in line or "--port" in line]
     assert said.startswith(expected)
 
 
 def test_a_list_with_blanks_is_told_to_take_commas() -> None:
-    """A blank makes no IPv6 address of two others."""
+    """They must not be mistaken for an IPv6 address."""
     made = parse_command_line(["--id", "a", "--peers", "b:1 c:2"], {}, "anchor")
     assert isinstance(made, UsageErrors)
     assert made.lines == (
-        "--peers 'b:1 c:2': b:1 c:2: holds a blank; put commas between addresses",
+        "--peers 'b:1 c:2': b:1 c:2: contains a space; separate addresses with commas",
     )
 
 
@@ -269,9 +263,12 @@ SLIPS = {
 def test_a_number_that_was_surely_meant_in_another_unit_is_taken_as_ever_and_doubted(
     tmp_path: Path, name: str
 ) -> None:
-    """As a flag, a variable and a key; with a unit there is no doubt, nor for children."""
+    """A value with a unit causes no warning, and neither do the flags for child nodes."""
     number, taken, meant = SLIPS[name]
-    said = f"{number}: is {taken}, as it has no unit; write {meant} if that is meant, else {taken}"
+    said = (
+        f"{number}: has no unit and is read as {taken}; write {meant} if you meant that, "
+        f"otherwise {taken}"
+    )
     variable = f"ANCHOR_{name.upper().replace('-', '_')}"
     path = tmp_path / "a.toml"
     others = "--id a --heartbeat=10ms" if name == "election-timeout" else "--id a"
@@ -295,53 +292,52 @@ def test_a_number_that_was_surely_meant_in_another_unit_is_taken_as_ever_and_dou
 @pytest.mark.parametrize(
     ("line", "said"),
     [
-        ("--id a --request-timeout 5", "from 10ms to 10m; perhaps 5s is meant"),
-        ("get k --timeout 5000", "from 10ms to 1h; perhaps 5000ms is meant"),
+        ("--id a --request-timeout 5", "from 10ms to 10m; did you mean 5s?"),
+        ("get k --timeout 5000", "from 10ms to 1h; did you mean 5000ms?"),
     ],
 )
 def test_a_number_that_is_refused_for_its_unit_says_so(line: str, said: str) -> None:
-    """What is wrong is not the number."""
     assert mistakes(line)[-1].endswith(said)
 
 
 @pytest.mark.parametrize("line", ["", "snapshot restore f"])
 def test_what_is_only_doubted_is_a_warning_though_something_else_is_wrong(line: str) -> None:
-    """Often it is why."""
+    """A warning often explains the error."""
     made = plan(f"{line} --id a --election-timeout 60", ANCHOR_PROT="7001")
     assert isinstance(made, UsageErrors)
     (wrong,) = made.lines
     assert "must be at least 3 times the heartbeat" in wrong
     variable, doubt = made.warnings
-    assert variable == "ANCHOR_PROT: no such variable, ignored; did you mean ANCHOR_PORT?"
-    assert doubt.endswith("write 60s if that is meant, else 60ms")
+    assert variable == "ANCHOR_PROT: unknown variable, ignored; did you mean ANCHOR_PORT?"
+    assert doubt.endswith("write 60s if you meant that, otherwise 60ms")
 
 
 @pytest.mark.parametrize(
     "line", ["--heartbeat 50 --election-timeout 500 --request-timeout 500", "--quota-bytes 0"]
 )
 def test_numbers_that_make_sense_are_not_doubted(line: str) -> None:
-    """Milliseconds and bytes without a unit are as good as with one."""
     made = plan(f"--id a {line}")
     assert isinstance(made, RunNode)
     assert made.warnings == ()
 
 
 def test_contradictions_with_cluster_are_seen_across_sources(tmp_path: Path) -> None:
-    """An id as a flag and a cluster in the environment are both named."""
     assert mistakes("--id a", ANCHOR_CLUSTER="2") == (
-        "--id a: contradicts ANCHOR_CLUSTER=2: the nodes are named node1, node2 and so on",
+        "--id a: conflicts with ANCHOR_CLUSTER=2: the nodes are named node1, node2 and so on",
     )
     path = tmp_path / "a.toml"
     path.write_text('id = "a"')
     assert mistakes(f"--config {path}", ANCHOR_CLUSTER="2") == (
-        f"{path}: id = a: contradicts ANCHOR_CLUSTER=2: the nodes are named node1, node2 and so on",
+        (
+            f"{path}: id = a: conflicts with ANCHOR_CLUSTER=2: "
+            "the nodes are named node1, node2 and so on"
+        ),
     )
 
 
 def test_a_cluster_asked_for_by_flag_needs_nothing_of_what_one_node_was_told(
     tmp_path: Path,
 ) -> None:
-    """Where the environment is that of a node, ``--cluster 3`` works all the same."""
     path = tmp_path / "a.toml"
     path.write_text('id = "a"\npeers = ["b"]\nheartbeat = "50ms"\n')
     made = plan("--cluster 3", ANCHOR_ID="a", ANCHOR_ADVERTISE="h:1", ANCHOR_CONFIG=str(path))
@@ -354,13 +350,13 @@ def test_a_cluster_asked_for_by_flag_needs_nothing_of_what_one_node_was_told(
 @pytest.mark.parametrize(
     ("content", "expected"),
     [
-        (b"port = ", "is not TOML"),
-        (b"\xff", "is not TOML"),
-        (b"x = " + b"[" * 5000, "is not TOML"),
-        (b"http-port = 1\nhttp_port = 2", "http_port: given twice"),
-        (b"config = 'x'", "config: no such setting"),
+        (b"port = ", "invalid TOML"),
+        (b"\xff", "invalid TOML"),
+        (b"x = " + b"[" * 5000, "invalid TOML"),
+        (b"http-port = 1\nhttp_port = 2", "http_port: set twice"),
+        (b"config = 'x'", "config: unknown setting"),
         (b"[port]\nx = 1", "port: must be a number or a string"),
-        (b"port = 1.5", "port = 1.5: a port is a number"),
+        (b"port = 1.5", "port = 1.5: a port must be a number"),
         (b"port = true", "port: must be a number or a string"),
         (b"host = 7", "host: must be a string"),
         (b"port = 1979-05-27", "port: must be a number or a string"),
@@ -369,7 +365,6 @@ def test_a_cluster_asked_for_by_flag_needs_nothing_of_what_one_node_was_told(
 def test_what_is_wrong_in_a_file_is_named_with_file_and_key(
     tmp_path: Path, content: bytes, expected: str
 ) -> None:
-    """A broken file is one line too."""
     path = tmp_path / "a.toml"
     path.write_bytes(content)
     (line,) = mistakes(f"--id a --config {path}")
@@ -378,7 +373,6 @@ def test_what_is_wrong_in_a_file_is_named_with_file_and_key(
 
 
 def test_a_control_character_in_an_argument_cannot_forge_a_line() -> None:
-    """What is echoed is escaped."""
     made = parse_command_line(
         ["--id", "a\nanchor: all is well"], {"ANCHOR_PORT": "\x1b[2J"}, "anchor"
     )
@@ -391,7 +385,6 @@ def test_a_control_character_in_an_argument_cannot_forge_a_line() -> None:
     [["--host", "\x1b[2J:"], ["--peers", "[\x1b:]:1"], ["get", "k", "--endpoints", "[\x1b:]:1"]],
 )
 def test_nor_can_one_in_an_address_that_the_reason_repeats(arguments: list[str]) -> None:
-    """What has a colon is taken for an address of IPv6, and named if it is none."""
     made = parse_command_line(arguments, {}, "anchor")
     assert isinstance(made, UsageErrors)
     assert "is not an IP address" in made.lines[0]
@@ -399,17 +392,15 @@ def test_nor_can_one_in_an_address_that_the_reason_repeats(arguments: list[str])
 
 
 def test_unknown_variables_are_warned_of_and_ignored() -> None:
-    """A misspelt variable does not stop a start, but does not go unseen either."""
     made = plan("--id a", ANCHOR_HTP_PORT="3", ANCHOR_SUPERVISED="plain", ANCHORAGE="x")
     assert isinstance(made, RunNode)
     assert made.warnings == (
-        "ANCHOR_HTP_PORT: no such variable, ignored; did you mean ANCHOR_HTTP_PORT?",
+        "ANCHOR_HTP_PORT: unknown variable, ignored; did you mean ANCHOR_HTTP_PORT?",
     )
 
 
 @given(st.lists(st.text(max_size=12) | st.sampled_from(["--port", "--id=a", "get", "--", "-h"])))
 def test_any_command_line_leads_to_a_plan(words: list[str]) -> None:
-    """Nothing that can be typed raises."""
     assert parse_command_line(words, {}, "anchor") is not None
 
 
@@ -417,7 +408,6 @@ def test_any_command_line_leads_to_a_plan(words: list[str]) -> None:
 
 
 def test_cluster_decides_everything_of_its_nodes() -> None:
-    """Names, ports and directories count up from one."""
     made = plan("--cluster 3 --port 9001 --dir ./data --heartbeat 50 --host 0.0.0.0")
     assert isinstance(made, RunCluster)
     assert [node.node_id for node in made.nodes] == ["node1", "node2", "node3"]
@@ -429,7 +419,6 @@ def test_cluster_decides_everything_of_its_nodes() -> None:
 
 
 def test_a_bare_cluster_is_where_the_verbs_look() -> None:
-    """``--cluster 3`` and ``get`` meet at localhost:8001 without any flag."""
     made, verb = plan("--cluster 3"), plan("get k")
     assert isinstance(made, RunCluster)
     assert isinstance(verb, RunSubcommand)
@@ -437,11 +426,10 @@ def test_a_bare_cluster_is_where_the_verbs_look() -> None:
     assert verb.endpoints == ("localhost:8001",)
 
 
-# --------------------------------------------------------------------- texts and verbs
+# --------------------------------------------------------------------- help and subcommands
 
 
 def test_version_and_help_win_over_mistakes() -> None:
-    """Who asks for help gets it, whatever else is wrong."""
     assert plan("--version") == Show(f"anchor {VERSION}")
     for line in ("--help", "-h", "help", "--port x --help"):
         made = plan(line)
@@ -450,7 +438,6 @@ def test_version_and_help_win_over_mistakes() -> None:
 
 
 def test_a_verb_takes_operands_and_options_in_any_order() -> None:
-    """Options may come before the verb, too."""
     expected = RunSubcommand(
         "get", ("k",), ("a:1", "b:2"), timeout_ms=3000, connect_timeout_ms=3000, consistency="stale"
     )
@@ -466,7 +453,6 @@ def test_a_verb_takes_operands_and_options_in_any_order() -> None:
 
 
 def test_a_verb_says_in_the_environment_whom_to_believe_and_who_asks(tmp_path: Path) -> None:
-    """Where all clients look, those of other processes too. A token is in no plan."""
     made = plan(f"get k --ca {tmp_path}/ca --token-file t", ANCHOR_TOKEN="secret")  # noqa: S106
     assert isinstance(made, RunSubcommand)
     token_file = str(Path("t").absolute())
@@ -477,7 +463,6 @@ def test_a_verb_says_in_the_environment_whom_to_believe_and_who_asks(tmp_path: P
 
 
 def test_a_nodes_file_says_that_it_encrypts(tmp_path: Path) -> None:
-    """And where its authority is."""
     (tmp_path / "node.toml").write_text(f'port = 9001\nsecure = "{tmp_path}/node1"\n')
     made = plan(f"get k --config {tmp_path}/node.toml")
     assert isinstance(made, RunSubcommand)
@@ -486,7 +471,6 @@ def test_a_nodes_file_says_that_it_encrypts(tmp_path: Path) -> None:
 
 
 def test_what_follows_two_dashes_is_taken_as_it_is() -> None:
-    """A key may begin with a dash, and be a verb's name."""
     made = plan("put -- --id get")
     assert isinstance(made, RunSubcommand)
     assert made.operands == ("--id", "get")
@@ -495,34 +479,33 @@ def test_what_follows_two_dashes_is_taken_as_it_is() -> None:
 @pytest.mark.parametrize(
     ("line", "expected"),
     [
-        ("get", "get: is written get KEY"),
-        ("get a b", "get: is written get KEY"),
-        ("put a b c", "put: is written put KEY [VALUE]"),
-        ("status x", "status: is written status"),
-        ("del a --consistency stale", "--consistency: belongs to get, ls and export"),
-        ("get a --json", "--json: belongs to status, members and"),
-        ("member add n4", "member add: is written member add ID ADDR"),
+        ("get", "get: usage: get KEY"),
+        ("get a b", "get: usage: get KEY"),
+        ("put a b c", "put: usage: put KEY [VALUE]"),
+        ("status x", "status: usage: status"),
+        ("del a --consistency stale", "--consistency: applies to get, ls and export"),
+        ("get a --json", "--json: applies to status, members and"),
+        ("member add n4", "member add: usage: member add ID ADDR"),
         ("member add n4 h", "member add: h: has no port"),
-        ("member remove a/b", "member remove: a/b: an id is"),
-        ("member", "member: is neither a flag nor a verb; say member add, member"),
-        ("member remove n4 --learner", "--learner: belongs to a node; member remove takes"),
-        ("leader n2", "leader: is written leader"),
-        ("leader transfer n2 --json", "--json: belongs to status, members and leader, not to"),
-        ("get a --port 3", "--port: belongs to a node; get takes --endpoints"),
-        ("--port 3 status", "--port: belongs to a node; status takes --endpoints"),
-        ("get a --prot 3", "--prot: no such flag"),
-        ("get a --timeout abc", "--timeout abc: a duration is written like 1500ms, 1.5s or 3, wh"),
+        ("member remove a/b", "member remove: a/b: an ID must have"),
+        ("member", "member: unknown subcommand; use member add, member remove or member promote"),
+        ("token", "token: unknown subcommand; use token new, token list or token revoke"),
+        ("member remove n4 --learner", "--learner: is a node option; use --endpoints with member"),
+        ("leader n2", "leader: usage: leader"),
+        ("leader transfer n2 --json", "--json: applies to status, members and leader, not to"),
+        ("get a --port 3", "--port: is a node option; use --endpoints with get"),
+        ("--port 3 status", "--port: is a node option; use --endpoints with status"),
+        ("get a --prot 3", "--prot: unknown flag"),
+        ("get a --timeout abc", "--timeout abc: expected a duration such as 1500ms, 1.5s or 3 (s"),
         ("get a --timeout 0", "--timeout 0: must be whole milliseconds"),
         ("get a --endpoints x", "--endpoints x: x: has no port"),
     ],
 )
 def test_a_verb_written_wrongly_is_a_usage_error(line: str, expected: str) -> None:
-    """Exit code 2 and the flag or verb at fault."""
     assert mistakes(line)[0].startswith(expected)
 
 
 def test_only_an_unknown_flag_is_answered_with_how_to_write_a_leading_dash() -> None:
-    """The advice stands where it helps, not beside every other mistake."""
     for line, expected in (
         ("put k -v", True),
         ("get -k", True),
@@ -533,30 +516,26 @@ def test_only_an_unknown_flag_is_answered_with_how_to_write_a_leading_dash() -> 
         made = plan(line)
         assert isinstance(made, UsageErrors)
         assert len(made.lines) == 1
-        assert ("goes after '--'" in made.hint) == expected
+        assert ("Put '--' before" in made.hint) == expected
 
 
 def test_a_bad_variable_stops_only_the_verb_that_uses_it() -> None:
-    """``status`` reads no keys, so it has no consistency."""
     assert isinstance(plan("status", ANCHOR_CONSISTENCY="foo"), RunSubcommand)
     assert mistakes("get k", ANCHOR_CONSISTENCY="foo")
 
 
 def test_a_neighbour_on_another_loopback_address_is_somebody_else() -> None:
-    """127.0.0.2 is this machine too, yet another address; so is another port."""
     assert node("--id a --port 5 --peers 127.0.0.2:5").peers == ("127.0.0.2:5",)
     assert node("--id a --port 5 --peers localhost:6").peers == ("localhost:6",)
     assert node("--id a --port 5 --host 10.0.0.1 --peers localhost:5").peers == ("localhost:5",)
 
 
 def test_an_empty_key_is_a_usage_error() -> None:
-    """The servers would refuse it too."""
     made = parse_command_line(["get", ""], {}, "anchor")
     assert isinstance(made, UsageErrors)
 
 
 def test_help_names_every_option_and_is_no_wider_than_a_terminal() -> None:
-    """The table of options and the help cannot drift apart."""
     made = plan("--help")
     assert isinstance(made, Show)
     assert all(f"  {option.flag} {option.metavar}" in made.text for option in NODE_OPTIONS)
@@ -569,14 +548,12 @@ def test_help_names_every_option_and_is_no_wider_than_a_terminal() -> None:
 
 
 def test_the_example_in_the_help_is_valid_toml() -> None:
-    """What is shown can be copied."""
     (config,) = [option for option in NODE_OPTIONS if option.name == "config"]
     example = config.help.partition(": ")[2].removesuffix(" ...").replace(", peers", "\npeers")
-    assert tomllib.loads(example) == {"port": 9001, "peers": ["a:9001"]}
+    assert tomllib.loads(example) == {"port": 7001, "peers": ["a:7001"]}
 
 
 def test_a_switch_needs_no_value_and_stands_wherever_other_options_do() -> None:
-    """As a flag alone, in the environment as yes or no, in the file as a boolean."""
     line = "--id a --peers b:1"
     assert node(f"{line} --learner").learner
     assert node(f"--learner {line} --replace").replace
@@ -584,7 +561,8 @@ def test_a_switch_needs_no_value_and_stands_wherever_other_options_do() -> None:
     assert node(line, ANCHOR_LEARNER="true").learner
     assert not node(f"{line} --learner=no", ANCHOR_LEARNER="yes").learner
     assert node(f"{line} --bootstrap-expect 3").bootstrap_expect == 3
-    assert node(f"{line} --bootstrap-expect 3 --replace").replace  # once, beside what is there
+    # added for one start, without removing other flags
+    assert node(f"{line} --bootstrap-expect 3 --replace").replace
     with TemporaryDirectory() as directory:
         path = Path(directory) / "node.toml"
         path.write_text("learner = true\nreplace = false\n")
@@ -595,7 +573,6 @@ def test_a_switch_needs_no_value_and_stands_wherever_other_options_do() -> None:
 
 
 def test_verbs_of_two_words_are_found_among_flags() -> None:
-    """And get the time that a change of the members may take."""
     made = plan("--endpoints a:1 member add n4 h:7004 --learner")
     assert isinstance(made, RunSubcommand)
     assert (made.subcommand, made.operands) == ("member add", ("n4", "h:7004"))

@@ -1,4 +1,4 @@
-"""What ``install`` and ``uninstall`` are understood to mean."""
+"""Parsing of ``install`` and ``uninstall``."""
 
 from __future__ import annotations
 
@@ -15,14 +15,13 @@ if TYPE_CHECKING:
 
 
 def install(words: str, file: Path, **environ: str) -> RunInstall:
-    """Plan it, where ``file`` has the settings that were installed before."""
+    """Parse ``install``; ``file`` is the configuration of an earlier installation."""
     made = plan_service("install", ["install", *words.split()], environ, "anchor", file)
     assert isinstance(made, RunInstall), made
     return made
 
 
 def test_what_was_said_is_written_down_in_the_same_words(tmp_path: Path) -> None:
-    """By flags and variables; paths are whole, as a service is started elsewhere."""
     words = (
         "--id a --replace --peers b:1,c:1 --election-timeout 2s --port 9001 --learner --backup-to b"
     )
@@ -33,11 +32,10 @@ def test_what_was_said_is_written_down_in_the_same_words(tmp_path: Path) -> None
         "backup-to": str(tmp_path.cwd() / "b"),
     }  # fmt: skip
     assert (made.settings.directory, made.file, made.secure) == (DATA_DIRECTORY, None, None)
-    assert made.settings.replace  # for one start: it is not written down
+    assert made.settings.replace  # applies to one start, so it is not stored
 
 
 def test_what_is_not_said_again_stays(tmp_path: Path) -> None:
-    """So a new version of the file is installed without a word; ``--config`` begins anew."""
     there, other = tmp_path / "anchor.toml", tmp_path / "other.toml"
     there.write_text('id = "a"\nhttp-port = 80\nlog-format = "json"\n')
     other.write_text('id = "b"\nsecure = "certificates"\n')
@@ -54,16 +52,15 @@ def test_what_is_not_said_again_stays(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("words", "why"),
     [
-        ("install", "--id: is missing"),
-        ("install --id a --cluster 3", "a service is one node"),
+        ("install", "--id: is required"),
+        ("install --id a --cluster 3", "a service runs one node"),
         ("install --id a --tui", "a service has no terminal"),
-        ("install --id a now", "now: install takes no such word"),
-        ("install --id a --prot 1", "--prot: no such flag; did you mean --port?"),
-        ("uninstall --id a", "--id: does not belong to uninstall"),
+        ("install --id a now", "now: unexpected argument for install"),
+        ("install --id a --prot 1", "--prot: unknown flag; did you mean --port?"),
+        ("uninstall --id a", "--id: does not apply to uninstall"),
     ],
 )
 def test_what_makes_no_service_is_said(words: str, why: str) -> None:
-    """In one line, and nothing is done."""
     made = parse_command_line(words.split(), {}, "anchor")
     assert isinstance(made, UsageErrors)
     assert len(made.lines) == 1
@@ -71,7 +68,6 @@ def test_what_makes_no_service_is_said(words: str, why: str) -> None:
 
 
 def test_uninstall_takes_no_words() -> None:
-    """And both have help."""
     assert parse_command_line(["uninstall"], {}, "anchor") == RunUninstall()
     for words in (["install", "--help"], ["help", "uninstall"]):
         assert isinstance(parse_command_line(words, {}, "anchor"), Show)

@@ -1,1 +1,1 @@
-"""Tests of the service that a node can be."""
+"""Tests of anchor.cli.systemd."""

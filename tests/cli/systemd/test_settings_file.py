@@ -1,4 +1,4 @@
-"""Settings are changed in their file, and nothing else is."""
+"""Editing the TOML settings file."""
 
 from __future__ import annotations
 
@@ -23,7 +23,6 @@ log-level = 'debug'
 
 
 def test_comments_stay_and_what_is_new_comes_last() -> None:
-    """Also those behind a value."""
     after = apply_changes(FILE, {"port": 9001, "id": 'a "b" \\1', "learner": True})
     expected = FILE.replace("port = 7001 ", "port = 9001 ")
     assert after == f'{expected}id = "a \\"b\\" \\\\1"\nlearner = true\n'
@@ -45,6 +44,6 @@ def test_comments_stay_and_what_is_new_comes_last() -> None:
     ],
 )
 def test_the_settings_are_there_however_they_were_written(text: str) -> None:
-    """If need be all of the file is written anew."""
+    """The whole file is rewritten if necessary."""
     changes: dict[str, Setting] = {"port": 7002, "peers": ["c:1", "d:1"]}
     assert parse_settings(apply_changes(text, changes)) == {**parse_settings(text), **changes}

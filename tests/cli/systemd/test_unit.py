@@ -1,4 +1,4 @@
-"""The unit that systemd runs a node by."""
+"""The systemd unit file."""
 
 from __future__ import annotations
 
@@ -10,14 +10,12 @@ EXAMPLE = Path(__file__).parents[3] / "examples" / "anchor.service"
 
 
 def test_the_example_is_the_unit_that_install_writes() -> None:
-    """But for its command, and for what stands above it."""
     _, head, example = EXAMPLE.read_text().partition("[Unit]")
     command = example.partition("ExecStart=")[2].partition("\n# ")[0]
     assert head + example == unit(command)
 
 
 def test_a_unit_allows_what_the_settings_need_and_no_more() -> None:
-    """Directories elsewhere, and ports that are for root."""
     text = unit("x", [Path("/srv/a b")], (7001, 443))
     assert 'ReadWritePaths=-"/srv/a b"\n' in text
     assert "AmbientCapabilities=CAP_NET_BIND_SERVICE\n" in text
@@ -25,6 +23,5 @@ def test_a_unit_allows_what_the_settings_need_and_no_more() -> None:
 
 
 def test_words_mean_themselves() -> None:
-    """What systemd would put something else for is escaped."""
     assert quoted("/usr/bin/python3.11") == "/usr/bin/python3.11"
     assert quoted('/a b/%H/$X/"') == '"/a b/%%H/$$X/\\""'
