@@ -1,7 +1,7 @@
 """Measures event-loop stalls: how long the loop runs between two polls of its sockets.
 
-A node that does not poll sends no heartbeats and responds to no probes, so the longest iteration of the
-loop bounds the delay that one request can cause for all others.
+A node that does not poll sends no heartbeats and responds to no probes, so the longest iteration of
+the loop bounds the delay that one request can cause for all others.
 
 The CPU time of an iteration is work that the node failed to split up, and does not depend on how
 busy the machine is. The wall-clock value is how late a timer fired, so it also includes blocking
